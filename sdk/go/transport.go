@@ -21,6 +21,7 @@ type httpClient struct {
 	// negotiating speaks what TLS negotiates, and HTTP/1.1 without.
 	unencrypted, negotiating *http.Client
 	servers                  sync.Map // *server, by scheme and host; as many as the client has URLs
+	connections              connections
 }
 
 // server is what is known of one.
@@ -45,14 +46,17 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 	if others {
 		quiet, unanswered = 2*time.Second, 2*time.Second
 	}
+	c := &httpClient{tls: tlsConfig}
+	c.connections.dial, c.connections.closeIdle = new(net.Dialer).DialContext, c.CloseIdleConnections
 	client := func(protocols *http.Protocols) *http.Client {
 		return &http.Client{
 			Transport: &http.Transport{
 				Proxy: http.ProxyFromEnvironment,
+				// There is no IdleConnTimeout: see connections.
+				DialContext: c.connections.open,
 				// A copy, because the transport adds the protocols that it speaks.
 				TLSClientConfig:     tlsConfig.Clone(),
 				TLSHandshakeTimeout: 10 * time.Second,
-				IdleConnTimeout:     90 * time.Second,
 				MaxIdleConnsPerHost: callsMax,
 				Protocols:           protocols,
 				HTTP2: &http.HTTP2Config{
@@ -70,7 +74,8 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 	unencrypted.SetUnencryptedHTTP2(true)
 	negotiating.SetHTTP1(true)
 	negotiating.SetHTTP2(true)
-	return &httpClient{tls: tlsConfig, unencrypted: client(unencrypted), negotiating: client(negotiating)}
+	c.unencrypted, c.negotiating = client(unencrypted), client(negotiating)
+	return c
 }
 
 // errSpeaksHTTP1 says that a request was not understood for its protocol.
@@ -89,6 +94,7 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	if req.URL.Scheme == "http" && !old {
 		client = c.unencrypted
 	}
+	c.connections.use()
 	response, err := client.Do(req)
 	if err == nil {
 		s.answered.Store(true)

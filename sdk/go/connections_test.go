@@ -1,0 +1,189 @@
+package flotilla
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+	"weak"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A pipeNetwork connects a client to an HTTP/2 server in memory, so that a test controls time.
+type pipeNetwork struct {
+	// down has connections accepted and closed without an answer, as a proxy does whose server is away.
+	down     atomic.Bool
+	open     atomic.Int32 // connections that the server has
+	accepted chan net.Conn
+	closed   chan struct{}
+
+	mu    sync.Mutex
+	conns []weak.Pointer[pipeConn] // the client's ends of all connections
+}
+
+type pipeConn struct{ net.Conn }
+
+// newPipeNetwork serves with TLS if it is given a configuration, and returns a client of the server.
+func newPipeNetwork(t *testing.T, handler http.HandlerFunc, serverTLS, clientTLS *tls.Config) (*pipeNetwork, *httpClient) {
+	t.Helper()
+	n := &pipeNetwork{accepted: make(chan net.Conn), closed: make(chan struct{})}
+	s := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute, Protocols: new(http.Protocols), ConnState: n.count}
+	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		return context.WithValue(ctx, connKey{}, conn)
+	}
+	s.Protocols.SetUnencryptedHTTP2(true)
+	s.Protocols.SetHTTP2(true)
+	listener := net.Listener(n)
+	if serverTLS != nil {
+		listener = tls.NewListener(n, serverTLS)
+	}
+	go func() { _ = s.Serve(listener) }() // until it is closed
+	c := newHTTPClient(clientTLS, false)
+	c.connections.dial = n.dial
+	t.Cleanup(func() {
+		c.CloseIdleConnections()
+		require.NoError(t, s.Close())
+	})
+	return n, c
+}
+
+// connKey finds the server's end of the connection in the context of a request.
+type connKey struct{}
+
+func (n *pipeNetwork) dial(context.Context, string, string) (net.Conn, error) {
+	near, far := net.Pipe()
+	conn := &pipeConn{near}
+	n.mu.Lock()
+	n.conns = append(n.conns, weak.Make(conn))
+	n.mu.Unlock()
+	if n.down.Load() {
+		go func() {
+			_, _ = far.Read(make([]byte, 4096))
+			_ = far.Close()
+		}()
+		return conn, nil
+	}
+	select {
+	case n.accepted <- far:
+		return conn, nil
+	case <-n.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (n *pipeNetwork) count(_ net.Conn, state http.ConnState) {
+	if state == http.StateNew {
+		n.open.Add(1)
+	} else if state == http.StateClosed {
+		n.open.Add(-1)
+	}
+}
+
+// dialed returns how many connections were opened, and how many of them are still in memory.
+func (n *pipeNetwork) dialed() (all, held int) {
+	runtime.GC()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, conn := range n.conns {
+		if conn.Value() != nil {
+			held++
+		}
+	}
+	return len(n.conns), held
+}
+
+func (n *pipeNetwork) Accept() (net.Conn, error) {
+	select {
+	case conn := <-n.accepted:
+		return conn, nil
+	case <-n.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (n *pipeNetwork) Close() error   { close(n.closed); return nil }
+func (n *pipeNetwork) Addr() net.Addr { return &net.TCPAddr{} }
+
+// post makes a request and reads its answer.
+func post(ctx context.Context, c *httpClient, url string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("x"))
+	if err != nil {
+		return err
+	}
+	response, err := c.Do(req)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	_, err = io.Copy(io.Discard, response.Body)
+	return err
+}
+
+func TestBrokenConnectionsAreNotKeptInMemory(t *testing.T) {
+	certified := httptest.NewTLSServer(nil)
+	certified.Close() // only its certificate is needed
+	trusting, _ := certified.Client().Transport.(*http.Transport)
+	clientTLS := trusting.TLSClientConfig.Clone()
+	clientTLS.ServerName = "example.com"
+	for scheme, serverTLS := range map[string]*tls.Config{
+		"http":  nil,
+		"https": {Certificates: certified.TLS.Certificates, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true},
+	} {
+		t.Run(scheme, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n, c := newPipeNetwork(t, func(_ http.ResponseWriter, r *http.Request) {
+					if r.URL.Path == "/break" {
+						conn, _ := r.Context().Value(connKey{}).(net.Conn)
+						_ = conn.Close()
+					}
+				}, serverTLS, clientTLS)
+				const broken = 20
+				for range broken {
+					require.NoError(t, post(t.Context(), c, scheme+"://localhost/"))
+					require.Error(t, post(t.Context(), c, scheme+"://localhost/break"))
+					synctest.Wait()
+				}
+				require.NoError(t, post(t.Context(), c, scheme+"://localhost/"))
+				pass(30 * time.Second) // net/http's timer for pings holds each one until it fires
+				all, held := n.dialed()
+				require.Equal(t, broken+1, all)
+				require.Equal(t, 1, held, "only the open connection is needed")
+			})
+		})
+	}
+}
+
+func TestIdleConnectionsAreClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, c := newPipeNetwork(t, func(_ http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/long" {
+				<-time.After(3*idleMax + time.Second)
+			}
+		}, nil, nil)
+		for range 5 {
+			require.NoError(t, post(t.Context(), c, "http://localhost/"))
+			pass(idleMax - time.Second)
+		}
+		all, _ := n.dialed()
+		require.Equal(t, 1, all, "a connection that is used now and then stays")
+		pass(time.Second)
+		synctest.Wait()
+		require.Zero(t, n.open.Load())
+
+		require.NoError(t, post(t.Context(), c, "http://localhost/long"), "a request may take longer")
+		require.EqualValues(t, 1, n.open.Load())
+		pass(idleMax)
+		synctest.Wait()
+		require.Zero(t, n.open.Load())
+	})
+}
