@@ -17,7 +17,7 @@ const examineMax = 3 * time.Second
 // examine finds out what is wrong with the way to a server that broke a connection off
 // without saying why, as servers do that are spoken to in a protocol they do not know. It
 // asks for nothing and shows no credential. Nil says that nothing is wrong, or unknown.
-func examine(req *http.Request, config *tls.Config) error {
+func (c *httpClient) examine(req *http.Request) error {
 	if through, err := http.ProxyFromEnvironment(req); through != nil || err != nil {
 		return nil // there is no telling who it was
 	}
@@ -25,18 +25,18 @@ func examine(req *http.Request, config *tls.Config) error {
 	defer cancel()
 	address := addressOf(req.URL)
 	if req.URL.Scheme == "https" {
-		if err := handshake(ctx, address, config); mistakeOf(req.URL, err) != nil {
+		if err := c.handshake(ctx, address); mistakeOf(req.URL, err) != nil {
 			return err
 		}
 		return nil
 	}
-	if speaksHTTP2(ctx, address) {
+	if c.speaksHTTP2(ctx, address) {
 		return nil
 	}
-	if err := handshake(ctx, address, config); err == nil || isOfTLS(err) {
+	if err := c.handshake(ctx, address); err == nil || isOfTLS(err) {
 		return &mistake{message: "the server at " + req.URL.Host + " speaks https: write https:// in the URL"}
 	}
-	if strings.HasPrefix(hear(ctx, address, "OPTIONS * HTTP/1.1\r\nHost: "+req.URL.Host+"\r\nConnection: close\r\n\r\n"), "HTTP/1.") {
+	if strings.HasPrefix(c.hear(ctx, address, "OPTIONS * HTTP/1.1\r\nHost: "+req.URL.Host+"\r\nConnection: close\r\n\r\n"), "HTTP/1.") {
 		return errSpeaksHTTP1
 	}
 	return nil
@@ -54,14 +54,14 @@ func addressOf(u *url.URL) string {
 }
 
 // speaksHTTP2 reports whether a server understands HTTP/2 where nothing is encrypted.
-func speaksHTTP2(ctx context.Context, address string) bool {
-	answer := hear(ctx, address, http2Preface)
+func (c *httpClient) speaksHTTP2(ctx context.Context, address string) bool {
+	answer := c.hear(ctx, address, http2Preface)
 	return len(answer) >= len(http2Settings) && answer[3] == http2Settings[3]
 }
 
 // hear is how a server's answer to some words begins.
-func hear(ctx context.Context, address, words string) string {
-	conn, err := dial(ctx, address)
+func (c *httpClient) hear(ctx context.Context, address, words string) string {
+	conn, err := c.dial(ctx, address)
 	if err != nil {
 		return ""
 	}
@@ -76,13 +76,14 @@ func hear(ctx context.Context, address, words string) string {
 
 // handshake is why a server does not let a client in by TLS, or why it speaks none. With
 // TLS 1.3 the server says it only once the client takes itself for let in.
-func handshake(ctx context.Context, address string, config *tls.Config) error {
-	plain, err := dial(ctx, address)
+func (c *httpClient) handshake(ctx context.Context, address string) error {
+	plain, err := c.dial(ctx, address)
 	if err != nil {
 		return err
 	}
 	defer plain.Close()
-	if config = config.Clone(); config == nil {
+	config := c.tls.Clone()
+	if config == nil {
 		config = new(tls.Config)
 	}
 	if config.ServerName == "" {
@@ -100,8 +101,9 @@ func handshake(ctx context.Context, address string, config *tls.Config) error {
 	return err
 }
 
-func dial(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+// dial opens a connection for an examination, which ends with the context's deadline.
+func (c *httpClient) dial(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := c.connections.dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}

@@ -33,6 +33,7 @@ type server struct {
 	// oldUntil is until when it is taken to speak HTTP/1.1 alone, in Unix nanoseconds; 0
 	// if it is not. Then somebody finds out whether it does still.
 	oldUntil atomic.Int64
+	outage   outage
 }
 
 // findingLasts is for how long a client goes by what it found out about the way to a
@@ -90,6 +91,10 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 		_ = req.Body.Close()
 		return nil, errHeldBack
 	}
+	if err := s.outage.check(); err != nil {
+		closeBody(req)
+		return nil, err
+	}
 	client := c.negotiating
 	if req.URL.Scheme == "http" && !old {
 		client = c.unencrypted
@@ -98,23 +103,33 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	response, err := client.Do(req)
 	if err == nil {
 		s.answered.Store(true)
+		s.outage.end()
 		if response.ProtoMajor < 2 && !old { // else it was asked in no other way
 			s.becomesOld()
 		}
 		return response, nil
 	}
-	// One failure of a server that answered before is a matter of course.
-	if s.answered.Swap(false) || old || req.Context().Err() != nil || neverConnected(err) || mistakeOf(req.URL, err) != nil ||
-		!s.examined.TryLock() {
+	answered := s.answered.Swap(false)
+	if req.Context().Err() != nil {
 		return nil, err
 	}
-	found := examine(req, c.tls)
-	s.examined.Unlock()
-	if !errors.Is(found, errSpeaksHTTP1) {
-		if found != nil {
-			err = found
-		}
+	if mistakeOf(req.URL, err) != nil {
+		s.outage.end() // a pause would hide the mistake from other callers
 		return nil, err
+	}
+	s.outage.failed(err)
+	// One failure of a server that answered before is a matter of course.
+	if answered || old || neverConnected(err) || !s.outage.mayExamine() || !s.examined.TryLock() {
+		return nil, err
+	}
+	found := c.examine(req)
+	s.examined.Unlock()
+	if found == nil {
+		return nil, err
+	}
+	s.outage.end()
+	if !errors.Is(found, errSpeaksHTTP1) {
+		return nil, found
 	}
 	s.becomesOld()
 	again := req.Clone(req.Context()) // it was not understood
@@ -147,7 +162,7 @@ func (c *httpClient) speaksHTTP1(req *http.Request, s *server) bool {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(req.Context()), examineMax)
 		go func() {
 			defer cancel()
-			if speaksHTTP2(ctx, addressOf(req.URL)) {
+			if c.speaksHTTP2(ctx, addressOf(req.URL)) {
 				s.oldUntil.Store(0)
 			}
 		}()
