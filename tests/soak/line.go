@@ -5,15 +5,18 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// A line is between programs and the server. While it is cut nothing gets through, and nobody is told.
+// A line is between a program and the server. While it is cut nothing gets through, and nobody is told.
 type line struct {
 	address string
 	target  string
+	// opened is how many connections were made to it.
+	opened atomic.Int64
 
 	mu    sync.Mutex
 	whole chan struct{} // closed while the line is whole
@@ -33,6 +36,7 @@ func newLine(t *testing.T, target string) *line {
 			if err != nil {
 				return
 			}
+			l.opened.Add(1)
 			carrying.Go(func() { l.carry(ctx, conn) })
 		}
 	})

@@ -35,7 +35,7 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	home := process.NewHome(t)
 	api := process.FreeAddress(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"), "--listen-api", api)
-	through := newLine(t, api)
+	lines := map[string]*line{"go": newLine(t, api), "node": newLine(t, api)}
 	operate := func(args ...string) {
 		got := home.Run(t, args...)
 		require.Zero(t, got.Code, got.Stderr)
@@ -54,7 +54,8 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	}
 	publish(0)
 	programs := map[string]program{
-		"go": startGo(t, "http://"+through.address, node.Info.APIKey), "node": startNode(t, "http://"+through.address, node.Info.APIKey),
+		"go":   startGo(t, "http://"+lines["go"].address, node.Info.APIKey),
+		"node": startNode(t, "http://"+lines["node"].address, node.Info.APIKey),
 	}
 	all := []string{"go", "node"}
 	current := func(number int) {
@@ -96,7 +97,13 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	faults := []func(){
 		restart(faultTime),
 		func() { node.Pause(t); <-time.After(faultTime); node.Resume(t) },
-		func() { through.cut(); <-time.After(faultTime); through.mend() },
+		func() {
+			for _, l := range lines {
+				l.cut()
+				defer l.mend()
+			}
+			<-time.After(faultTime)
+		},
 		func() {
 			operate("tenant", "suspend", "dev")
 			<-time.After(faultTime)
@@ -130,8 +137,9 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 		for job, times := range after.Done {
 			require.True(t, times == 1 || stale[job], "%s has done the job %s %d times, and its receipt had not ended", name, job, times)
 		}
-		t.Logf("%s: %d jobs after %d faults, %d with ended receipts; memory %d KiB, was %d; %d workers, were %d",
-			name, jobs, number, len(stale), after.MemoryBytes>>10, before[name].MemoryBytes>>10, after.Workers, before[name].Workers)
+		t.Logf("%s: %d jobs after %d faults, %d with ended receipts; memory %d KiB, was %d; %d workers, were %d; %d connections",
+			name, jobs, number, len(stale), after.MemoryBytes>>10, before[name].MemoryBytes>>10, after.Workers, before[name].Workers,
+			lines[name].opened.Load())
 		const jobBytes, spareBytes = 300, 4 << 20 // what is kept here of each job, and what may come and go
 		require.Less(t, after.MemoryBytes, before[name].MemoryBytes+uint64(jobs*jobBytes)+spareBytes)
 		require.Less(t, after.Workers, before[name].Workers+20)
