@@ -82,10 +82,12 @@ func (n *pipeNetwork) dial(context.Context, string, string) (net.Conn, error) {
 }
 
 func (n *pipeNetwork) count(_ net.Conn, state http.ConnState) {
-	if state == http.StateNew {
+	switch state {
+	case http.StateNew:
 		n.open.Add(1)
-	} else if state == http.StateClosed {
+	case http.StateClosed:
 		n.open.Add(-1)
+	default:
 	}
 }
 
