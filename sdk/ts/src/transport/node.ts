@@ -9,6 +9,7 @@ import type { OpenStreams } from "../gathering.js";
 import type { Awaiting } from "../loss.js";
 import { Pipelines } from "../pipeline.js";
 import { Waits } from "../waits.js";
+import { Sessions } from "./sessions.js";
 
 /** shared says that a signal is listened to by many calls at once, which Node takes for a leak. */
 export function shared(signal: AbortSignal): void {
@@ -34,14 +35,8 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], aside
       return call(old); // nothing was understood of the call
     }
   };
-  // A connection that is dead without a word is noticed after 15 s at most.
-  const http2 = createConnectTransport({
-    ...options,
-    httpVersion: "2",
-    pingIntervalMs: 10_000,
-    pingTimeoutMs: 5000,
-    ...(aside && { nodeOptions: { createConnection: connectAside } }),
-  });
+  const sessionManager = new Sessions(baseUrl, aside ? { createConnection: connectAside } : undefined);
+  const http2 = createConnectTransport({ ...options, httpVersion: "2", sessionManager });
   return {
     unary: (...call) => inTurn((transport) => transport.unary(...call)),
     stream: (method, ...call) =>

@@ -1,0 +1,82 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect, createServer, type ServerHttp2Stream } from "node:http2";
+import type { AddressInfo, Socket } from "node:net";
+import { it, type TestContext } from "node:test";
+import { queryObjects } from "node:v8";
+import { ConnectError } from "@connectrpc/connect";
+import { FlotillaError } from "@flotilla/client";
+import { KVService } from "../dist/gen/flotilla/v1/kv_pb.js";
+import { newTransport } from "../dist/transport/node.js";
+
+/** serve starts an HTTP/2 server, and returns the connections that it has accepted and a way to call it. */
+async function serve(t: TestContext, handle: (stream: ServerHttp2Stream, socket: Socket) => void) {
+  const sockets: Socket[] = [];
+  const server = createServer();
+  server.on("connection", (socket) => sockets.push(socket));
+  server.on("stream", (stream) =>
+    handle(
+      stream.on("error", () => {}),
+      sockets.at(-1) as Socket,
+    ),
+  );
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => {
+    server.close();
+    for (const socket of sockets) {
+      socket.destroy();
+    }
+  });
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const transport = newTransport(url, []);
+  return { url, sockets, call: () => transport.unary(KVService.method.batch, undefined, undefined, undefined, {}) };
+}
+
+function answer(stream: ServerHttp2Stream, whole = true): void {
+  stream.respond({ ":status": 200, "content-type": "application/proto" });
+  stream.resume();
+  if (whole) {
+    stream.end();
+  }
+}
+
+it("keeps no connection in memory that closed after the server announced its end", async (t) => {
+  const { url, call } = await serve(t, (stream, socket) => {
+    stream.session?.goaway();
+    answer(stream, false); // an answer, so that this is not an outage
+    stream.session?.ping(() => socket.destroy());
+  });
+  const sample = connect(url); // its class is not exported
+  await once(sample, "connect");
+  sample.destroy();
+  for (let i = 0; i < 30; i++) {
+    await call().catch(() => {}); // it is cut off
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  const held = queryObjects(sample.constructor, { format: "count" });
+  assert.ok(held < 5, `${held} connections are in memory`);
+  await call().catch(() => {}); // the transport is in use until here
+});
+
+it("opens few connections during an outage, and finds the server within a second", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  let down = true;
+  const { sockets, call } = await serve(t, (stream, socket) => (down ? socket.resetAndDestroy() : answer(stream)));
+  for (; now < 60_000; now += 50) {
+    const opened = sockets.length;
+    const { cause } = await call().then(() => assert.fail("it succeeded"), ConnectError.from);
+    const notSent = cause instanceof FlotillaError && cause.reason === "UNREACHABLE" && !cause.outcomeUnknown;
+    assert.equal(notSent, sockets.length === opened, "only what was sent may have changed something");
+  }
+  // The shortest pauses allow 20 in the first second, 47 up to the tenth and 100 after it. Without pauses there are 1,200.
+  assert.ok(sockets.length < 170, `${sockets.length} connections were opened`);
+  down = false;
+  now += 1000;
+  await call();
+
+  down = true;
+  await assert.rejects(call());
+  down = false;
+  await call(); // a new outage begins without pauses
+});
