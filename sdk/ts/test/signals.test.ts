@@ -8,6 +8,9 @@ import { client } from "./node.js";
 setFlagsFromString("--expose-gc");
 const gc: () => void = runInNewContext("gc");
 
+/** How many calls are measured. `FLOTILLA_CALLS=1000000` finds smaller leaks, and takes longer. */
+const measured = Number(process.env["FLOTILLA_CALLS"] ?? 40_000);
+
 /** heap is how much memory is used, without what nobody needs. */
 async function heap(): Promise<number> {
   for (let i = 0; i < 3; i++) {
@@ -17,7 +20,7 @@ async function heap(): Promise<number> {
   return process.memoryUsage().heapUsed;
 }
 
-it("keeps nothing of the calls that one signal could have ended", async () => {
+it("keeps nothing of the calls that one signal could have ended", async (t) => {
   const { signal } = new AbortController();
   const calls = async (count: number) => {
     for (let i = 0; i < count; i += 1000) {
@@ -26,8 +29,9 @@ it("keeps nothing of the calls that one signal could have ended", async () => {
   };
   await calls(20_000);
   const before = await heap();
-  await calls(40_000);
+  await calls(measured);
   const more = (await heap()) - before;
+  t.diagnostic(`the heap had ${before} bytes, and ${more} more after ${measured} calls`);
   assert.ok(more < 40_000 * 20, `there are ${more} bytes more`);
 });
 
