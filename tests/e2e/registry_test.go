@@ -203,6 +203,10 @@ func TestServiceRegister(t *testing.T) {
 	until(t, ns.Registry, "web", listed(1, flotilla.HealthPassing))
 	require.NoError(t, os.Remove(works))
 	until(t, ns.Registry, "web", listed(1, flotilla.HealthCritical))
+	require.Eventually(t, func() bool { // it has set its trap
+		_, err := os.Stat(filepath.Join(node.Home.Dir, "started"))
+		return err == nil
+	}, time.Minute, 10*time.Millisecond)
 	require.Equal(t, 7, began.End(t), "the command had the signal, and its status is told")
 	until(t, ns.Registry, "web", listed(0, 0))
 
