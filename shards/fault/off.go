@@ -12,3 +12,6 @@ func StaleReads() bool { return false }
 
 // UnfencedPuts is whether puts are written as if they had no fence.
 func UnfencedPuts() bool { return false }
+
+// BeforeSync waits for as long as a sync of the disk is late.
+func BeforeSync() {}

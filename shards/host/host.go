@@ -21,6 +21,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/raftlog"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -99,7 +100,11 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	})
 	h.entrance = &gate{TransportFactory: h.cfg.Transport, heartbeats: h.heartbeats, streams: h.streams, refuses: h.refuses}
 	h.entrance.takeovers.lasts = electionTicks * h.cfg.RTT / 2
-	node, err := dragonboat.NewNodeHost(h.nodeConfig(h.entrance))
+	logs, err := raftlog.Factory(cfg.Dir, log)
+	if err != nil {
+		return nil, fmt.Errorf("look at the Raft logs: %w", err)
+	}
+	node, err := dragonboat.NewNodeHost(h.nodeConfig(h.entrance, logs))
 	if err != nil {
 		return nil, fmt.Errorf("start the Raft engine: %w", err)
 	}
@@ -118,11 +123,11 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	return h, nil
 }
 
-func (h *Host) nodeConfig(transport config.TransportFactory) config.NodeHostConfig {
+func (h *Host) nodeConfig(transport config.TransportFactory, logStore config.LogDBFactory) config.NodeHostConfig {
 	logs := config.GetSmallMemLogDBConfig()
 	logs.Shards = h.cfg.LogStores
-	// Entries are dropped soon after they are applied, so larger buffers would
-	// hold memory and little else.
+	// This is for the library's own store. Entries are dropped soon after they are
+	// applied, so larger buffers would hold memory and little else.
 	logs.KVWriteBufferSize = 8 << 20
 	return config.NodeHostConfig{
 		NodeHostID:     h.cfg.NodeID,
@@ -137,7 +142,7 @@ func (h *Host) nodeConfig(transport config.TransportFactory) config.NodeHostConf
 			NodeRegistryFactory: h.registry,
 			TransportFactory:    transport,
 			LogDB:               logs,
-			FS:                  logDisk(),
+			LogDBFactory:        logStore,
 			Engine: config.EngineConfig{
 				ExecShards: h.cfg.LogStores, CommitShards: 4, ApplyShards: 4,
 				SnapshotShards: snapshotWorkers, CloseShards: 2,

@@ -1,0 +1,185 @@
+package raftlog
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+)
+
+// sectorBytes is what a disk writes whole, or not at all.
+const sectorBytes = 512
+
+// memory is a directory that knows what was synced.
+type memory struct {
+	mu sync.Mutex
+	// names are the present ones, and history how they were since the last sync, which is its first.
+	names   map[string]*memoryFile
+	history []map[string]*memoryFile
+	syncs   int // of files
+	// before is called, with the lock, ahead of each change. If it fails the change is not made.
+	before func(what string) error
+}
+
+type memoryFile struct {
+	dir             *memory
+	present, synced []byte
+}
+
+func newMemory() *memory {
+	return &memory{names: map[string]*memoryFile{}, history: []map[string]*memoryFile{{}}}
+}
+
+func (m *memory) change(what string, do func()) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.before != nil {
+		if err := m.before(what); err != nil {
+			return err
+		}
+	}
+	do()
+	return nil
+}
+
+func (m *memory) setBefore(before func(what string) error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.before = before
+}
+
+// afterCrash returns what may be on the disk after its power has failed: any of the sectors that were not synced. Without
+// random numbers it is what a process leaves that is killed. It needs the lock.
+func (m *memory) afterCrash(random *rand.Rand) *memory {
+	after := newMemory()
+	copies := map[*memoryFile]*memoryFile{}
+	copyOf := func(names map[string]*memoryFile) map[string]*memoryFile {
+		copied := map[string]*memoryFile{}
+		for _, name := range slices.Sorted(maps.Keys(names)) {
+			f := names[name]
+			if copies[f] == nil {
+				copies[f] = &memoryFile{dir: after, present: bytes.Clone(f.present), synced: bytes.Clone(f.synced)}
+				copies[f].lose(random)
+			}
+			copied[name] = copies[f]
+		}
+		return copied
+	}
+	history := m.history
+	if random != nil {
+		history = history[random.IntN(len(history)):][:1]
+	}
+	after.history = nil
+	for _, names := range history {
+		after.history = append(after.history, copyOf(names))
+	}
+	after.names = maps.Clone(after.history[len(after.history)-1])
+	return after
+}
+
+func (f *memoryFile) lose(random *rand.Rand) {
+	if random == nil {
+		return
+	}
+	kept := random.Float64() * 1.2 // sometimes all
+	for at := 0; at < len(f.present); at += sectorBytes {
+		if random.Float64() > kept {
+			clear(f.present[at : at+sectorBytes])
+			copy(f.present[at:at+sectorBytes], f.synced[min(at, len(f.synced)):])
+		}
+	}
+	if random.IntN(2) == 0 {
+		f.present = f.present[:len(f.synced)]
+	}
+	f.synced = bytes.Clone(f.present)
+}
+
+func (m *memory) crash(random *rand.Rand) *memory {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.afterCrash(random)
+}
+
+func (m *memory) bytes() (sum int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, f := range m.names {
+		sum += len(f.present)
+	}
+	return sum
+}
+
+func (m *memory) syncCount() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.syncs
+}
+
+func (m *memory) list() ([]string, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Sorted(maps.Keys(m.names)), nil
+}
+
+func (m *memory) open(name string) (f file, size int64, err error) {
+	err = m.change("open", func() {
+		if m.names[name] == nil {
+			m.names[name] = &memoryFile{dir: m}
+			m.history = append(m.history, maps.Clone(m.names))
+		}
+		f, size = m.names[name], int64(len(m.names[name].present))
+	})
+	return f, size, err
+}
+
+func (m *memory) rename(from, to string) error {
+	var missing error
+	err := m.change("rename", func() {
+		f := m.names[from]
+		if f == nil {
+			missing = fs.ErrNotExist
+			return
+		}
+		if delete(m.names, from); to != "" {
+			m.names[to] = f
+		}
+		m.history = append(m.history, maps.Clone(m.names))
+	})
+	return errors.Join(err, missing)
+}
+
+func (m *memory) remove(name string) error { return m.rename(name, "") }
+
+func (m *memory) sync() error {
+	return m.change("sync names", func() { m.history = m.history[len(m.history)-1:] })
+}
+
+func (f *memoryFile) ReadAt(b []byte, offset int64) (int, error) {
+	f.dir.mu.Lock()
+	defer f.dir.mu.Unlock()
+	n := copy(b, f.present[min(int(offset), len(f.present)):])
+	if n < len(b) {
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+func (f *memoryFile) WriteAt(b []byte, offset int64) (int, error) {
+	return len(b), f.dir.change("write", func() {
+		f.present = append(f.present, make([]byte, max(0, int(offset)+len(b)-len(f.present)))...)
+		copy(f.present[offset:], b)
+	})
+}
+
+func (f *memoryFile) sync() error {
+	return f.dir.change("sync", func() {
+		f.synced = append(f.synced[:0], f.present...)
+		f.dir.syncs++
+	})
+}
+
+func (*memoryFile) Close() error { return nil }

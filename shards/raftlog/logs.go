@@ -1,0 +1,194 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// The library notes the name and the format in its directory, and refuses a store with others.
+const (
+	name   = "flotilla-segments"
+	format = 1
+)
+
+// Factory returns what opens the logs in the library's directory. It is nil, which stands for the library's own store,
+// where a former version has begun one: the library offers no way to read that out.
+func Factory(dir string, log *slog.Logger) (config.LogDBFactory, error) {
+	// Below it are a directory for the host, and one for the deployment.
+	former, err := fs.Glob(os.DirFS(dir), "*/*/logdb-0")
+	if err != nil || len(former) > 0 {
+		return nil, err
+	}
+	return factory{log}, nil
+}
+
+type factory struct{ log *slog.Logger }
+
+// Name implements config.LogDBFactory.
+func (factory) Name() string { return name }
+
+// Create implements config.LogDBFactory.
+func (f factory) Create(cfg config.NodeHostConfig, _ config.LogDBCallback, dirs, _ []string) (raftio.ILogDB, error) {
+	var all logs
+	for i := range cfg.Expert.LogDB.Shards {
+		dir, err := makeDirectory(filepath.Join(dirs[0], fmt.Sprintf("log-%d", i)))
+		if err != nil {
+			return nil, errors.Join(err, all.Close())
+		}
+		s, err := openStore(dir, usualSizes(), f.log)
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("%s: %w", dir, err), all.Close())
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+// logs are the stores of a node. Shards are divided among them as among the library's threads.
+type logs []*store
+
+var _ raftio.ILogDB = logs(nil)
+
+func (l logs) of(shard uint64) *store { return l[shard%uint64(len(l))] }
+
+// Name implements raftio.ILogDB.
+func (logs) Name() string { return name }
+
+// BinaryFormat implements raftio.ILogDB.
+func (logs) BinaryFormat() uint32 { return format }
+
+// Close implements raftio.ILogDB.
+func (l logs) Close() (err error) {
+	for _, s := range l {
+		err = errors.Join(err, s.close())
+	}
+	return err
+}
+
+// ListNodeInfo implements raftio.ILogDB.
+func (l logs) ListNodeInfo() (list []raftio.NodeInfo, _ error) {
+	for _, s := range l {
+		s.mu.RLock()
+		for id, r := range s.index.replicas {
+			if r.bootstrap != nil {
+				list = append(list, raftio.GetNodeInfo(id.shard, id.replica))
+			}
+		}
+		s.mu.RUnlock()
+	}
+	return list, nil
+}
+
+// SaveBootstrapInfo implements raftio.ILogDB.
+func (l logs) SaveBootstrapInfo(shard, replica uint64, bootstrap raftpb.Bootstrap) error {
+	s := l.of(shard)
+	return s.change(func() { s.batch.add(kindBootstrap, replicaID{shard, replica}, raftpb.MustMarshal(&bootstrap)) })
+}
+
+// GetBootstrapInfo implements raftio.ILogDB.
+func (l logs) GetBootstrapInfo(shard, replica uint64) (bootstrap raftpb.Bootstrap, err error) {
+	r := l.of(shard).replica(replicaID{shard, replica})
+	if r.bootstrap == nil {
+		return bootstrap, raftio.ErrNoBootstrapInfo
+	}
+	err = bootstrap.Unmarshal(r.bootstrap)
+	return bootstrap, err
+}
+
+// SaveRaftState implements raftio.ILogDB.
+func (l logs) SaveRaftState(updates []raftpb.Update, _ uint64) error {
+	for len(updates) > 0 { // those of one thread are of one store
+		s := l.of(updates[0].ShardID)
+		n := slices.IndexFunc(updates, func(u raftpb.Update) bool { return l.of(u.ShardID) != s })
+		if n < 0 {
+			n = len(updates)
+		}
+		if err := s.save(updates[:n]); err != nil {
+			return err
+		}
+		updates = updates[n:]
+	}
+	return nil
+}
+
+// IterateEntries implements raftio.ILogDB.
+func (l logs) IterateEntries(entries []raftpb.Entry, size, shard, replica, low, high, sizeMax uint64) ([]raftpb.Entry, uint64, error) {
+	return l.of(shard).entries(entries, size, replicaID{shard, replica}, low, high, sizeMax)
+}
+
+// ReadRaftState implements raftio.ILogDB.
+func (l logs) ReadRaftState(shard, replica, snapshotIndex uint64) (raftio.RaftState, error) {
+	r := l.of(shard).replica(replicaID{shard, replica})
+	if raftpb.IsEmptyState(r.state) {
+		return raftio.RaftState{}, raftio.ErrNoSavedLog
+	}
+	state := raftio.RaftState{State: r.state, FirstIndex: snapshotIndex}
+	// Entries are applied, and so get into snapshots, before it is saved that they are committed.
+	state.State.Commit = max(r.state.Commit, snapshotIndex)
+	if r.end() > snapshotIndex+1 {
+		state.FirstIndex = max(r.first, snapshotIndex)
+		state.EntryCount = r.end() - state.FirstIndex
+	}
+	return state, nil
+}
+
+// RemoveEntriesTo implements raftio.ILogDB.
+func (l logs) RemoveEntriesTo(shard, replica, index uint64) error {
+	s := l.of(shard)
+	return s.change(func() { s.batch.add(kindDropped, replicaID{shard, replica}, nil, index) })
+}
+
+// CompactEntriesTo implements raftio.ILogDB. The tidier gives room back without being asked.
+func (logs) CompactEntriesTo(_, _, _ uint64) (<-chan struct{}, error) {
+	done := make(chan struct{})
+	close(done)
+	return done, nil
+}
+
+// SaveSnapshots implements raftio.ILogDB.
+func (l logs) SaveSnapshots(updates []raftpb.Update) error {
+	for i := range updates {
+		u := &updates[i]
+		s, id := l.of(u.ShardID), replicaID{u.ShardID, u.ReplicaID}
+		err := s.change(func() {
+			if u.Snapshot.Index > s.index.of(id).snapshotIndex {
+				s.addSnapshot(id, &u.Snapshot)
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// GetSnapshot implements raftio.ILogDB.
+func (l logs) GetSnapshot(shard, replica uint64) (snapshot raftpb.Snapshot, err error) {
+	if r := l.of(shard).replica(replicaID{shard, replica}); r.snapshot != nil {
+		err = snapshot.Unmarshal(r.snapshot)
+	}
+	return snapshot, err
+}
+
+// RemoveNodeData implements raftio.ILogDB.
+func (l logs) RemoveNodeData(shard, replica uint64) error {
+	s, id := l.of(shard), replicaID{shard, replica}
+	return s.change(func() {
+		s.batch.add(kindRemoved, id, nil)
+		delete(s.changes, id)
+	})
+}
+
+// ImportSnapshot implements raftio.ILogDB. It is for the library's tool that repairs a lost quorum, which host.StandIn replaces.
+func (logs) ImportSnapshot(raftpb.Snapshot, uint64) error {
+	return fmt.Errorf("import a snapshot into the Raft log: %w", errors.ErrUnsupported)
+}

@@ -1,0 +1,71 @@
+package raftlog
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+)
+
+// A segment is a file of batches. Its name has its number and its salt.
+type segment struct {
+	number uint32
+	salt   uint64
+	file
+	// size is that of the file, which may be more than was written in this use of it.
+	size int64
+}
+
+const segmentNameFormat = "%010d-%016x.log"
+
+func (g *segment) name() string { return fmt.Sprintf(segmentNameFormat, g.number, g.salt) }
+
+// parseSegmentName returns the segment of a name, not yet opened; ok is false for other files.
+func parseSegmentName(name string) (g *segment, ok bool) {
+	g = new(segment)
+	_, err := fmt.Sscanf(name, segmentNameFormat, &g.number, &g.salt)
+	return g, err == nil && g.name() == name
+}
+
+// newSegment makes one that has no batch, of a file that was given up if there is one. Its name is not durable yet.
+func newSegment(dir directory, number uint32, spare *segment) (g *segment, err error) {
+	var salt [8]byte
+	rand.Read(salt[:]) // it never fails
+	g = &segment{number: number, salt: binary.LittleEndian.Uint64(salt[:])}
+	if spare == nil {
+		g.file, g.size, err = dir.open(g.name())
+		return g, err
+	}
+	g.file, g.size = spare.file, spare.size
+	if err := dir.rename(spare.name(), g.name()); err != nil {
+		return nil, errors.Join(err, spare.Close())
+	}
+	return g, nil
+}
+
+// read fills a buffer from an offset on.
+func (g *segment) read(buffer []byte, offset int64) error {
+	if n, err := g.ReadAt(buffer, offset); n < len(buffer) {
+		return fmt.Errorf("read %s: %w", g.name(), err)
+	}
+	return nil
+}
+
+// write writes a batch at an offset, and returns where the next one belongs. If the file grows, it does by grow bytes at least.
+func (g *segment) write(b *batch, offset, grow int64) (next int64, err error) {
+	size := wholeBlocks(int64(len(b.bytes)))
+	if next = offset + size; next > math.MaxUint32 {
+		return 0, fmt.Errorf("write %s: %d bytes more would make it larger than 4 GiB", g.name(), size)
+	}
+	if next > g.size {
+		size = max(size, grow)
+	}
+	if _, err := g.WriteAt(b.seal(g.salt, size), offset); err != nil {
+		return 0, err
+	}
+	g.size = max(g.size, offset+size)
+	return next, nil
+}
+
+func (g *segment) remove(dir directory) error { return errors.Join(g.Close(), dir.remove(g.name())) }

@@ -1,0 +1,242 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// sizes are in bytes, and multiples of blockBytes.
+type sizes struct {
+	// segment is from where on one is sealed. A start reads one whole.
+	segment int64
+	// grow is by how much a file grows at least: of many small batches only one has to wait for the journal.
+	grow int64
+	// move is how much the tidier moves at once, for which writers wait.
+	move int64
+}
+
+func usualSizes() sizes { return sizes{segment: 16 << 20, grow: 256 << 10, move: 256 << 10} }
+
+// A store has the logs of the replicas that share its syncs. Safe for concurrent use.
+type store struct {
+	dir   directory
+	log   *slog.Logger
+	sizes sizes
+
+	// writing is held from putting a batch together until it is applied. Lock order: writing, then mu.
+	writing sync.Mutex
+	batch   batch
+	// active is written to at tail, until that reaches full and next is there.
+	active, next *segment
+	tail, full   int64
+	// unsynced are the replicas whose commit index is not durable.
+	unsynced map[replicaID]struct{}
+	// changes has the index of each replica's last entry that may change the members of its group.
+	changes map[replicaID]uint64
+	// failed is why nothing more is written: what a failed sync has lost is not known.
+	failed error
+
+	// mu guards what follows. The index changes under both locks, so either is enough to read it. Readers hold mu
+	// while they read a segment.
+	mu       sync.RWMutex
+	index    index
+	segments map[uint32]*segment // the sealed ones, and the active one
+
+	tidier
+}
+
+var errClosed = errors.New("the Raft log is closed")
+
+// save stores what replicas have to remember before they go on.
+func (s *store) save(updates []raftpb.Update) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.begin()
+	changed, durable := false, false
+	for i := range updates {
+		u := &updates[i]
+		id := replicaID{u.ShardID, u.ReplicaID}
+		r := s.index.of(id)
+		if !raftpb.IsEmptyState(u.State) && !raftpb.IsStateEqual(u.State, r.state) {
+			s.batch.addState(id, u.State)
+			s.unsynced[id], changed = struct{}{}, true
+			// Who forgets that members have changed might count a quorum of those before.
+			durable = durable || u.Term != r.state.Term || u.Vote != r.state.Vote || r.state.Commit < s.changes[id]
+		}
+		first, end := r.first, r.end()
+		if u.Snapshot.Index > r.snapshotIndex { // the leader's, which replaces the log
+			first, end, durable = u.Snapshot.Index+1, u.Snapshot.Index+1, true
+			s.addSnapshot(id, &u.Snapshot)
+			s.batch.addPlaces(id, first, nil)
+			s.wakeTidier()
+		}
+		for j := range u.EntriesToSave {
+			entry := &u.EntriesToSave[j]
+			if entry.Index < first || entry.Index > end { // written, it would keep the log from being opened
+				return fmt.Errorf("entry %d does not fit the log of shard %d, which is from %d to %d", entry.Index, id.shard, first, end-1)
+			}
+			if entry.Type == raftpb.ConfigChangeEntry {
+				s.changes[id] = entry.Index
+			}
+			s.batch.addEntry(id, entry)
+			end, durable = entry.Index+1, true
+		}
+	}
+	if !changed && !durable {
+		return nil
+	}
+	return s.write(durable)
+}
+
+func (s *store) addSnapshot(id replicaID, snapshot *raftpb.Snapshot) {
+	s.batch.add(kindSnapshot, id, raftpb.MustMarshal(snapshot), snapshot.Index)
+}
+
+// change makes durable what add adds to the batch, and has the tidier look at what is left.
+func (s *store) change(add func()) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	defer s.wakeTidier()
+	s.begin()
+	if add(); len(s.batch.records()) == 0 {
+		return nil
+	}
+	return s.write(true)
+}
+
+// begin begins a batch with what the one that it overwrites has said.
+func (s *store) begin() {
+	s.batch.reset()
+	for id := range s.unsynced {
+		s.batch.addState(id, s.index.of(id).state)
+	}
+}
+
+// write writes the batch and applies it. One that need not be durable is overwritten by the next.
+func (s *store) write(durable bool) error {
+	if s.failed != nil {
+		return s.failed
+	}
+	if s.tail >= s.full && s.next != nil {
+		if err := s.rotate(); err != nil {
+			return fmt.Errorf("begin a segment of the Raft log: %w", err)
+		}
+	}
+	at := s.tail
+	next, err := s.active.write(&s.batch, at, s.sizes.grow)
+	if err != nil {
+		return fmt.Errorf("write the Raft log: %w", err)
+	}
+	if durable {
+		if err := s.synced(s.active.sync()); err != nil {
+			return err
+		}
+		s.tail = next
+		clear(s.unsynced)
+	}
+	if s.needsNext() {
+		s.wakeTidier()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed = s.index.apply(s.batch.records(), s.active.number, at)
+	return s.failed
+}
+
+// synced notes how a sync ended. It needs writing.
+func (s *store) synced(err error) error {
+	if err != nil {
+		s.failed = fmt.Errorf("sync the Raft log: %w", err)
+	}
+	return s.failed
+}
+
+// needsNext reports whether it is time to make the next segment ready: a node that rests has none.
+func (s *store) needsNext() bool { return s.next == nil && s.tail >= s.full/2 }
+
+// checkpointShare is how many times its checkpoint a segment holds at least.
+const checkpointShare = 8
+
+// rotate seals the active segment and begins the next.
+func (s *store) rotate() error {
+	var checkpoint batch
+	checkpoint.reset()
+	s.index.checkpoint(&checkpoint)
+	tail, err := s.next.write(&checkpoint, 0, s.sizes.grow)
+	if err != nil {
+		return err
+	}
+	if err := s.synced(s.next.sync()); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.segments[s.next.number] = s.next
+	s.active, s.next = s.next, nil
+	s.tail, s.full = tail, max(s.sizes.segment, checkpointShare*tail)
+	s.wakeTidier()
+	return nil
+}
+
+// entries appends a replica's entries from low up to high, until their size with those before is more than sizeMax.
+// It appends none if low is not there.
+func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, high, sizeMax uint64) ([]raftpb.Entry, uint64, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	r := s.index.of(id)
+	if low < r.first {
+		return entries, size, nil
+	}
+	var stored []byte
+	for at := low; at < min(high, r.end()); at++ {
+		p := r.places[at-r.first]
+		g := s.segments[p.segment]
+		stored = slices.Grow(stored[:0], int(p.size))[:p.size]
+		if err := g.read(stored, int64(p.offset)); err != nil {
+			return nil, 0, err
+		}
+		var entry raftpb.Entry // Unmarshal copies its command
+		if !isWhole(stored) || entry.Unmarshal(stored[checksumBytes:]) != nil || entry.Index != at {
+			return nil, 0, &DamagedError{File: g.name(), Reason: fmt.Sprintf("entry %d of shard %d is not as it was written", at, id.shard)}
+		}
+		entries = append(entries, entry)
+		if size += uint64(entry.SizeUpperLimit()); size > sizeMax {
+			break
+		}
+	}
+	return entries, size, nil
+}
+
+// replica returns what is known of one. Its places are good for their number only.
+func (s *store) replica(id replicaID) replica {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return *s.index.of(id)
+}
+
+// close makes all durable, and closes the files.
+func (s *store) close() error {
+	s.stopTidier()
+	err := s.change(func() {})
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.failed = errClosed
+	return errors.Join(err, s.closeFiles())
+}
+
+func (s *store) closeFiles() (err error) {
+	for _, g := range s.segments {
+		err = errors.Join(err, g.Close())
+	}
+	for _, g := range append(s.spares, s.next) {
+		if g != nil {
+			err = errors.Join(err, g.Close())
+		}
+	}
+	return err
+}

@@ -1,0 +1,173 @@
+package raftlog
+
+import (
+	"errors"
+	"time"
+)
+
+// tidier is the goroutine that does to files what writers should not wait for. It makes the next segment ready, gives
+// up those that are not needed, and moves entries out of those that are less than half needed: a replica that rests
+// would hold on to each segment in which it has one. So sealed segments take at most twice what their entries do.
+type tidier struct {
+	wake, quit, done chan struct{}
+	// spares are files that were given up, and prepared is when a segment was last made ready. They are the goroutine's own.
+	spares   []*segment
+	prepared time.Time
+}
+
+const (
+	// sparesMax is enough for what a busy shard drops of its log at once.
+	sparesMax = 16
+	// spareLife is for how long spares are kept after one was last needed.
+	spareLife = 10 * time.Second
+	// retryAfter is the pause after a failure.
+	retryAfter = time.Second
+)
+
+func newTidier() tidier {
+	return tidier{wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{})}
+}
+
+func (s *store) startTidier() {
+	s.wakeTidier()
+	go s.tidy()
+}
+
+func (t *tidier) wakeTidier() {
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (t *tidier) stopTidier() {
+	close(t.quit)
+	<-t.done
+}
+
+func (s *store) tidy() {
+	defer close(s.done)
+	wake, later := s.wake, (<-chan time.Time)(nil)
+	for {
+		select {
+		case <-s.quit:
+			return
+		case <-wake:
+		case <-later:
+		}
+		wake, later = s.wake, nil
+		if err := s.tidyOnce(); err != nil {
+			s.log.Warn("files of the Raft log are not tidied: tried again", "err", err)
+			wake, later = nil, time.After(retryAfter)
+		} else if len(s.spares) > 0 {
+			later = time.After(spareLife - time.Since(s.prepared))
+		}
+	}
+}
+
+// tidyOnce does a step of each kind, and wakes the tidier again if there may be more.
+func (s *store) tidyOnce() error {
+	s.writing.Lock()
+	s.mu.Lock()
+	var sparse *segment
+	for number, g := range s.segments {
+		switch needed := s.index.needed[number]; {
+		case g == s.active:
+		case needed == 0: // J3
+			delete(s.segments, number)
+			s.spares = append(s.spares, g)
+		case 2*needed < g.size && (sparse == nil || number < sparse.number):
+			sparse = g
+		}
+	}
+	needsNext, number := s.needsNext(), s.active.number+1
+	s.mu.Unlock()
+	s.writing.Unlock()
+
+	var errs []error
+	if needsNext {
+		errs = append(errs, s.prepareNext(number))
+		s.prepared = time.Now()
+	}
+	errs = append(errs, s.removeSpare())
+	if sparse != nil {
+		errs = append(errs, s.moveFrom(sparse))
+	}
+	return errors.Join(errs...)
+}
+
+// prepareNext makes the segment ready that follows the active one.
+func (s *store) prepareNext(number uint32) error {
+	var spare *segment
+	if n := len(s.spares); n > 0 && s.fits(s.spares[n-1]) {
+		spare, s.spares = s.spares[n-1], s.spares[:n-1]
+	}
+	next, err := newSegment(s.dir, number, spare)
+	if err != nil {
+		return err
+	}
+	err = s.dir.sync()
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.next = next
+	return s.synced(err)
+}
+
+// fits reports whether a file is about as large as a segment: a single batch can make one much larger.
+func (s *store) fits(g *segment) bool { return g.size <= 2*s.sizes.segment }
+
+// removeSpare removes one that is not worth keeping.
+func (s *store) removeSpare() error {
+	for i, g := range s.spares {
+		if len(s.spares) > sparesMax || !s.fits(g) || time.Since(s.prepared) >= spareLife {
+			s.spares = append(s.spares[:i], s.spares[i+1:]...)
+			s.wakeTidier()
+			return g.remove(s.dir)
+		}
+	}
+	return nil
+}
+
+// moved is an entry on its way out of a segment.
+type moved struct {
+	id     replicaID
+	index  uint64
+	from   place
+	stored []byte
+}
+
+// moveFrom moves some entries of a sealed segment to the active one. Damaged ones stay so: they may never be read.
+func (s *store) moveFrom(g *segment) error {
+	entries := s.someOf(g)
+	for _, e := range entries {
+		if err := g.read(e.stored, int64(e.from.offset)); err != nil { // only the tidier gives it up
+			return err
+		}
+	}
+	return s.change(func() {
+		for _, e := range entries {
+			if r := s.index.of(e.id); e.index >= r.first && e.index < r.end() && r.places[e.index-r.first] == e.from {
+				s.batch.add(kindMoved, e.id, e.stored, e.index)
+			}
+		}
+	})
+}
+
+// someOf returns entries that lie in a segment, as many as are moved at once, with room for their bytes.
+func (s *store) someOf(g *segment) (entries []moved) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	var bytes int64
+	for id, r := range s.index.replicas {
+		for i, p := range r.places {
+			if p.segment != g.number {
+				continue
+			}
+			entries = append(entries, moved{id, r.first + uint64(i), p, make([]byte, p.size)})
+			if bytes += int64(p.size); bytes >= s.sizes.move {
+				return entries
+			}
+		}
+	}
+	return entries
+}
