@@ -42,6 +42,9 @@ type Batch struct {
 	// before it was indexed: the overlay shares its bytes.
 	writes, plain *pebble.Batch
 	indexed       bool
+	// events are written and deleted apart, and join the rest when it is committed or indexed. Pebble's memtable
+	// searches for the place of each key, unless it lies right behind the last one: events then all do.
+	events *pebble.Batch
 
 	committed lookups          // of the committed state; opened when it is needed
 	merged    *pebble.Iterator // over the committed state and the indexed batch, for lookups
@@ -81,6 +84,7 @@ func (sh *Shard) NewBatch() *Batch {
 		b.batchMemory = &batchMemory{overlay: newOverlay(), namespaces: make(map[tenancy.NamespaceID]*namespaceBatch)}
 	}
 	b.writes = sh.store.db.NewBatch(pebble.WithMaxRetainedSizeBytes(batchBytesKept))
+	b.events = sh.store.db.NewBatch(pebble.WithMaxRetainedSizeBytes(batchBytesKept))
 	sh.newest().begun.Add(1)
 	return b
 }
@@ -93,8 +97,11 @@ func (b *Batch) Commit() error {
 		return b.err
 	}
 	b.err = errBatchDone
-	if b.writes.Empty() {
+	if b.Empty() {
 		return nil
+	}
+	if err := b.joinEvents(); err != nil {
+		return err
 	}
 	s := b.shard.store
 	s.newest.write(b.shard.newest(), b.overlay.entries)
@@ -110,6 +117,26 @@ func (b *Batch) Commit() error {
 	if uint64(bytes) >= s.cfg.MemTableBytes/4*3 {
 		return s.flusher.begin() // before Pebble does, which would not drop recents
 	}
+	return nil
+}
+
+// eventWrites is where an event is written or deleted.
+func (b *Batch) eventWrites() *pebble.Batch {
+	if b.indexed {
+		return b.writes
+	}
+	return b.events
+}
+
+// joinEvents puts the events behind the other writes.
+func (b *Batch) joinEvents() error {
+	if b.events.Empty() {
+		return nil
+	}
+	if err := b.writes.Apply(b.events, nil); err != nil {
+		return fmt.Errorf("add events to a batch: %w", err)
+	}
+	b.events.Reset()
 	return nil
 }
 
@@ -134,7 +161,7 @@ func (b *Batch) Close() error {
 	if b.merged != nil {
 		err = errors.Join(err, b.merged.Close())
 	}
-	err = errors.Join(err, b.writes.Close())
+	err = errors.Join(err, b.writes.Close(), b.events.Close())
 	if b.plain != nil {
 		err = errors.Join(err, b.plain.Close())
 	}
@@ -149,14 +176,17 @@ func (b *Batch) Close() error {
 }
 
 // Empty reports whether nothing was written.
-func (b *Batch) Empty() bool { return b.writes == nil || b.writes.Empty() }
+func (b *Batch) Empty() bool { return b.writes == nil || b.writes.Empty() && b.events.Empty() }
 
 // Len is the size of the batch in bytes.
 func (b *Batch) Len() int {
 	if b.writes == nil {
 		return 0
 	}
-	return b.writes.Len()
+	if b.events.Empty() { // it has a header even then
+		return b.writes.Len()
+	}
+	return b.writes.Len() + b.events.Len()
 }
 
 // Namespace is the key space of one namespace, valid as long as the batch.
@@ -255,8 +285,8 @@ func (b *Batch) room(bytes int) error {
 		return b.err
 	case bytes > RowBytesMax:
 		return &TooLargeError{What: "row", Bytes: bytes, BytesMax: RowBytesMax}
-	case b.writes.Len()+bytes > BatchBytesMax:
-		return &TooLargeError{What: "batch", Bytes: b.writes.Len() + bytes, BytesMax: BatchBytesMax}
+	case b.Len()+bytes > BatchBytesMax:
+		return &TooLargeError{What: "batch", Bytes: b.Len() + bytes, BytesMax: BatchBytesMax}
 	}
 	return nil
 }

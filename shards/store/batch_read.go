@@ -32,6 +32,9 @@ func (b *Batch) index() error {
 	if b.indexed {
 		return nil
 	}
+	if err := b.joinEvents(); err != nil {
+		return err
+	}
 	indexed := b.shard.store.db.NewIndexedBatch()
 	if err := indexed.Apply(b.writes, nil); err != nil {
 		return fmt.Errorf("index a batch: %w", err)
@@ -60,7 +63,7 @@ func (b *Batch) openScan(lower, upper []byte) (*pebble.Iterator, error) {
 		return nil, b.err
 	}
 	options := pebble.IterOptions{LowerBound: lower, UpperBound: upper}
-	if b.writes.Empty() { // it need not be indexed for that
+	if b.Empty() { // it need not be indexed for that
 		return b.shard.store.db.NewIter(&options)
 	}
 	if err := b.index(); err != nil {
@@ -121,6 +124,11 @@ func (n *namespaceBatch) Version(key []byte, at mvcc.Revision) (mvcc.Revision, [
 	prefix := b.key[:len(b.key)-versionSuffixBytes]
 	hash := b.hash(prefix)
 	e := b.overlay.find(hash, prefix)
+	if e == nil {
+		if rev, stored, ok := b.committedNewest(hash, prefix, at); ok {
+			return rev, stored, true, nil
+		}
+	}
 	var it *pebble.Iterator
 	var err error
 	if e != nil && (e.deleted || at < e.rev) {
@@ -157,11 +165,16 @@ func (n *namespaceBatch) Remembered(key []byte) (rev mvcc.Revision, stored []byt
 	if e := b.overlay.find(hash, prefix); e != nil {
 		return e.rev, e.value, !e.deleted && e.rev != 0
 	}
+	return b.committedNewest(hash, prefix, math.MaxUint64)
+}
+
+// committedNewest returns the newest version of a key that the batch did not write, if it is in memory and not newer than at.
+func (b *Batch) committedNewest(hash uint64, prefix []byte, at mvcc.Revision) (rev mvcc.Revision, stored []byte, ok bool) {
 	if b.isDropped(prefix) {
 		return 0, nil, false
 	}
 	seen := b.shard.newest().see()
-	return b.shard.store.newest.find(&seen, &b.remembered, hash, prefix, math.MaxUint64)
+	return b.shard.store.newest.find(&seen, &b.remembered, hash, prefix, at)
 }
 
 // Versions implements mvcc.Reader.
@@ -262,10 +275,10 @@ func (b *Batch) forgetWritten() {
 
 // PutEvent implements mvcc.Writer.
 func (n *namespaceBatch) PutEvent(rev mvcc.Revision, sub uint32, key []byte) error {
-	op, err := n.b.set(eventBytes, len(key))
-	if err != nil {
+	if err := n.b.room(eventBytes + len(key)); err != nil {
 		return err
 	}
+	op := n.b.eventWrites().SetDeferred(eventBytes, len(key))
 	appendEvent(op.Key[:0], n.b.shard.number, n.ns, rev, sub)
 	copy(op.Value, key)
 	return op.Finish()
@@ -274,10 +287,10 @@ func (n *namespaceBatch) PutEvent(rev mvcc.Revision, sub uint32, key []byte) err
 // DeleteEvent implements mvcc.Writer.
 func (n *namespaceBatch) DeleteEvent(rev mvcc.Revision, sub uint32) error {
 	n.b.noteGarbage(n.ns, eventBytes)
-	op, err := n.b.delete(eventBytes)
-	if err != nil {
+	if err := n.b.room(eventBytes); err != nil {
 		return err
 	}
+	op := n.b.eventWrites().DeleteDeferred(eventBytes)
 	appendEvent(op.Key[:0], n.b.shard.number, n.ns, rev, sub)
 	return op.Finish()
 }

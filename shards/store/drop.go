@@ -21,6 +21,9 @@ func (b *Batch) DropNamespace(ns tenancy.NamespaceID) error {
 	if err := b.room(len(start) + len(end)); err != nil {
 		return err
 	}
+	if err := b.joinEvents(); err != nil { // which it hides, too
+		return err
+	}
 	if err := b.writes.DeleteRange(start, end, nil); err != nil {
 		return fmt.Errorf("drop namespace %d: %w", ns, err)
 	}

@@ -73,6 +73,19 @@ func TestDroppedNamespaceLeavesNothing(t *testing.T) {
 	}
 }
 
+// A batch holds its events back until it is committed.
+func TestDropHidesTheEventsOfItsBatch(t *testing.T) {
+	t.Parallel()
+	s := openStore(t, testConfig(vfs.NewMem()))
+	commit(t, s.Shard(1), func(b *Batch) {
+		require.NoError(t, b.Namespace(1).PutEvent(2, 0, []byte("before")))
+		require.NoError(t, b.DropNamespace(1))
+		require.NoError(t, b.Namespace(1).PutEvent(3, 0, []byte("after")))
+	})
+	commit(t, s.Shard(2), func(b *Batch) { require.NoError(t, b.Namespace(1).PutEvent(3, 0, []byte("after"))) })
+	require.Equal(t, hashOf(t, s.Shard(2)), hashOf(t, s.Shard(1)))
+}
+
 // What is written to a namespace after it was dropped stays when another one is.
 func TestDropsOfOneBatchAreApart(t *testing.T) {
 	t.Parallel()

@@ -59,7 +59,7 @@ func (s *Store) Metrics() Metrics {
 		FlushFailures:       failures,
 		FlushedBytes:        m.Levels[0].TableBytesFlushed + total.BlobBytesFlushed,
 		Compactions:         m.Compact.Count,
-		CompactedBytes:      total.TableBytesCompacted + total.BlobBytesCompacted,
+		CompactedBytes:      total.TableBytesCompacted + total.BlobBytesCompacted - total.BlobBytesFlushed, // Pebble counts these as both
 		CompactionDebtBytes: m.Compact.EstimatedDebt,
 		ReclaimedBytes:      s.reclaimed.Load(),
 		ReadAmplification:   int(total.Sublevels),

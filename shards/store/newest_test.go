@@ -38,7 +38,7 @@ func (s *seenState) require(t require.TestingT, ns tenancy.NamespaceID, key stri
 	}
 }
 
-// Goal: a view shows its state whatever is remembered of the newest versions. Method: views of several states read
+// Goal: a view, or a batch, shows its state whatever is remembered of the newest versions. Method: views of several states read
 // while batches are open, committed and given up, versions are removed, namespaces are dropped and written again, and a
 // snapshot replaces everything; there is room for a few keys only.
 func TestNewestVersionsAreThoseOfTheView(t *testing.T) {
@@ -83,6 +83,13 @@ func TestNewestVersionsAreThoseOfTheView(t *testing.T) {
 						require.Equal(t, []string{fmt.Sprint(want.Rev), want.Value}, []string{fmt.Sprint(at), string(value)})
 						remembered++
 					}
+				}
+				asked := mvcc.Revision(rapid.Uint64Range(1, uint64(rev)+1).Draw(t, "asked"))
+				found, value, ok, err := b.Namespace(ns).Version([]byte(key), asked)
+				require.NoError(t, err)
+				if want := after.version(ns, key, asked); want != nil || ok {
+					require.NotNil(t, want)
+					require.Equal(t, []string{fmt.Sprint(want.Rev), want.Value}, []string{fmt.Sprint(found), string(value)})
 				}
 				switch rapid.SampledFrom([]string{"put", "put", "put", "remove", "store", "drop"}).Draw(t, "operation") {
 				case "put":

@@ -42,7 +42,7 @@ const (
 // options returns Pebble's options, with all defaults filled in.
 func (s *Store) options() *pebble.Options {
 	o := &pebble.Options{
-		FS:                 &apartFiles{s.cfg.FS, s.fail},
+		FS:                 &pacedFiles{&apartFiles{s.cfg.FS, s.fail}, s.pace},
 		Comparer:           newComparer(),
 		FormatMajorVersion: formatPebble,
 		Logger:             &engineLogger{s},
@@ -67,7 +67,7 @@ func (s *Store) options() *pebble.Options {
 		// be deep before it is compacted, deeper before writers of all shards
 		// have to wait, and the level below it large.
 		L0CompactionThreshold: 8,
-		L0StopWritesThreshold: 24,
+		L0StopWritesThreshold: 2 * depthHurried,
 		LBaseMaxBytes:         256 << 20,
 		// Shards write side by side: small L0 tables overlap with few others.
 		FlushSplitBytes: 2 << 20,
@@ -87,6 +87,8 @@ func (s *Store) options() *pebble.Options {
 	for i := 1; i < len(o.TargetFileSizes); i++ {
 		o.TargetFileSizes[i] = tableBytes
 	}
+	// The debt counts values that lie apart, which compactions do not write.
+	o.Experimental.L0CompactionConcurrency, o.Experimental.CompactionDebtConcurrency = depthHurried, 16<<30
 	// An ingested file that waits in memory for its turn to be flushed is lost
 	// in a crash when there is no write-ahead log; see Restore.
 	o.Experimental.DisableIngestAsFlushable = func() bool { return true }

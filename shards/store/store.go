@@ -29,6 +29,7 @@ type Store struct {
 	newest    *newest
 	fresh     freshRows
 	throttle  *throttle
+	pace      *pace
 	garbage   garbage
 	restoring turns // the snapshots that are taken in
 
@@ -89,6 +90,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		snapshots:  make(map[*Snapshot]struct{}),
 		unopened:   make(chan error, 1),
 	}
+	s.pace = &pace{commits: &s.flusher.commits, depth: s.depth}
 	if err := makeDir(cfg.FS, cfg.Dir); err != nil {
 		return nil, fmt.Errorf("make the data directory: %w", err)
 	}

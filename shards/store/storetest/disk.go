@@ -20,7 +20,7 @@ func NewDisk() *Disk { return &Disk{vfs.NewCrashableMem()} }
 
 // Config is how a small store is opened on the disk.
 func (d *Disk) Config() store.Config {
-	return store.Config{Dir: "state", FS: d.fs, CacheBytes: 1 << 20, MemTableBytes: 256 << 10}
+	return store.Config{Dir: "state", FS: d.fs, CacheBytes: 16 << 20, MemTableBytes: 256 << 10}
 }
 
 // Crash is the disk that a crash would leave now: what was synced, and by

@@ -1,0 +1,98 @@
+package store
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Left alone, a compaction takes a whole processor and as much of the disk as it can for seconds, and then nothing.
+// Requests that fit a node on average queue up meanwhile. So while batches are committed, compactions rest between
+// short spells of work. The deeper L0 is, the shorter they rest, so there is no rate to set, and they work without a rest
+// long before writers would have to wait.
+const (
+	// spell is how long a compaction works before it rests.
+	spell = 2 * time.Millisecond
+	// restMax is how many times as long as its spell it rests, up to depthEasy. From depthHurried on it does not.
+	restMax      = 6
+	depthEasy    = 6
+	depthHurried = 16
+	// depthKnownFor is how long a look at L0 is good for.
+	depthKnownFor = 100 * time.Millisecond
+)
+
+// pace says how long compactions rest. Safe for concurrent use.
+type pace struct {
+	commits *atomic.Uint64
+	depth   func() int
+
+	mu     sync.Mutex
+	known  int
+	looked time.Time
+}
+
+// rest returns how long to rest after a spell.
+func (p *pace) rest() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.looked) > depthKnownFor {
+		p.known, p.looked = p.depth(), time.Now()
+	}
+	room := depthHurried - min(max(p.known, depthEasy), depthHurried)
+	return restMax * spell * time.Duration(room) / (depthHurried - depthEasy)
+}
+
+// depth is in how many layers the tables of L0 lie. A store that closes, or whose disk is nearly full, is in a hurry.
+func (s *Store) depth() int {
+	if s.urgent.Load() || s.acquire() != nil {
+		return depthHurried
+	}
+	defer s.release()
+	return int(s.db.Metrics().Levels[0].Sublevels)
+}
+
+// What Pebble calls the files that compactions write, and those that replace files of values.
+const (
+	compactionFiles vfs.DiskWriteCategory = "pebble-compaction"
+	rewriteFiles    vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
+)
+
+// pacedFiles is a file system in which compactions rest when they write.
+type pacedFiles struct {
+	vfs.FS
+	pace *pace
+}
+
+// Create implements vfs.FS.
+func (f *pacedFiles) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := f.FS.Create(name, category)
+	if err != nil || category != compactionFiles && category != rewriteFiles {
+		return file, err
+	}
+	return &pacedFile{File: file, pace: f.pace, began: time.Now(), commits: f.pace.commits.Load()}, nil
+}
+
+// Unwrap implements vfs.FS.
+func (f *pacedFiles) Unwrap() vfs.FS { return f.FS }
+
+type pacedFile struct {
+	vfs.File
+	pace *pace
+	// began is when the present spell did, and commits how many there were when the one before it ended.
+	began   time.Time
+	commits uint64
+}
+
+// Write implements vfs.File.
+func (f *pacedFile) Write(b []byte) (int, error) {
+	if time.Since(f.began) >= spell {
+		if commits := f.pace.commits.Load(); commits != f.commits {
+			f.commits = commits
+			<-time.After(f.pace.rest())
+		}
+		f.began = time.Now()
+	}
+	return f.File.Write(b)
+}

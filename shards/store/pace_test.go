@@ -1,0 +1,89 @@
+package store
+
+import (
+	"crypto/rand"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/shards/mvcc"
+)
+
+func TestCompactionsRestWhileOthersWork(t *testing.T) {
+	const work = 100 * spell
+	for name, c := range map[string]struct {
+		category vfs.DiskWriteCategory
+		commits  uint64 // in each spell
+		depth    int
+		rests    time.Duration
+	}{
+		"nothing is committed": {compactionFiles, 0, 1, 0},
+		"the tree is in shape": {compactionFiles, 1, depthEasy, restMax * work},
+		"it is a bit behind":   {compactionFiles, 1, (depthEasy + depthHurried) / 2, restMax * work / 2},
+		"it is far behind":     {compactionFiles, 1, depthHurried + 5, 0},
+		"values are rewritten": {rewriteFiles, 1, 1, restMax * work},
+		"a flush":              {"pebble-memtable-flush", 1, 1, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var commits atomic.Uint64
+				files := &pacedFiles{vfs.NewMem(), &pace{commits: &commits, depth: func() int { return c.depth }}}
+				file, err := files.Create("table", c.category)
+				require.NoError(t, err)
+				began := time.Now()
+				for range work / spell {
+					<-time.After(spell)
+					commits.Add(c.commits)
+					_, err := file.Write([]byte("block"))
+					require.NoError(t, err)
+				}
+				require.Equal(t, c.rests, time.Since(began)-work)
+			})
+		})
+	}
+}
+
+// categories notes what files are created for.
+type categories struct {
+	vfs.FS
+	seen sync.Map
+}
+
+func (c *categories) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	c.seen.Store(category, true)
+	return c.FS.Create(name, category)
+}
+
+// Pebble does not export what it calls the files of compactions, and might call them otherwise.
+func TestCompactionsAreKnownByTheirCategory(t *testing.T) {
+	files := &categories{FS: vfs.NewMem()}
+	s := openStore(t, Config{Dir: "store", FS: files})
+	for rev := range mvcc.Revision(2) {
+		commit(t, s.Shard(1), func(b *Batch) {
+			require.NoError(t, b.Namespace(1).PutVersion([]byte("key"), rev+2, encodedPut(nil)))
+			require.NoError(t, b.Namespace(1).PutEvent(rev+2, 0, []byte("key")))
+		})
+		require.NoError(t, s.Flush(t.Context()))
+	}
+	require.NoError(t, s.db.Compact(t.Context(), shardBound(1), shardBound(2), false))
+	_, seen := files.seen.Load(compactionFiles)
+	require.True(t, seen)
+}
+
+func TestFlushedValuesDoNotCountAsCompacted(t *testing.T) {
+	s := openStore(t, Config{Dir: "store", FS: vfs.NewMem()})
+	require.NoError(t, s.KeepValuesApart())
+	value := make([]byte, 100_000)
+	_, _ = rand.Read(value)
+	commit(t, s.Shard(1), func(b *Batch) {
+		require.NoError(t, b.Namespace(1).PutVersion([]byte("key"), 2, encodedPut(value)))
+	})
+	require.NoError(t, s.Flush(t.Context()))
+	require.Greater(t, s.Metrics().FlushedBytes, uint64(len(value)))
+	require.Less(t, s.Metrics().CompactedBytes, uint64(len(value)/10))
+}
