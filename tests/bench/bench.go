@@ -257,17 +257,22 @@ func (b *bench) measure(ctx context.Context, sides both[*side], d data, w worklo
 		if _, err := runSlice(ctx, s, w, *callers.at(i), b.opts.warmUp); err != nil {
 			return row, err
 		}
+		if _, err := settle(ctx, s.server, b.opts.pause); err != nil {
+			return row, err
+		}
 	}
 	var results both[[]sliceResult]
 	for range b.opts.rounds {
 		for i, s := range sides.list() {
-			if err := rest(ctx, b.opts.pause); err != nil {
-				return row, err
-			}
 			r, err := runSlice(ctx, s, w, *callers.at(i), b.opts.slice)
 			if err != nil {
 				return row, err
 			}
+			putOff, err := settle(ctx, s.server, b.opts.pause)
+			if err != nil {
+				return row, err
+			}
+			r.serverCPU += putOff
 			*results.at(i) = append(*results.at(i), r)
 		}
 	}

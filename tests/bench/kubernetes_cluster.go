@@ -19,11 +19,6 @@ const (
 	clusterWarmUp = 5 * time.Second
 	// behindTime ends the load of a server that leaves the calls of so long unanswered.
 	behindTime = 5 * time.Second
-
-	// A server is at rest once it used less than restCPU in a second. That is waited for
-	// before each load, but not for longer than restMax.
-	restCPU = 200 * time.Millisecond
-	restMax = time.Minute
 )
 
 // kubeCluster is what a server stores of a Kubernetes cluster, and the API servers that call it.
@@ -132,7 +127,8 @@ func (c *kubeCluster) try(ctx context.Context, nodes int) (kubernetesTry, error)
 // larger cluster had before stays.
 func (c *kubeCluster) prepare(ctx context.Context, nodes int) error {
 	if c.tries > 0 {
-		if err := errors.Join(c.settle(ctx), c.compact(ctx)); err != nil {
+		_, err := settle(ctx, c.server, time.Second)
+		if err := errors.Join(err, c.compact(ctx)); err != nil {
 			return err
 		}
 	}
@@ -153,7 +149,8 @@ func (c *kubeCluster) prepare(ctx context.Context, nodes int) error {
 		return err
 	}
 	c.stock = max(c.stock, stockOf(nodes))
-	return c.settle(ctx)
+	_, err = settle(ctx, c.server, time.Second)
+	return err
 }
 
 // fill writes objects that are not there yet, from one number to another.
@@ -179,24 +176,6 @@ func (c *kubeCluster) fill(ctx context.Context, what string, from, to int, objec
 		c.progress.add(len(puts))
 		return nil
 	})
-}
-
-// settle waits until the server has done what the load before has left to it.
-func (c *kubeCluster) settle(ctx context.Context) error {
-	for end := time.Now().Add(restMax); time.Now().Before(end); {
-		before, err := c.server.usage()
-		if err != nil {
-			return err
-		}
-		if err := rest(ctx, time.Second); err != nil {
-			return err
-		}
-		after, err := c.server.usage()
-		if err != nil || after.CPU-before.CPU < restCPU {
-			return err
-		}
-	}
-	return nil
 }
 
 // compact drops the revisions that the loads before have left, as API servers do every few minutes.

@@ -113,6 +113,26 @@ func eachOnce(ctx context.Context, do func(context.Context, *caller) error, call
 	return err
 }
 
+// settleMax is for how long a server may be busy with what a load has left.
+const settleMax = time.Minute
+
+// settle waits until a server has used less than a fifth of a processor during a pause. It returns what it used
+// before that: work that it had put off, which must not hit the other server.
+func settle(ctx context.Context, s *server, pause time.Duration) (putOff time.Duration, err error) {
+	before, err := s.usage()
+	for end := time.Now().Add(settleMax); err == nil && time.Now().Before(end); {
+		if err := rest(ctx, pause); err != nil {
+			return 0, err
+		}
+		after, err := s.usage()
+		if err != nil || after.CPU-before.CPU <= pause/5 {
+			return putOff, err
+		}
+		putOff, before = putOff+after.CPU-before.CPU, after
+	}
+	return putOff, err
+}
+
 // rest lets a server finish what it still does for the slice before, and frees
 // what this process remembers of it, so that both sides find the same machine.
 func rest(ctx context.Context, pause time.Duration) error {

@@ -80,7 +80,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.Var(&o.spread, "spread", "how the load is spread over the keys: even; skewed, so that few keys get most of the calls; or growing: writes create keys behind the last one, and reads mostly ask for the newest")
 	f.DurationVar(&o.slice, "slice", time.Second, "how long one server is under load before the other one is")
 	f.DurationVar(&o.warmUp, "warm-up", 300*time.Millisecond, "load that is not measured, before the first slice")
-	f.DurationVar(&o.pause, "pause", 200*time.Millisecond, "wait between slices, so that one does not run into the next")
+	f.DurationVar(&o.pause, "pause", 200*time.Millisecond, "for how long a server has to be at rest after its slice, so that it does not run into the next")
 	f.IntVar(&o.rounds, "rounds", 3, "slices of each server")
 	f.DurationVar(&o.timeout, "timeout", 30*time.Minute, "bound of the whole run")
 	f.IntVar(&o.nodes, "nodes", 1, "nodes of Flotilla, and members of etcd, which replicate everything: 1 or 3")
