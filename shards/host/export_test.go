@@ -50,3 +50,6 @@ func (h *Host) ReplicasStop() bool {
 	_, err := h.node.GetNodeUser(0)
 	return errors.Is(err, dragonboat.ErrClosed)
 }
+
+// AdoptHostname is adoptHostname.
+var AdoptHostname = adoptHostname

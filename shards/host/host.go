@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -100,7 +101,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	})
 	h.entrance = &gate{TransportFactory: h.cfg.Transport, heartbeats: h.heartbeats, streams: h.streams, refuses: h.refuses}
 	h.entrance.takeovers.lasts = electionTicks * h.cfg.RTT / 2
-	logs, err := raftlog.Factory(cfg.Dir, log)
+	logs, err := findLogs(cfg.Dir, log)
 	if err != nil {
 		return nil, fmt.Errorf("look at the Raft logs: %w", err)
 	}
@@ -121,6 +122,18 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	h.workers.Go(func() { h.retireLost(ctx) })
 	h.workers.Go(func() { h.measureLoads(ctx) })
 	return h, nil
+}
+
+// findLogs returns what opens the Raft logs in a directory, wherever they were written.
+func findLogs(dir string, log *slog.Logger) (config.LogDBFactory, error) {
+	name, err := os.Hostname()
+	if err != nil {
+		return nil, err
+	}
+	if err := adoptHostname(dir, name); err != nil {
+		return nil, err
+	}
+	return raftlog.Factory(dir, log)
 }
 
 func (h *Host) nodeConfig(transport config.TransportFactory, logStore config.LogDBFactory) config.NodeHostConfig {

@@ -1,0 +1,108 @@
+package host
+
+import (
+	"bytes"
+	"crypto/md5" //nolint:gosec // the engine's checksum
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// The engine keeps its files in a directory that is named after the machine, notes that name in a file beside it, and
+// refuses to start under another one. But a container gets a new name each time, a laptop in each network, and a node
+// is known by its id. So both are given the present name before the engine starts.
+//
+//	| the last 8 bytes of the MD5 of the rest | raftpb.RaftDataStatus |
+const (
+	statusName = "dragonboat.ds"
+	statusSumBytes   = 8
+)
+
+func statusSum(status []byte) []byte {
+	sum := md5.Sum(status) //nolint:gosec // the engine's checksum
+	return sum[md5.Size-statusSumBytes:]
+}
+
+// adoptHostname makes the engine's directory that of a machine with this name. After a crash it can be called again.
+func adoptHostname(dir, name string) error {
+	path := filepath.Join(dir, statusName)
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) { // the engine has never started
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var status raftpb.RaftDataStatus
+	if len(content) < statusSumBytes || !bytes.Equal(content[:statusSumBytes], statusSum(content[statusSumBytes:])) ||
+		status.Unmarshal(content[statusSumBytes:]) != nil {
+		return fmt.Errorf("%s is damaged", path)
+	}
+	if status.Hostname == name || status.Hostname == "" {
+		return nil
+	}
+	if err := renameEngineFiles(dir, status.Hostname, name); err != nil {
+		return err
+	}
+	status.Hostname = name
+	encoded := raftpb.MustMarshal(&status)
+	if err := writeSynced(path+".new", append(statusSum(encoded), encoded...)); err != nil {
+		return err
+	}
+	return renameSynced(path+".new", path)
+}
+
+// renameEngineFiles moves the engine's files from under the noted name to the present one.
+func renameEngineFiles(dir, noted, name string) error {
+	deployments, err := fs.Glob(os.DirFS(dir), "*/"+strings.Repeat("[0-9]", 20))
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, deployment := range deployments {
+		names = append(names, filepath.Dir(deployment))
+	}
+	hasNoted, hasName := slices.Contains(names, noted), slices.Contains(names, name)
+	switch {
+	case hasName && !hasNoted: // they were moved before a crash
+		return nil
+	case hasName && strings.EqualFold(noted, name): // the engine does not mind the case, and has begun anew there
+		return nil
+	case hasName: // an empty log, which the engine has made before it refused to start
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	case !hasNoted && len(names) == 1: // moved before a crash, and the machine has yet another name
+		noted = names[0]
+	case !hasNoted: // replicas find out that their logs are gone
+		return nil
+	}
+	return renameSynced(filepath.Join(dir, noted), filepath.Join(dir, name))
+}
+
+func writeSynced(path string, content []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// renameSynced renames within a directory.
+func renameSynced(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(to))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}

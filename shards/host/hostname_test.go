@@ -1,0 +1,57 @@
+package host_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/shards/host"
+)
+
+// A test cannot rename the machine, so it gives the directory the name of another one.
+func TestNodeStartsOnAMachineOfAnotherName(t *testing.T) {
+	t.Parallel()
+	here, err := os.Hostname()
+	require.NoError(t, err)
+	for name, c := range map[string]struct {
+		former string
+		then   func(dir string) error
+	}{
+		"another name": {"former", func(string) error { return nil }},
+		"another case": {strings.ToUpper(here), func(string) error { return nil }},
+		"the engine has refused to start": {"former", func(dir string) error {
+			return os.MkdirAll(filepath.Join(dir, here, "00000000000000000001", "log-0"), 0o700)
+		}},
+		"a crash after the files were moved": {"former", func(dir string) error {
+			return os.Rename(filepath.Join(dir, "former"), filepath.Join(dir, "between"))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := newNode(t, host.Config{})
+			n.put(10, "key", "before")
+			_, err := n.host.ShortenLog(t.Context(), dataShard) // which makes a snapshot
+			require.NoError(t, err)
+			revision := n.put(10, "key", "value")
+			n.stop()
+			dir := filepath.Join(n.dir, "raft")
+			require.NoError(t, host.AdoptHostname(dir, c.former))
+			require.DirExists(t, filepath.Join(dir, c.former))
+			require.NoError(t, c.then(dir))
+
+			n.start()
+			require.Equal(t, "value", string(n.get(10, "key").GetValue()))
+			require.Equal(t, revision+1, n.put(10, "key", "after"))
+		})
+	}
+}
+
+func TestDamagedStatusOfTheEngineIsNamed(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "dragonboat.ds"), []byte("not what was written"), 0o600))
+	require.ErrorContains(t, host.AdoptHostname(dir, "name"), "dragonboat.ds is damaged")
+}
