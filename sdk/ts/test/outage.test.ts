@@ -54,14 +54,20 @@ describe("a call", () => {
   });
 
   it("says whether anything can have been changed", async () => {
-    const refusing = createClient({ url: "http://127.0.0.1:1", apiKey: "a", timeoutMs: 200 });
-    assert.equal(await outcome(refusing.kv.put("a", "1")), false);
-    assert.equal(await outcome(refusing.leases.grant(1000)), false);
-    assert.equal(
-      await outcome(Promise.any([1, 2].map((i) => refusing.kv.put(`${i}`, "1"))).catch(({ errors }) => Promise.reject(errors[0]))),
-      false,
-    );
-    refusing.close();
+    // The time of the calls ends once each was refused. A real time-out could end an attempt before that, whose outcome is unknown.
+    const timeoutMs = 600_000;
+    let interrupted = 0;
+    const now = performance.now.bind(performance);
+    mock.method(performance, "now", () => now() + (interrupted < 3 ? 0 : timeoutMs));
+    const refusing = () => createClient({ url: "http://127.0.0.1:1", apiKey: "a", timeoutMs, onStateChange: () => interrupted++ });
+    const [alone, leasing, together] = [refusing(), refusing(), refusing()];
+    const calls = [alone.kv.put("a", "1"), leasing.leases.grant(1000), together.kv.put("1", "1"), together.kv.put("2", "1")];
+    const outcomes = await Promise.all(calls.map(outcome));
+    mock.restoreAll();
+    assert.deepEqual(outcomes, [false, false, false, false]);
+    for (const each of [alone, leasing, together]) {
+      each.close();
+    }
   });
 });
 
