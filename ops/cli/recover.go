@@ -41,8 +41,8 @@ func newRecoverCommand(env *Env) *cobra.Command {
 		Short: "Make a cluster anew from what is left of it, after most disks were lost for good",
 		Long: `Makes the data directory of a stopped node the first one of a new cluster, with all
 that it has: tenants, keys, leases, queues. It is for when so many disks are lost
-that the rest refuses writes, and will never be back. docs/cluster.md leads
-through it.
+that the rest refuses writes, and will never be back. docs/troubleshooting.md
+leads through it.
 
 What the lost nodes acknowledged without this one is lost. If several nodes are
 left, have --dry-run -o json tell what each has, and give the reports of the

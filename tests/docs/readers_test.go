@@ -49,6 +49,17 @@ const (
 	plain = "FLOTILLA=$API; alias fl='curl -H @flotilla-data/auth.header'\n"
 	// ofNode is what two nodes on one machine need besides.
 	ofNode = " --cert-dir certs --listen-etcd localhost:0 "
+	// twoNodes starts a cluster with certificates, which the pages for operators take for granted. $nodes are its processes.
+	twoNodes = `flotilla cert ca --dir certs
+serve() {
+	flotilla cert node $1 --dir certs
+	flotilla serve --data-dir $1` + ofNode + `--listen-api localhost:0 --listen-raft localhost:0 --node-name "$@" >$1.log 2>&1 &
+	nodes="$nodes $!"
+	until grep -qs 'flotilla is ready' $1.log; do kill -0 $!; sleep 0.05; done
+}
+serve n1 --zone a --listen-ops localhost:$OPS --listen-peer localhost:$PEER --bootstrap --tenant acme
+serve n2 --zone b --listen-ops localhost:0 --listen-peer localhost:0 --join localhost:$PEER
+`
 	// waits is a program that goes on until it is ended.
 	waits = `echo "at work"; exec sleep 600`
 )
@@ -87,23 +98,22 @@ var readers = map[string]reader{
 	},
 	"cluster.md": {
 		alone: true,
-		// It is a machine of its own in the page, and this one has but loopback addresses for it.
+		// Each node has a machine of its own in the page, and this one has only loopback addresses for them.
 		names: []string{
-			"n1.example.com,", "", "n2.example.com,", "", "10.0.0.1", "127.0.0.1", "10.0.0.2", "127.0.0.1", "/var/lib/flotilla --cert-dir certs --zone a", "a --zone a --listen-ops localhost:$OPS" + ofNode, "/var/lib/flotilla --cert-dir certs --zone b", "b --zone b --listen-ops localhost:0" + ofNode,
+			"n1.example.com,", "", "n2.example.com,", "", "n3.example.com,", "", "10.0.0.1", "127.0.0.1", "10.0.0.2", "127.0.0.1", "10.0.0.3", "127.0.0.1",
+			"/var/lib/flotilla --cert-dir certs --zone a", "a --zone a --listen-ops localhost:$OPS" + ofNode,
+			"/var/lib/flotilla --cert-dir certs --zone b", "b --zone b --listen-ops localhost:0" + ofNode,
+			"/var/lib/flotilla --cert-dir certs --zone c", "c --zone c --listen-ops localhost:0" + ofNode,
 			":7700", "localhost:0", ":7701 --listen-raft :7702 --bootstrap", " localhost:$PEER --listen-raft localhost:0 --bootstrap", ":7701", "localhost:0", ":7702", "localhost:0",
-			"n1.example.com:7701", "localhost:$PEER", "localhost:7703", "localhost:$OPS", "/var/lib/flotilla/operator", "a/operator", "/var/lib/flotilla --dry-run", "a --dry-run", "explain 7", "explain 1",
-			"placement move-namespace", "tenant create acme; flotilla namespace create --tenant acme live; flotilla placement move-namespace",
+			"n1.example.com:7701", "localhost:$PEER", "localhost:7703", "localhost:$OPS",
+			"https://localhost:7700", `$(grep '"api_url"' a/tenant-acme.json | cut -d'"' -f4)`, "flk_...", `$(grep '"api_key"' a/tenant-acme.json | cut -d'"' -f4)`,
 		},
 		goOn: map[string]goesOn{
-			"--node-name n1": {shows: "flotilla is ready", through: "now.json"}, "--node-name n2": {shows: "flotilla is ready", through: "now.json"},
-			"status --watch": {shows: "leads"},
+			"--node-name n1": {shows: "flotilla is ready", through: "kv get"},
+			"--node-name n2": {shows: "flotilla is ready", through: "kv get"},
+			"--node-name n3": {shows: "flotilla is ready", through: "kv get"},
 		},
-		shows: map[string]string{"--dry-run": `1 \(system\) +\d+ +\d+`},
-		leaves: map[string]string{
-			"...": "it is a part of a command", "placement drain": "two nodes are too few", "move-replica": "two nodes are too few",
-			"placement replicas": "two nodes are too few", "transfer-leader": "two nodes are too few",
-			"asks, and recovers it": "one node of two has a quorum; tests/chaos does it with three",
-		},
+		shows: map[string]string{"node list": "n3", "kv get": "hello"},
 	},
 	"config.md": {
 		has: limits + `export EDITOR='sed -i s/1000/1500/'
@@ -140,6 +150,19 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 			"election observe":              {shows: `\d+ \w+`},
 		},
 	},
+	"monitoring.md": {alone: true, has: twoNodes, names: []string{"localhost:7703", "localhost:$OPS"}},
+	"operations.md": {
+		alone: true, has: twoNodes,
+		names: []string{
+			"localhost:7703", "localhost:$OPS", "/var/lib/flotilla/operator", "n1/operator", "explain 7", "explain 1",
+			"placement move-namespace", "namespace create --tenant acme live; flotilla placement move-namespace",
+		},
+		goOn: map[string]goesOn{"status --watch": {shows: "leads"}},
+		leaves: map[string]string{
+			"...": "it is a part of a command", "placement drain": "two nodes are too few", "move-replica": "two nodes are too few",
+			"placement replicas": "two nodes are too few", "transfer-leader": "two nodes are too few",
+		},
+	},
 	"queues.md": {
 		has: plain + program("send-mail", "cat") + "printf 'a\\tb\\n' > jobs.tsv\nflotilla queue send reminders x --delay 1h > number\n",
 		names: []string{
@@ -170,6 +193,12 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 			"sudo cat /var/lib/flotilla/", "cat flotilla-data/", "--role owner", "--role owner | tee eve", "=flo_eve_...", "=$(cat eve)",
 			"--number 17", "--number $(flotilla tenant list --removed | awk '/gone/ {print $1}')", "kvu2hbl4ykk5xtsq", "$(flotilla key list | awk '/billing/ {print $1; exit}')",
 		},
+	},
+	"troubleshooting.md": {
+		alone: true, has: twoNodes + "kill $nodes; wait $nodes\n",
+		names:  []string{"/var/lib/flotilla", "n1"},
+		shows:  map[string]string{"--dry-run": `1 \(system\) +\d+ +\d+`},
+		leaves: map[string]string{"asks, and recovers it": "one node of two has a quorum; tests/chaos does it with three"},
 	},
 	"workgroups.md": {has: plain + `fl --json '{"id": "7", "ttl": "600s"}' $API/flotilla.v1.LeaseService/GrantLease
 fl --json '{"name": "indexers", "worker": "host-1", "lease": "7", "partitions": 32}' $API/flotilla.v1.WorkGroupService/JoinWorkGroup` + "\n"},
