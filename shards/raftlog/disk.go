@@ -11,6 +11,8 @@ import (
 
 // A directory has the files of a store. Tests have one that loses what was not synced.
 type directory interface {
+	io.Closer
+	path(name string) string
 	list() ([]string, error)
 	// open opens a file for reading and writing, which is created if it is missing.
 	open(name string) (f file, size int64, err error)
@@ -28,21 +30,29 @@ type file interface {
 	sync() error
 }
 
-// diskDirectory is a directory on disk, by its path.
-type diskDirectory string
+// diskDirectory is a directory on disk. It stays open, so that a sync needs no file descriptor of its own.
+type diskDirectory struct{ *os.File }
 
 // makeDirectory creates a directory durably, unless it is there.
 func makeDirectory(path string) (diskDirectory, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
-		return "", err
+		return diskDirectory{}, err
 	}
-	return diskDirectory(path), diskDirectory(filepath.Dir(path)).sync()
+	parent, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return diskDirectory{}, err
+	}
+	if err := errors.Join(parent.Sync(), parent.Close()); err != nil {
+		return diskDirectory{}, err
+	}
+	f, err := os.Open(path)
+	return diskDirectory{f}, err
 }
 
-func (d diskDirectory) path(name string) string { return filepath.Join(string(d), name) }
+func (d diskDirectory) path(name string) string { return filepath.Join(d.Name(), name) }
 
 func (d diskDirectory) list() ([]string, error) {
-	entries, err := os.ReadDir(string(d))
+	entries, err := os.ReadDir(d.Name())
 	names := make([]string, len(entries))
 	for i, entry := range entries {
 		names[i] = entry.Name()
@@ -66,13 +76,7 @@ func (d diskDirectory) rename(from, to string) error { return os.Rename(d.path(f
 
 func (d diskDirectory) remove(name string) error { return os.Remove(d.path(name)) }
 
-func (d diskDirectory) sync() error {
-	f, err := os.Open(string(d))
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
+func (d diskDirectory) sync() error { return d.Sync() }
 
 type diskFile struct{ *os.File }
 

@@ -119,6 +119,10 @@ func (m *memory) syncCount() int {
 	return m.syncs
 }
 
+func (*memory) Close() error { return nil }
+
+func (*memory) path(name string) string { return name }
+
 func (m *memory) list() ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

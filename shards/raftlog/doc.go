@@ -17,6 +17,7 @@
 //	J2: a batch is synced before the next one is written, and shares no block with another one. So only the last one can
 //	    be torn, and one that is whole behind one that is not proves damage.
 //	J3: a segment is given up only when a synced batch says that none of its entries is needed.
+//	J4: a segment ends with a batch that says so, once the next one has its checkpoint. So the loss of the active one is noticed.
 //
 // A change of nothing but a commit index is written and not synced, since Raft learns it again. It lies where the next
 // batch will, which repeats it: so J2 holds. That saves a replica of a group every other sync of a lone caller.

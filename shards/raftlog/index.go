@@ -35,6 +35,8 @@ type index struct {
 	replicas map[replicaID]*replica
 	// needed is how many bytes of each segment are entries of a replica; others are not in it.
 	needed map[uint32]int64
+	// sealed says that the last record was of kindSealed.
+	sealed bool
 }
 
 func newIndex() index {
@@ -53,6 +55,9 @@ func (x *index) of(id replicaID) *replica {
 func (x *index) apply(records []byte, segment uint32, offset int64) error {
 	for d := (decoder{rest: records}); len(d.rest) > 0; {
 		k, id, body := d.record()
+		if x.sealed = k == kindSealed; x.sealed {
+			continue
+		}
 		end := place{segment: segment, offset: uint32(offset + batchHeaderBytes + int64(len(records)-len(d.rest)))}
 		r := x.of(id)
 		x.replicas[id] = r
@@ -128,7 +133,7 @@ func (x *index) release(places []place) {
 
 // checkpoint adds records that say all that the index knows (J1).
 func (x *index) checkpoint(b *batch) {
-	b.add(kindRemoved, replicaID{}, nil) // of nobody: a batch is never empty
+	b.add(kindRemoved, replicaID{}, nil) // a placeholder, so that the batch is not empty
 	for id, r := range x.replicas {
 		if r.bootstrap != nil {
 			b.add(kindBootstrap, id, r.bootstrap)

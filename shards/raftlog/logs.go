@@ -46,7 +46,7 @@ func (f factory) Create(cfg config.NodeHostConfig, _ config.LogDBCallback, dirs,
 		}
 		s, err := openStore(dir, usualSizes(), f.log)
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("%s: %w", dir, err), all.Close())
+			return nil, errors.Join(err, all.Close())
 		}
 		all = append(all, s)
 	}

@@ -14,7 +14,8 @@ type DamagedError struct {
 }
 
 func (e *DamagedError) Error() string {
-	return fmt.Sprintf("the Raft log is damaged: %s: %s; start the node with an empty data directory, or put a backup back", e.File, e.Reason)
+	return fmt.Sprintf("the Raft log is damaged: %s: %s. If other nodes have its replicas, move the data directory away and start the node again; "+
+		"otherwise restore a backup", e.File, e.Reason)
 }
 
 // openStore opens the store in a directory, or begins one. It reads the segment that was written to last.
@@ -27,7 +28,7 @@ func openStore(dir directory, sizes sizes, log *slog.Logger) (*store, error) {
 		return nil, errors.Join(err, s.closeFiles())
 	}
 	for id, r := range s.index.replicas {
-		s.changes[id] = r.end() - 1 // any of them may be one
+		s.changes[id] = r.end() - 1 // any stored entry may change the members
 	}
 	s.startTidier()
 	return s, nil
@@ -53,7 +54,10 @@ func (s *store) recover() error {
 		unused = g
 	}
 	if s.active == nil && len(found) > 0 && found[len(found)-1].number > 1 {
-		return &DamagedError{File: unused.name(), Reason: "neither it nor the segment before it has a checkpoint"}
+		return &DamagedError{File: s.dir.path(unused.name()), Reason: "neither it nor the segment before it has a checkpoint"}
+	}
+	if s.index.sealed {
+		return &DamagedError{File: s.dir.path(s.active.name()), Reason: "the segment that follows it is missing or empty"}
 	}
 	if err := s.checkPlaces(); err != nil {
 		return err
@@ -86,7 +90,7 @@ func (s *store) openSegments() (found []*segment, err error) {
 			continue
 		}
 		if other := s.segments[g.number]; other != nil {
-			return nil, &DamagedError{File: name, Reason: "it has the number of " + other.name()}
+			return nil, &DamagedError{File: s.dir.path(name), Reason: "it has the number of " + other.name()}
 		}
 		if g.file, g.size, err = s.dir.open(name); err != nil {
 			return nil, err
@@ -109,7 +113,7 @@ func (s *store) replay(g *segment) error {
 			break
 		}
 		if err := s.index.apply(records, g.number, s.tail); err != nil {
-			return fmt.Errorf("read the Raft log: %s at byte %d: %w", g.name(), s.tail, err)
+			return fmt.Errorf("read the Raft log: %s at byte %d: %w", s.dir.path(g.name()), s.tail, err)
 		}
 		s.tail += wholeBlocks(batchHeaderBytes + int64(len(records)))
 		if s.active == nil {
@@ -118,7 +122,7 @@ func (s *store) replay(g *segment) error {
 	}
 	for at := s.tail + blockBytes; at < g.size; at += blockBytes { // J2
 		if _, ok := recordsAt(content, at, g.salt); ok {
-			return &DamagedError{File: g.name(), Reason: fmt.Sprintf("what was written at byte %d is not whole, and more follows", s.tail)}
+			return &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("what was written at byte %d is not whole, and more follows", s.tail)}
 		}
 	}
 	return nil
@@ -130,7 +134,7 @@ func (s *store) checkPlaces() error {
 		for i, p := range r.places {
 			if g := s.segments[p.segment]; g == nil || int64(p.offset)+int64(p.size) > g.size {
 				return &DamagedError{
-					File:   fmt.Sprintf("segment %d", p.segment),
+					File:   s.dir.path(fmt.Sprintf("%010d-*.log", p.segment)),
 					Reason: fmt.Sprintf("it is missing or cut off, and had entry %d of shard %d", r.first+uint64(i), id.shard),
 				}
 			}

@@ -41,6 +41,8 @@ const (
 	kindPlaces kind = 7
 	// kindRemoved is empty: nothing is left of the replica.
 	kindRemoved kind = 8
+	// kindSealed is empty, of no replica, and ends a segment: the next one has its checkpoint.
+	kindSealed kind = 9
 )
 
 // A stored entry is the CRC-32C of a raftpb.Entry, and the entry: it is read without its batch.

@@ -65,7 +65,7 @@ func (s *store) save(updates []raftpb.Update) error {
 		if !raftpb.IsEmptyState(u.State) && !raftpb.IsStateEqual(u.State, r.state) {
 			s.batch.addState(id, u.State)
 			s.unsynced[id], changed = struct{}{}, true
-			// Who forgets that members have changed might count a quorum of those before.
+			// A replica that forgets a change of members might count a quorum of the old ones.
 			durable = durable || u.Term != r.state.Term || u.Vote != r.state.Vote || r.state.Commit < s.changes[id]
 		}
 		first, end := r.first, r.end()
@@ -109,7 +109,7 @@ func (s *store) change(add func()) error {
 	return s.write(true)
 }
 
-// begin begins a batch with what the one that it overwrites has said.
+// begin begins a batch with the unsynced states, which it overwrites.
 func (s *store) begin() {
 	s.batch.reset()
 	for id := range s.unsynced {
@@ -164,23 +164,32 @@ const checkpointShare = 8
 
 // rotate seals the active segment and begins the next.
 func (s *store) rotate() error {
-	var checkpoint batch
-	checkpoint.reset()
-	s.index.checkpoint(&checkpoint)
-	tail, err := s.next.write(&checkpoint, 0, s.sizes.grow)
+	var b batch
+	b.reset()
+	s.index.checkpoint(&b)
+	tail, err := s.next.write(&b, 0, s.sizes.grow)
 	if err != nil {
 		return err
 	}
 	if err := s.synced(s.next.sync()); err != nil {
 		return err
 	}
+	sealed, end := s.active, s.tail
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.segments[s.next.number] = s.next
+	s.mu.Unlock()
 	s.active, s.next = s.next, nil
 	s.tail, s.full = tail, max(s.sizes.segment, checkpointShare*tail)
 	s.wakeTidier()
-	return nil
+	if sealed == nil {
+		return nil
+	}
+	b.reset()
+	b.add(kindSealed, replicaID{}, nil) // J4
+	if _, err := sealed.write(&b, end, 0); err != nil {
+		return err
+	}
+	return s.synced(sealed.sync())
 }
 
 // entries appends a replica's entries from low up to high, until their size with those before is more than sizeMax.
@@ -202,7 +211,7 @@ func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, 
 		}
 		var entry raftpb.Entry // Unmarshal copies its command
 		if !isWhole(stored) || entry.Unmarshal(stored[checksumBytes:]) != nil || entry.Index != at {
-			return nil, 0, &DamagedError{File: g.name(), Reason: fmt.Sprintf("entry %d of shard %d is not as it was written", at, id.shard)}
+			return nil, 0, &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("entry %d of shard %d is not as it was written", at, id.shard)}
 		}
 		entries = append(entries, entry)
 		if size += uint64(entry.SizeUpperLimit()); size > sizeMax {
@@ -229,7 +238,8 @@ func (s *store) close() error {
 	return errors.Join(err, s.closeFiles())
 }
 
-func (s *store) closeFiles() (err error) {
+func (s *store) closeFiles() error {
+	err := s.dir.Close()
 	for _, g := range s.segments {
 		err = errors.Join(err, g.Close())
 	}

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"math"
 	"math/rand/v2"
@@ -173,6 +174,39 @@ func TestBusyLogUsesItsFilesAgain(t *testing.T) {
 	})
 }
 
+func TestEntriesAreNotMovedForEver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := newMemory()
+		l := open(t, dir)
+		last := uint64(0)
+		add := func(size int) {
+			last++
+			fill(t, l, 1, last, last, size)
+		}
+		for range 4 { // files of twice a segment, which are then given up
+			for s := l[0]; s.tail < s.full*7/8 || s.tail >= s.full; {
+				add(3 << 10)
+			}
+			add(int(2*small.segment - l[0].tail - 2*blockBytes))
+		}
+		add(100)
+		require.NoError(t, l.RemoveEntriesTo(1, 1, last))
+		synctest.Wait()
+		const entries = 100
+		syncs := 0
+		dir.setBefore(func(what string) error {
+			if what == "sync" {
+				if syncs++; syncs > 3*entries {
+					return errors.New("too many syncs")
+				}
+			}
+			return nil
+		})
+		fill(t, l, 2, 1, entries, 3<<10)
+		require.NoError(t, l.Close())
+	})
+}
+
 func TestDamageIsToldFromACrash(t *testing.T) {
 	flip := func(f *memoryFile, at int) { f.present[at] ^= 1 }
 	for name, c := range map[string]struct {
@@ -180,13 +214,15 @@ func TestDamageIsToldFromACrash(t *testing.T) {
 		damage func(dir *memory, names []string)
 		want   string
 	}{
-		"a batch that is not the last": {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes+100) }, "at byte 4096 is not whole"},
-		"its header":                   {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes) }, "at byte 4096 is not whole"},
-		"the checkpoint":               {func(d *memory, n []string) { flip(d.names[n[3]], 20) }, "at byte 0 is not whole"},
-		"a sealed segment is missing":  {func(d *memory, n []string) { delete(d.names, n[1]) }, "segment 2: it is missing or cut off"},
-		"a sealed segment is cut off":  {func(d *memory, n []string) { d.names[n[0]].present = d.names[n[0]].present[:9000] }, "segment 1: it is missing or cut off"},
-		"two have one number":          {func(d *memory, n []string) { d.names["0000000002-0000000000000000.log"] = d.names[n[0]] }, "it has the number of"},
-		"the active segment is missing": {
+		"a batch that is not the last":  {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes+100) }, "at byte 4096 is not whole"},
+		"its header":                    {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes) }, "at byte 4096 is not whole"},
+		"the checkpoint":                {func(d *memory, n []string) { flip(d.names[n[3]], 20) }, "at byte 0 is not whole"},
+		"a sealed segment is missing":   {func(d *memory, n []string) { delete(d.names, n[1]) }, "0000000002-*.log: it is missing or cut off"},
+		"a sealed segment is cut off":   {func(d *memory, n []string) { d.names[n[0]].present = d.names[n[0]].present[:9000] }, "0000000001-*.log: it is missing or cut off"},
+		"two have one number":           {func(d *memory, n []string) { d.names["0000000002-0000000000000000.log"] = d.names[n[0]] }, "it has the number of"},
+		"the active segment is missing": {func(d *memory, n []string) { delete(d.names, n[3]) }, "the segment that follows it is missing"},
+		"it is empty":                   {func(d *memory, n []string) { d.names[n[3]].present = nil }, "the segment that follows it is missing"},
+		"the next one is there without it": {
 			func(d *memory, n []string) {
 				delete(d.names, n[3])
 				d.names["0000000005-0000000000000000.log"] = &memoryFile{dir: d}

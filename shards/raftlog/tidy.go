@@ -57,7 +57,7 @@ func (s *store) tidy() {
 		}
 		wake, later = s.wake, nil
 		if err := s.tidyOnce(); err != nil {
-			s.log.Warn("files of the Raft log are not tidied: tried again", "err", err)
+			s.log.Warn("cannot tidy the files of the Raft log; will retry", "err", err)
 			wake, later = nil, time.After(retryAfter)
 		} else if len(s.spares) > 0 {
 			later = time.After(spareLife - time.Since(s.prepared))
@@ -113,8 +113,9 @@ func (s *store) prepareNext(number uint32) error {
 	return s.synced(err)
 }
 
-// fits reports whether a file is about as large as a segment: a single batch can make one much larger.
-func (s *store) fits(g *segment) bool { return g.size <= 2*s.sizes.segment }
+// fits reports whether a file is about as large as a segment: a single batch can make one much larger. Used again, that
+// would be less than half needed as soon as it is sealed, and its entries would be moved for ever.
+func (s *store) fits(g *segment) bool { return g.size <= s.sizes.segment+s.sizes.segment/3 }
 
 // removeSpare removes one that is not worth keeping.
 func (s *store) removeSpare() error {
