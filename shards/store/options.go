@@ -87,7 +87,8 @@ func (s *Store) options() *pebble.Options {
 	for i := 1; i < len(o.TargetFileSizes); i++ {
 		o.TargetFileSizes[i] = tableBytes
 	}
-	// The debt counts values that lie apart, which compactions do not write.
+	// A second compaction begins once the first one rests no more, and hardly ever for the debt: that counts values
+	// which lie apart, and which compactions do not write.
 	o.Experimental.L0CompactionConcurrency, o.Experimental.CompactionDebtConcurrency = depthHurried, 16<<30
 	// An ingested file that waits in memory for its turn to be flushed is lost
 	// in a crash when there is no write-ahead log; see Restore.

@@ -44,12 +44,14 @@ func (p *pace) rest() time.Duration {
 	return restMax * spell * time.Duration(room) / (depthHurried - depthEasy)
 }
 
-// depth is in how many layers the tables of L0 lie. A store that closes, or whose disk is nearly full, is in a hurry.
+// depth is in how many layers the tables of L0 lie. A store whose disk is nearly full is in a hurry.
+//
+// It is for compactions, for which Pebble waits when it closes. They must not count as users of the store: after a fatal
+// error Metrics may never return, and Close would wait for it.
 func (s *Store) depth() int {
-	if s.urgent.Load() || s.acquire() != nil {
+	if s.urgent.Load() {
 		return depthHurried
 	}
-	defer s.release()
 	return int(s.db.Metrics().Levels[0].Sublevels)
 }
 
@@ -80,7 +82,7 @@ func (f *pacedFiles) Unwrap() vfs.FS { return f.FS }
 type pacedFile struct {
 	vfs.File
 	pace *pace
-	// began is when the present spell did, and commits how many there were when the one before it ended.
+	// began is when the current spell began, and commits is how many there were then.
 	began   time.Time
 	commits uint64
 }
