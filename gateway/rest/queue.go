@@ -105,6 +105,9 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t queueTarget, li
 	if err != nil {
 		return err
 	}
+	if message.Attributes, err = attributesOf(r); err != nil {
+		return err
+	}
 	if message.Body, err = readBody(w, r, limits); err != nil {
 		return err
 	}
@@ -166,6 +169,7 @@ func writeMessage(w http.ResponseWriter, m *flotillav1.Message) {
 	header := w.Header()
 	header.Set("Flotilla-Message-Id", strconv.FormatUint(m.GetId(), 10))
 	header.Set("Flotilla-Deliveries", strconv.FormatUint(uint64(m.GetDeliveries()), 10))
+	showAttributes(header, m.GetAttributes())
 	// A message is whatever somebody has sent; a browser must not run it.
 	header.Set("Content-Type", "application/octet-stream")
 	header.Set("X-Content-Type-Options", "nosniff")

@@ -99,10 +99,14 @@ func linesOf(err error) string {
 		}
 		lines, whole = strings.Join(each, "\n"), joined.Error()
 	}
-	if before, after, found := strings.Cut(err.Error(), whole); found {
+	if before, after, found := strings.Cut(err.Error(), whole); found && whole != "" {
 		return plain(before) + lines + plain(after)
 	}
-	return plain(err.Error())
+	text := err.Error()
+	if told, ok := errors.AsType[*flotilla.Error](err); ok { // the program has said its name already
+		text = strings.Replace(text, told.Error(), strings.TrimPrefix(told.Error(), "flotilla: "), 1)
+	}
+	return plain(text)
 }
 
 // describe is an error as a person reads it.

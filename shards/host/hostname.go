@@ -20,8 +20,8 @@ import (
 //
 //	| the last 8 bytes of the MD5 of the rest | raftpb.RaftDataStatus |
 const (
-	statusName = "dragonboat.ds"
-	statusSumBytes   = 8
+	statusName     = "dragonboat.ds"
+	statusSumBytes = 8
 )
 
 func statusSum(status []byte) []byte {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -156,6 +157,29 @@ func TestDeadLettersSayWhy(t *testing.T) {
 	require.Equal(t, "1 sent back\n", run("queue", "redrive", "mails/dead"))
 }
 
+func TestAttributesByPlainHTTP(t *testing.T) {
+	t.Parallel()
+	node := process.Dev(t)
+	c, ns := curlOf(node), node.Client(t).Namespace("default")
+	const queue, header = "/v1/queues/mails", "Flotilla-Attributes"
+	const attributes = `{"traceparent":"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01","to":"Zoë\r\n"}`
+	var sent struct{ ID string }
+	c.do(t, http.MethodPost, queue+"/messages", "hello", header, attributes).ok(t).decode(t, &sent)
+	require.JSONEq(t, attributes, c.get(t, queue+"/messages/"+sent.ID).ok(t).header.Get(header))
+	require.JSONEq(t, attributes, c.do(t, http.MethodPost, queue+"/receive", "").ok(t).header.Get(header))
+
+	due := time.Now().Add(time.Hour)
+	_, err := ns.Schedules.Put(t.Context(), flotilla.Schedule{Name: "later", At: due, Queue: "mails"})
+	require.NoError(t, err)
+	require.Equal(t, done, node.Home.Run(t, "schedule", "run", "later").Code)
+	require.Regexp(t, `^\{"flotilla-due":"[^"]+Z","flotilla-schedule":"later"\}$`, c.do(t, http.MethodPost, queue+"/receive?wait=50", "").ok(t).header.Get(header))
+
+	for _, wrong := range []string{"kind=welcome", `{"tries":3}`, `["a"]`, "{\"a\":\"\xe4\"}", `{"":"a"}`} {
+		c.do(t, http.MethodPost, queue+"/messages", "x", header, wrong).refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
+	}
+	require.Equal(t, http.StatusNoContent, c.do(t, http.MethodPost, queue+"/receive", "").status)
+}
+
 // TestOneMessage is looked at, moved in time, sent back and cancelled by its number.
 func TestOneMessage(t *testing.T) {
 	t.Parallel()
@@ -171,7 +195,7 @@ func TestOneMessage(t *testing.T) {
 	run(done, "reschedule", "mails", number)
 	receipt := strings.Fields(run(done, "receive", "mails"))[6]
 	require.Contains(t, run(done, "get", "mails", number, "-o", "json"), `"state":"in flight"`)
-	require.Contains(t, run(failed, "cancel", "mails", number), "somebody has received the message")
+	require.Contains(t, run(failed, "cancel", "mails", number), "flotilla: "+number+": somebody has received the message")
 	run(done, "nack", "mails", receipt, "--dead-letter")
 	run(done, "redrive", "mails/dead", "--message", number)
 	run(done, "cancel", "mails", number)

@@ -1,0 +1,74 @@
+package rest
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/flotillakv/flotilla/shards/mvcc"
+)
+
+const (
+	// attributesHeader has the attributes of a message as a JSON object, in requests and in answers.
+	attributesHeader = "Flotilla-Attributes"
+	// omittedHeader says how many of them an answer leaves out.
+	omittedHeader = "Flotilla-Attributes-Omitted"
+	// attributesShownBytes bounds the header of an answer. nginx fails an answer whose headers have more than 4 KiB, and such
+	// a message could never be received through it.
+	attributesShownBytes = 2 << 10
+)
+
+// attributesOf returns those that a request gives its message; nil for none.
+func attributesOf(r *http.Request) (attributes map[string]string, _ error) {
+	values := r.Header.Values(attributesHeader)
+	if len(values) == 0 {
+		return nil, nil
+	}
+	if len(values) > 1 || !utf8.ValidString(values[0]) || json.Unmarshal([]byte(values[0]), &attributes) != nil {
+		return nil, &mvcc.InvalidError{Field: attributesHeader, Message: `must be one JSON object of texts in UTF-8, such as {"kind":"welcome"}`}
+	}
+	return attributes, nil
+}
+
+// showAttributes puts as many into the headers of an answer as fit: first those of schedules and traces, then the others by name.
+func showAttributes(header http.Header, attributes map[string]string) {
+	if len(attributes) == 0 {
+		return
+	}
+	first := []string{"flotilla-due", "flotilla-schedule", "traceparent"}
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(attributes)), func(name string) bool { return slices.Contains(first, name) })
+	var shown []string
+	room := attributesShownBytes - len("{}")
+	for _, name := range append(first, others...) {
+		if value, ok := attributes[name]; ok {
+			if member := asciiJSON(name) + ":" + asciiJSON(value); len(member) < room {
+				shown, room = append(shown, member), room-len(member)-len(",")
+			}
+		}
+	}
+	header.Set(attributesHeader, "{"+strings.Join(shown, ",")+"}")
+	if omitted := len(attributes) - len(shown); omitted > 0 {
+		header.Set(omittedHeader, strconv.Itoa(omitted))
+	}
+}
+
+// asciiJSON is a text as JSON in printable ASCII: clients read other bytes of headers as Latin-1, or refuse them.
+func asciiJSON(text string) string {
+	var b strings.Builder
+	b.WriteByte('"')
+	for _, unit := range utf16.Encode([]rune(text)) {
+		if unit < ' ' || unit > '~' || unit == '"' || unit == '\\' {
+			fmt.Fprintf(&b, `\u%04x`, unit)
+		} else {
+			b.WriteRune(rune(unit))
+		}
+	}
+	b.WriteByte('"')
+	return b.String()
+}

@@ -1,0 +1,45 @@
+package rest
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLargeAttributesDoNotPushOutThoseOfSchedulesAndTraces(t *testing.T) {
+	header := http.Header{}
+	showAttributes(header, map[string]string{
+		"a": strings.Repeat("x", attributesShownBytes-40), "b": "small", "flotilla-due": "2026-01-01T00:00:00Z", "traceparent": "00-1-2-01",
+	})
+	require.JSONEq(t, `{"flotilla-due":"2026-01-01T00:00:00Z","traceparent":"00-1-2-01","b":"small"}`, header.Get(attributesHeader))
+	require.Equal(t, "1", header.Get(omittedHeader))
+}
+
+// FuzzAttributes: what an answer shows is printable ASCII within the bound, and gives the same attributes when it is sent again.
+func FuzzAttributes(f *testing.F) {
+	f.Add("kind", "welcome")
+	f.Add("a\r\nSet-Cookie: x", "\x00\x7f\"\\ ä 🙂")
+	f.Add("large", strings.Repeat("ä", 400))
+	f.Fuzz(func(t *testing.T, name, value string) {
+		if !utf8.ValidString(name) || !utf8.ValidString(value) {
+			return // messages have none of these
+		}
+		header := http.Header{}
+		showAttributes(header, map[string]string{name: value})
+		shown := header.Get(attributesHeader)
+		require.Regexp(t, `^[ -~]*$`, shown)
+		require.LessOrEqual(t, len(shown), attributesShownBytes)
+		require.True(t, json.Valid([]byte(shown)))
+		again, err := attributesOf(&http.Request{Header: header})
+		require.NoError(t, err)
+		if header.Get(omittedHeader) == "" {
+			require.Equal(t, map[string]string{name: value}, again)
+		} else {
+			require.Empty(t, again)
+		}
+	})
+}
