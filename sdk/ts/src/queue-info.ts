@@ -1,6 +1,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
 import type { CallOptions, Connection } from "./connection.js";
+import { invalid } from "./errors.js";
 import {
   type Queue as QueueMessage,
   QueueService,
@@ -82,6 +83,7 @@ export interface QueueInfo {
 
 /** queueSettings is settings as requests have them. */
 export function queueSettings(settings: QueueSettings): MessageInitShape<typeof QueueSettingsSchema> {
+  checkLimits(settings);
   const { visibilityMs, retentionMs, delayMs, dedupWindowMs, ...rest } = settings;
   return {
     ...rest,
@@ -90,6 +92,25 @@ export function queueSettings(settings: QueueSettings): MessageInitShape<typeof 
     ...(delayMs !== undefined && { delay: durationOf(delayMs) }),
     ...(dedupWindowMs !== undefined && { dedupWindow: durationOf(dedupWindowMs) }),
   };
+}
+
+/** checkLimits refuses limits that are below zero, or that no request can carry. The server checks the rest. */
+function checkLimits(settings: QueueSettings): void {
+  const check = (name: keyof QueueSettings, fits: (value: number) => boolean, range: string) => {
+    const value = Number(settings[name] ?? 0);
+    if (!(value >= 0 && fits(value))) {
+      throw invalid(`is ${settings[name]}, and must be ${range}`, name);
+    }
+  };
+  const whole = (bits: number) => (value: number) => Number.isInteger(value) && value <= 2 ** bits - 1;
+  check("deliveriesMax", whole(32), "a whole number from 1 to 1000, or 0 for no limit");
+  check("messagesMax", whole(64), "a whole number from 1 up, or 0 for the tenant's limit");
+  for (const name of ["inFlightMax", "groupInFlightMax"] as const) {
+    check(name, whole(32), "a whole number from 1 to 1000000, or 0 for no limit");
+  }
+  for (const name of ["deliveriesPerSecond", "groupDeliveriesPerSecond"] as const) {
+    check(name, Number.isFinite, "from 0.0000116 (one a day) to 100000, or 0 for no limit");
+  }
 }
 
 function settingsOf(found: QueueSettingsMessage | undefined): QueueSettings {

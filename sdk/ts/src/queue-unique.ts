@@ -1,3 +1,4 @@
+import { invalid } from "./errors.js";
 import { UniqueUntil } from "./gen/flotilla/v1/queue_pb.js";
 
 /** Keeps others out that have the same key, until this message is begun or done. */
@@ -10,7 +11,19 @@ export type UniqueOptions =
     }
   | { readonly uniqueKey?: never; readonly uniqueUntil?: never };
 
-/** unique is what a message says of its key, as requests have it. */
+/** unique is what a message says of its key, as requests have it. Programs without types may get it wrong. */
 export function unique({ uniqueKey, uniqueUntil }: UniqueOptions): { uniqueKey?: string; uniqueUntil?: UniqueUntil } {
-  return uniqueKey === undefined ? {} : { uniqueKey, uniqueUntil: uniqueUntil === "begun" ? UniqueUntil.BEGUN : UniqueUntil.DONE };
+  if (uniqueKey === undefined && uniqueUntil === undefined) {
+    return {};
+  }
+  if (!uniqueKey) {
+    throw invalid("is missing or empty: give the message a key, or leave out both uniqueKey and uniqueUntil", "uniqueKey");
+  }
+  if (uniqueUntil !== "begun" && uniqueUntil !== "done") {
+    throw invalid(
+      'must be set with uniqueKey, to "begun" (until the message is received) or "done" (until it is acknowledged)',
+      "uniqueUntil",
+    );
+  }
+  return { uniqueKey, uniqueUntil: uniqueUntil === "begun" ? UniqueUntil.BEGUN : UniqueUntil.DONE };
 }
