@@ -135,8 +135,10 @@ class Consumer {
         for (const message of messages) {
           this.#begin(message, asked, end.aborted);
         }
-        if (messages.length === 0) {
-          await this.#queue.ready(lasting.refused ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
+        // Receiving may write to the log, and waiting does not. Each wait looks at the queue anew, so a missed wake-up strands nothing.
+        for (let ready = messages.length > 0; !ready; ) {
+          ready = await this.#queue.ready(lasting.refused ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
+          lasting.works();
         }
         lasting.works();
       } catch (failure) {

@@ -146,13 +146,15 @@ export class Queue {
         try {
           const messages = await this.receiveOnce(options, requestId);
           requestId = this.requestId();
-          const left = end - performance.now();
+          let left = end - performance.now();
           if (messages.length > 0 || left <= 0) {
             return messages;
           }
           lasting.works();
-          const wait = Math.min(left, awaitMs);
-          await this.ready(wait, { ...(options.signal && { signal: options.signal }), timeoutMs: wait + 5000 });
+          for (let ready = false; !ready && left > 0; left = end - performance.now()) {
+            const wait = Math.min(left, awaitMs);
+            ready = await this.ready(wait, { ...(options.signal && { signal: options.signal }), timeoutMs: wait + 5000 });
+          }
         } catch (failure) {
           options.signal?.throwIfAborted();
           if (performance.now() >= end) {
@@ -245,10 +247,10 @@ export class Queue {
     await this.#connection.unary(QueueService.method.redriveMessage, { ...this.#change(undefined), id, to: options.to ?? "" }, options);
   }
 
-  /** @internal waits until there may be something to receive, or for so long. */
-  async ready(waitMs: number, options: CallOptions): Promise<void> {
+  /** @internal waits until there may be something to receive, or for so long, and reports whether there is. It writes nothing to the log. */
+  async ready(waitMs: number, options: CallOptions): Promise<boolean> {
     const request = { namespace: this.namespace, queue: this.name, wait: durationOf(waitMs) };
-    await this.#connection.unary(QueueService.method.awaitMessages, request, options);
+    return (await this.#connection.unary(QueueService.method.awaitMessages, request, options)).ready;
   }
 
   /**
