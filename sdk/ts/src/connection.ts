@@ -44,7 +44,8 @@ const noSideEffects = 1 satisfies MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS
 /** @internal A Connection is what all handles of a client share: how calls travel, are tried again and end. */
 export class Connection {
   readonly transport: Transport;
-  readonly #timeoutMs: number;
+  /** How long a call may take that does not say. */
+  readonly timeoutMs: number;
   readonly #traceparent: () => string | undefined;
   readonly #gathering: Gathering;
   readonly #closing = new AbortController();
@@ -63,7 +64,7 @@ export class Connection {
     this.health = new Health(this.#closing.signal, () => this.#probe(), onStateChange);
     this.#retries = new Retries(this.health);
     shared(this.#closing.signal);
-    this.#timeoutMs = timeoutMs;
+    this.timeoutMs = timeoutMs;
     this.#traceparent = traceparent;
     this.#gathering = new Gathering(transport, this.#closing.signal, openStreams);
     this.#awaiting = openWaits?.(this.#closing.signal);
@@ -165,7 +166,7 @@ export class Connection {
   }
 
   async #retry<T>(options: CallOptions, attempt: Attempt<T>): Promise<T> {
-    const { timeoutMs = this.#timeoutMs } = options;
+    const { timeoutMs = this.timeoutMs } = options;
     if (Number.isNaN(timeoutMs)) {
       throw invalid("must be a number of milliseconds", "timeoutMs");
     }

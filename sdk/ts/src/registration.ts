@@ -1,14 +1,14 @@
 import type { CallOptions, Connection } from "./connection.js";
 import { either } from "./ending.js";
-import { FlotillaError, fromCall } from "./errors.js";
+import { FlotillaError, fromCall, withOutcome } from "./errors.js";
 import { follow } from "./follow.js";
 import { RegistryService } from "./gen/flotilla/v1/registry_pb.js";
 import { Holding } from "./holding.js";
 import { type HealthState, healths, type InstanceOptions, instanceMessage } from "./instance.js";
-import type { Lasting } from "./lasting.js";
+import { failureOf, type Lasting } from "./lasting.js";
 import { type Lease, Leases } from "./lease.js";
 import { randomHex } from "./random.js";
-import { backoff, pause } from "./time.js";
+import { after, backoff, pause } from "./time.js";
 
 export type RegisterOptions = CallOptions &
   (
@@ -65,13 +65,7 @@ export class Registration extends Holding {
     options: RegisterOptions,
   ): Promise<Registration> {
     const registration = new Registration(connection, namespace, instance, options);
-    const lease = options.lease ?? (await registration.#hold(options));
-    try {
-      await registration.#begin(lease, connection.requestId(), registration.#instance, options);
-    } catch (error) {
-      await registration.#letGo(lease);
-      throw error;
-    }
+    await registration.#start(options);
     return registration;
   }
 
@@ -107,6 +101,61 @@ export class Registration extends Holding {
         await this.#letGo(this.#lease);
       }
     });
+  }
+
+  /**
+   * start registers the instance for the first time. It tries again after refusals that may pass, and throws the last one when the
+   * caller's time is over. Each call outlasts outages by itself.
+   */
+  async #start(options: RegisterOptions): Promise<void> {
+    const { timeoutMs = this.#connection.timeoutMs, signal } = options;
+    const end = performance.now() + timeoutMs;
+    const late = new AbortController();
+    const timer = after(() => late.abort(), timeoutMs);
+    const ending = either(late.signal, signal);
+    const requestId = this.#connection.requestId();
+    let refusal: FlotillaError | undefined;
+    try {
+      for (let leftMs = timeoutMs; ; leftMs = end - performance.now()) {
+        try {
+          // On the caller's lease all attempts are one request. A lease of its own ends with an attempt that fails.
+          return await this.#attempt(this.#own ? this.#connection.requestId() : requestId, { ...options, timeoutMs: leftMs });
+        } catch (failure) {
+          signal?.throwIfAborted();
+          if (!(failure instanceof FlotillaError)) {
+            throw failure;
+          }
+          const unknown = failure.outcomeUnknown || (refusal?.outcomeUnknown ?? false);
+          if (failureOf(failure) !== "refusal") {
+            throw withOutcome(failure.reason === "TIMEOUT" ? (refusal ?? failure) : failure, unknown);
+          }
+          refusal = withOutcome(failure, unknown);
+        }
+        if (performance.now() + (refusal.retryAfter ?? 0) >= end) {
+          throw refusal;
+        }
+        await this.#lasting.outlast(refusal, ending.signal);
+        signal?.throwIfAborted();
+        if (late.signal.aborted) {
+          throw refusal;
+        }
+      }
+    } finally {
+      clearTimeout(timer);
+      ending.leave();
+      this.#lasting.works();
+    }
+  }
+
+  /** attempt registers the instance, and leaves no lease of its own behind if that fails. */
+  async #attempt(requestId: string, options: RegisterOptions): Promise<void> {
+    const lease = options.lease ?? (await this.#hold(options));
+    try {
+      await this.#begin(lease, requestId, this.#instance, options);
+    } catch (error) {
+      await this.#letGo(lease);
+      throw error;
+    }
   }
 
   #inTurn<T>(work: () => Promise<T>): Promise<T> {

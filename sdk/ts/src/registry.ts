@@ -50,7 +50,8 @@ export class Registry {
 
   /**
    * Registers an instance for as long as this process lives, or until it is released. It registers again by
-   * itself after an outage, with what it said last.
+   * itself after an outage, with what it said last. At the start a refusal that may pass, such as `TENANT_SUSPENDED`, is thrown
+   * only once `timeoutMs` is over: until then it tries again, unless the signal ends.
    */
   register(instance: InstanceOptions, options: RegisterOptions = {}): Promise<Registration> {
     return Registration.begin(this.#connection, this.#namespace, instance, options);

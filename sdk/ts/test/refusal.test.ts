@@ -3,7 +3,7 @@ import { describe, it, mock } from "node:test";
 import type { Client, Schema } from "@flotilla/client";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
-import { refused } from "./refused.js";
+import { all, refused } from "./refused.js";
 
 /** Lasts is something that goes on: a change is made, and seen by what was there before. */
 interface Lasts {
@@ -148,6 +148,65 @@ describe("a refusal that passes", () => {
       });
     }
   }
+});
+
+describe("a refusal of the first registration", () => {
+  const timeoutMs = 600_000;
+  const instance = (service: string) => ({ service, address: "a", port: 1 });
+  /** refusing returns once a method was refused three times, and fails if the call ends before. */
+  const refusing = (gate: Gate, method: string, call: Promise<unknown>) => Promise.race([gate.until(method, 3), call]);
+
+  for (const [reason, method, leased] of [
+    ["TENANT_SUSPENDED", "GrantLease", false],
+    ["QUOTA_EXCEEDED", "RegisterInstance", false],
+    ["TENANT_SUSPENDED", "RegisterInstance", true],
+  ] as const) {
+    it(`is outlasted: ${reason} of ${method}`, async () => {
+      const name = `first-${method}-${leased}`.toLowerCase();
+      await client.tenant.createNamespaces([name]);
+      const gate = new Gate(node);
+      using far = gate.client;
+      const { leases, registry } = far.namespace(name);
+      const options = leased ? { timeoutMs, lease: await leases.hold(timeoutMs) } : { timeoutMs, ttlMs: timeoutMs };
+      gate.refuse(reason, [method]);
+      const registered = registry.register(instance("a"), options);
+      await refusing(gate, method, registered);
+      gate.open();
+      await registered;
+      assert.equal((await registry.resolve("a")).length, 1);
+      assert.equal((await all(leases.list())).length, 1, "attempts that failed leave no lease behind");
+    });
+  }
+
+  it("is thrown when the time of the call is over", async (t) => {
+    const gate = new Gate(node);
+    using far = gate.client;
+    gate.refuse("TENANT_SUSPENDED");
+    const registered = far.registry.register(instance("late"), { timeoutMs });
+    await refusing(gate, "GrantLease", registered);
+    const now = performance.now.bind(performance);
+    t.mock.method(performance, "now", () => now() + timeoutMs);
+    await refused(registered, "TENANT_SUSPENDED");
+  });
+
+  it("is outlasted only until the signal ends", async () => {
+    const gate = new Gate(node);
+    using far = gate.client;
+    gate.refuse("TENANT_SUSPENDED");
+    const ended = new AbortController();
+    const registered = far.registry.register(instance("ended"), { timeoutMs, signal: ended.signal });
+    await refusing(gate, "GrantLease", registered);
+    ended.abort(new Error("enough"));
+    await assert.rejects(registered, /enough/);
+  });
+
+  it("is thrown at once if it is a mistake", async () => {
+    const gate = new Gate(node);
+    using far = gate.client;
+    gate.refuse("UNAUTHENTICATED");
+    await refused(far.registry.register(instance("wrong"), { timeoutMs }), "UNAUTHENTICATED");
+    assert.equal(gate.refused.get("GrantLease"), 1);
+  });
 });
 
 describe("what can never succeed", () => {
