@@ -2,7 +2,7 @@ import { create } from "@bufbuild/protobuf";
 import { json } from "./bytes.js";
 import { FlotillaError } from "./errors.js";
 import { MessageSchema } from "./gen/flotilla/v1/queue_pb.js";
-import { Message, type MessageOptions, type NewMessage } from "./message.js";
+import { Message, type MessageOptions, type NewMessage, testReceipt } from "./message.js";
 import { permanent } from "./permanent.js";
 import type { Queue } from "./queue.js";
 import { type Schema, validated } from "./schema.js";
@@ -89,6 +89,7 @@ export class Jobs {
 
   /**
    * Has a job done at once, as if it had been sent and received: for tests, without a server. It fails with what its function throws.
+   * Acknowledging its message does nothing, also in a transaction, whose other steps take effect.
    *
    * ```ts
    * await jobs.do(welcome, { address: "ada@example.com" });
@@ -97,7 +98,8 @@ export class Jobs {
   async do<Input, Args>(kind: JobKind<Input, Args>, args: Input, signal = new AbortController().signal): Promise<void> {
     const { attributes = {} } = await newJob(kind, args);
     const body = new TextEncoder().encode(json(args));
-    await this.handle(new Message(nowhere, create(MessageSchema, { id: 1n, body, attributes: { ...attributes }, deliveries: 1 })), signal);
+    const message = create(MessageSchema, { id: 1n, body, attributes: { ...attributes }, deliveries: 1, receipt: testReceipt });
+    await this.handle(new Message(nowhere, message), signal);
   }
 }
 

@@ -133,6 +133,9 @@ export interface Delivery {
   extend(visibilityMs?: number, options?: CallOptions): Promise<void>;
 }
 
+/** The receipt of the messages that `Jobs.do` makes. No queue has them, so transactions do not send their acknowledgements. */
+export const testReceipt = "(test)";
+
 /** deliveryOf is the delivery that a receipt names. */
 export function deliveryOf(queue: Queue, receipt: string): Delivery {
   return {

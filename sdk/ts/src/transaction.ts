@@ -8,12 +8,13 @@ import {
   type CompareSchema,
   type KeyValue,
   type TxnOperationResponse,
+  TxnOperationResponseSchema,
   TxnRequestSchema,
   type TxnResponse,
 } from "./gen/flotilla/v1/kv_pb.js";
 import { Entry } from "./kv.js";
 import type { Fence } from "./kv-options.js";
-import { Message } from "./message.js";
+import { Message, testReceipt } from "./message.js";
 import { type SendResult, sendResult } from "./queue.js";
 import { operationOf, type Step } from "./step.js";
 
@@ -118,6 +119,7 @@ export async function transact(
   const run = async () => {
     const result = await connection.operate({ case: "txn", value }, toBinary(TxnRequestSchema, value).length, options);
     const answer = result.value as TxnResponse;
+    fillIn(transaction, answer);
     told(transaction, answer);
     return resultOf(answer);
   };
@@ -137,7 +139,7 @@ function releasedBy(transaction: Omit<Transaction, "requestId">): Claim[] {
 function requestOf(transaction: Transaction, namespace: string): MessageInitShape<typeof TxnRequestSchema> {
   const { fence } = transaction;
   const operations = (steps: readonly Step[] = []) =>
-    steps.map((step) => ({
+    steps.filter(isSent).map((step) => ({
       operation: operationOf(step, namespace, (inner) => ({ case: "txn", value: requestOf(inner, namespace) })),
     }));
   return {
@@ -146,6 +148,24 @@ function requestOf(transaction: Transaction, namespace: string): MessageInitShap
     failure: operations(transaction.else),
     ...(fence && { fence: { lock: fence.lock, token: fence.token } }),
   };
+}
+
+/** isSent reports whether the server gets a step: all but the acknowledgement of a message that `Jobs.do` has made. */
+function isSent(step: Step): boolean {
+  return !("ack" in step && step.ack.receipt === testReceipt);
+}
+
+/** fillIn adds an empty response for each step that was not sent, so that results keep the places of their steps. */
+function fillIn(transaction: Omit<Transaction, "requestId">, answer: TxnResponse): void {
+  const steps = (answer.succeeded ? transaction.do : transaction.else) ?? [];
+  for (const [i, step] of steps.entries()) {
+    const inner = answer.responses[i]?.response;
+    if (!isSent(step)) {
+      answer.responses.splice(i, 0, create(TxnOperationResponseSchema));
+    } else if ("transaction" in step && inner?.case === "txn") {
+      fillIn(step.transaction, inner.value);
+    }
+  }
 }
 
 /** writes tells whether a transaction may write: one that does not costs the server no more than a read. */

@@ -71,6 +71,26 @@ describe("jobs", () => {
     }
   });
 
+  it("can be tested if they acknowledge in the transaction that writes their result", async () => {
+    using memory = createMemoryClient();
+    for (const one of [client, memory]) {
+      await one.tenant.createNamespaces(["results"]);
+      for (const space of [one, one.namespace("results")]) {
+        const jobs = new Jobs().handleJob(resize, async ({ args, message }) => {
+          const ack = { ack: message };
+          const { results } = await space.transaction({ do: [ack, { put: "result", value: String(args.width) }, { get: "result" }] });
+          assert.deepEqual([results.length, results[0], results[2]?.entries?.[0]?.text()], [3, {}, "7"]);
+          const inner = { if: [{ key: "result", exists: false }], else: [ack, { add: "sum", delta: 2 }] };
+          const outer = await space.transaction({ do: [ack, { transaction: inner }] });
+          assert.deepEqual(outer.results[1]?.transaction?.results, [{}, { sum: 2n }]);
+          assert.deepEqual((await space.transaction({ do: [ack] })).results, [{}]);
+        });
+        await jobs.do(resize, { width: 7 });
+        assert.equal((await space.kv.get("result"))?.text(), "7");
+      }
+    }
+  });
+
   it("can be tested without a server", async () => {
     const widths: number[] = [];
     const jobs = new Jobs().handleJob(resize, async ({ args, message }) => {
