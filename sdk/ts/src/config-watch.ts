@@ -117,7 +117,8 @@ export class WatchedConfig<T> extends Holding {
   /** start returns once there is a value: the server's, or another one if that does not come in time. */
   async #start(): Promise<void> {
     const { fallback, signal, startWaitMs = startWaitMsDefault } = this.#options;
-    this.#state = await this.#load();
+    const saved = await this.#load();
+    this.#state = saved;
     if (this.#state === undefined && fallback !== undefined) {
       this.#state = { value: fallback, version: 0n, stale: true };
     }
@@ -131,6 +132,9 @@ export class WatchedConfig<T> extends Holding {
     signal?.throwIfAborted();
     if (this.#state === undefined) {
       throw this.#error;
+    }
+    if (saved === undefined && this.lost?.reason === "INVALID_FIELD") {
+      throw this.lost; // no version can ever come, which the fallback would hide
     }
   }
 

@@ -245,7 +245,7 @@ export class Configs {
   /**
    * Holds the newest good value of a document, typed and checked by a schema, until it is released. The value is that of the newest
    * version that the schema lets through, else the one that was saved, else the fallback: neither a bad version nor an outage keeps a
-   * program from starting.
+   * program from starting. A name that the server refuses as invalid fails the call, even with a fallback.
    *
    * ```ts
    * await using limits = await client.configs.watch("limits", z.object({ ordersMax: z.number() }));

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { type ConfigStore, createClient, json, type Schema } from "@flotilla/client";
+import { createMemoryClient } from "@flotilla/client/testing";
 import { client, node } from "./node.js";
 import { all, refused } from "./refused.js";
 import { Relay } from "./relay.js";
@@ -163,6 +164,15 @@ describe("a watched value", () => {
     assert.match(String(watched.error), /max: expected a number/);
     assert.equal(watched.value, 6);
     await watched.release();
+  });
+
+  it("is refused for an invalid name, even with a fallback", async () => {
+    using memory = createMemoryClient();
+    for (const one of [client, memory]) {
+      for (const name of ["", "a".repeat(257)]) {
+        await refused(one.configs.watch(name, max, { fallback: 1, startWaitMs: 600_000 }), "INVALID_FIELD");
+      }
+    }
   });
 
   it("begins with the newest version that is good for the program", async () => {
