@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it, mock } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { type Client, createClient, FlotillaError } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
@@ -134,6 +135,40 @@ describe("a consumer", () => {
       ended.abort();
       gate.client.close();
     }
+  });
+
+  it("that stays cut off ends its handler with the last renewal within the queue's own time", async (t) => {
+    const [queueMs, renewalMs] = [600_000, 10_000];
+    using memory = createMemoryClient();
+    memory.advance(0);
+    const queue = memory.queue("cut-off");
+    await queue.set({ visibilityMs: queueMs });
+    await queue.send("1");
+    const began = Math.ceil(performance.now());
+    let passed = 0;
+    t.mock.method(performance, "now", () => began + passed);
+    t.mock.timers.enable({ apis: ["setInterval"] });
+    const away = new FlotillaError("the server is away", { reason: "UNREACHABLE" });
+    t.mock.method(queue as unknown as { extendAll(): Promise<unknown> }, "extendAll", () => Promise.reject(away));
+    const asked = t.mock.method(queue, "get");
+    const ended = new AbortController();
+    let consumer: Promise<void> | undefined;
+    const signal = await new Promise<AbortSignal>((begun) => {
+      const handler = (_: unknown, lost: AbortSignal) => {
+        begun(lost);
+        return new Promise((resolve) => ended.signal.addEventListener("abort", resolve));
+      };
+      consumer = queue.consume(handler, { signal: ended.signal, concurrency: 1 });
+    });
+    await asked.mock.calls[0]?.result; // which tells the queue's own time
+    while (!signal.aborted && passed < 2 * queueMs) {
+      passed += renewalMs;
+      t.mock.timers.tick(renewalMs);
+      await setImmediate(); // the renewal has failed by then
+    }
+    ended.abort();
+    await consumer;
+    assert.deepEqual([passed, signal.reason], [queueMs, away]);
   });
 });
 

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { AccessError, createClient, LostError, type Partition, permanent } from "@flotilla/client";
+import { createMemoryClient } from "@flotilla/client/testing";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
 
@@ -103,6 +104,26 @@ describe("a work group", () => {
     assert.deepEqual(failures, ["1: Error: failure 1", "1: Error: failure 2", "1: Error: failure 3"]);
     assert.deepEqual(rested, [1, 2, 3]);
     assert.deepEqual(stopped.toSorted(), [0, 2, 3, 3], "the others have ended with the last failure");
+  });
+
+  it("lets a partition that fails rest twice as long each time, up to five minutes", async (t) => {
+    using memory = createMemoryClient();
+    memory.advance(0);
+    t.mock.method(Math, "random", () => 0); // the shortest pauses, which are half of the longest
+    const pauses: number[] = [];
+    // The timer that begins right after a failure is its pause: it is noted, and ends at once.
+    const onError = () => {
+      const timers = t.mock.method(globalThis, "setTimeout", (run: () => void, ms: number) => {
+        timers.mock.restore();
+        pauses.push(ms);
+        return setTimeout(run, 0);
+      });
+    };
+    const fail = async () => {
+      throw pauses.length < 11 ? new Error("again") : permanent(new Error("enough"));
+    };
+    await assert.rejects(memory.workGroups.run("resting", fail, { partitions: 1, onError }), /enough/);
+    assert.deepEqual(pauses, [500, 1000, 2000, 4000, 8000, 16_000, 32_000, 64_000, 128_000, 150_000, 150_000]);
   });
 });
 
