@@ -48,6 +48,17 @@ func limitOf(limit int) uint32 {
 	return uint32(limit)
 }
 
+// check refuses negative numbers, which a request cannot carry. The server checks the rest.
+func (s *QueueSettings) check() error {
+	switch {
+	case s.DeliveriesMax < 0:
+		return invalid("settings.deliveries_max", "cannot be negative: give 1 or more, or 0 for no limit")
+	case s.MessagesMax < 0:
+		return invalid("settings.messages_max", "cannot be negative: give 1 or more, or 0 for the tenant's limit")
+	}
+	return nil
+}
+
 func (s *QueueSettings) proto() *flotillav1.QueueSettings {
 	lasts := func(d time.Duration) *durationpb.Duration {
 		if d == 0 {
@@ -56,8 +67,8 @@ func (s *QueueSettings) proto() *flotillav1.QueueSettings {
 		return durationpb.New(d)
 	}
 	return &flotillav1.QueueSettings{
-		Visibility: lasts(s.Visibility), DeliveriesMax: uint32(max(0, s.DeliveriesMax)), DeadLetterQueue: s.DeadLetterQueue,
-		Retention: lasts(s.Retention), Delay: lasts(s.Delay), MessagesMax: uint64(max(0, s.MessagesMax)),
+		Visibility: lasts(s.Visibility), DeliveriesMax: limitOf(s.DeliveriesMax), DeadLetterQueue: s.DeadLetterQueue,
+		Retention: lasts(s.Retention), Delay: lasts(s.Delay), MessagesMax: uint64(s.MessagesMax),
 		DedupWindow: lasts(s.DedupWindow), Fifo: s.FIFO, Stops: s.Stops,
 		InFlightMax: limitOf(s.InFlightMax), GroupInFlightMax: limitOf(s.GroupInFlightMax),
 		DeliveriesPerSecond: s.DeliveriesPerSecond, GroupDeliveriesPerSecond: s.GroupDeliveriesPerSecond,
@@ -104,8 +115,11 @@ func queueInfo(q *flotillav1.Queue) *QueueInfo {
 	return info
 }
 
-// Set sets all settings of the queue.
+// Set sets all settings of the queue. It returns ErrInvalid, and changes nothing, if one is negative or too large.
 func (q *Queue) Set(ctx context.Context, settings QueueSettings) error {
+	if err := settings.check(); err != nil {
+		return err
+	}
 	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto()}
 	_, err := tryAgain(ctx, q.client, req, q.client.queues.SetQueue)
 	return err

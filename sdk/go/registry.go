@@ -158,7 +158,7 @@ func (r *Registry) Services(ctx context.Context, prefix string) iter.Seq2[Servic
 func (r *Registry) Set(ctx context.Context, service string, settings ServiceSettings) error {
 	req := &flotillav1.SetServiceRequest{Namespace: r.namespace, RequestId: r.client.ids.next(), Service: service}
 	if settings.KeepPercent != 0 {
-		req.Settings = &flotillav1.ServiceSettings{KeepPercent: uint32(max(settings.KeepPercent, 0))}
+		req.Settings = &flotillav1.ServiceSettings{KeepPercent: limitOf(settings.KeepPercent)}
 		if settings.KeepFor != 0 {
 			req.Settings.KeepFor = durationpb.New(settings.KeepFor)
 		}
