@@ -285,12 +285,17 @@ func (q *Queue) awaitMessages(ctx context.Context) error {
 	if _, err := q.client.waits.await(ctx, question); !errors.Is(err, errNoStream) {
 		return err
 	}
-	req.Wait = durationpb.New(awaitFor)
-	return q.client.persist(ctx, awaitMax, q.client.newLasting(false), func(ctx context.Context) error {
-		_, err := readAgain(ctx, q.client, req, q.client.queues.AwaitMessages)
+	for ready := false; !ready; { // trying to receive from a queue that is not ready may cost an entry of the log
+		wait := durationpb.New(awaitFor)
+		err := q.client.persist(ctx, awaitMax, q.client.newLasting(false), func(ctx context.Context) error {
+			req := &flotillav1.AwaitMessagesRequest{Namespace: q.namespace, Queue: q.name, Wait: wait}
+			response, err := readAgain(ctx, q.client, req, q.client.queues.AwaitMessages)
+			ready, wait = response.GetReady(), nil // after a failure, the next attempt shows at once that it works again
+			return err
+		})
 		if err != nil {
-			req = &flotillav1.AwaitMessagesRequest{Namespace: q.namespace, Queue: q.name} // which tells at once that it works again
+			return err
 		}
-		return err
-	})
+	}
+	return nil
 }

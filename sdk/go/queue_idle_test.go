@@ -1,0 +1,64 @@
+package flotilla_test
+
+import (
+	"context"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// limitedQueue is a queue that is at its limit until some time.
+type limitedQueue struct {
+	flotillav1connect.UnimplementedQueueServiceHandler
+	until time.Time
+}
+
+func (q limitedQueue) AwaitMessages(ctx context.Context, req *flotillav1.AwaitMessagesRequest) (*flotillav1.AwaitMessagesResponse, error) {
+	select {
+	case <-time.After(min(req.GetWait().AsDuration(), time.Until(q.until))):
+	case <-ctx.Done():
+	}
+	return &flotillav1.AwaitMessagesResponse{Ready: !time.Now().Before(q.until)}, nil
+}
+
+// TestIdleWorkersWithoutAStreamOnlyWait: they try to receive again only once the queue is ready.
+func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		queue := limitedQueue{until: time.Now().Add(10 * time.Minute)}
+		var tries atomic.Int32
+		mux := http.NewServeMux()
+		mux.Handle(flotillav1connect.NewQueueServiceHandler(queue))
+		mux.Handle(flotillav1connect.NewWaitServiceHandler(flotillav1connect.UnimplementedWaitServiceHandler{}))
+		mux.Handle(flotillav1connect.NewKVServiceHandler(&server{answer: func(op *flotillav1.Operation) *flotillav1.OperationResult {
+			if op.GetCall() == nil {
+				return refusal(connect.CodeInvalidArgument, flotillav1.Reason_REASON_INVALID_FIELD, nil)
+			}
+			tries.Add(1)
+			answer := &flotillav1.ReceiveMessagesResponse{}
+			if !time.Now().Before(queue.until) {
+				answer.Messages = []*flotillav1.Message{{Receipt: "r"}}
+			}
+			packed, _ := anypb.New(answer)
+			return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Call{Call: packed}}
+		}}))
+		client, err := flotilla.New(flotilla.Config{URL: "http://n1", APIKey: "flk_test", HTTPClient: nodes{"n1": &node{handler: mux}}})
+		require.NoError(t, err)
+		defer client.Close()
+		messages, err := client.Namespace("default").Queue("q").Receive(t.Context(), nil)
+		require.NoError(t, err)
+		require.Len(t, messages, 1)
+		require.EqualValues(t, 2, tries.Load())
+		require.Zero(t, time.Since(queue.until))
+	})
+}
