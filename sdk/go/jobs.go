@@ -114,7 +114,7 @@ func (j *Jobs) Handle(ctx context.Context, m *Message) error {
 }
 
 // Do has a job done at once, as if it had been sent and received: for tests, without a server. It goes through JSON as well, and returns
-// what the handler does.
+// what the handler does. Acknowledging the job or giving it back does nothing, also with OpAck in a transaction.
 //
 //	err := jobs.Do(t.Context(), Welcome{Address: "ada@example.com"})
 func (j *Jobs) Do(ctx context.Context, args JobArgs) error {

@@ -109,9 +109,25 @@ func TestJobsCanBeTestedWithoutAServer(t *testing.T) {
 	})
 	require.NoError(t, jobs.Do(t.Context(), &resize{7}))
 	require.Equal(t, 7, width, "the arguments may be a pointer")
-	flotilla.HandleJob(&jobs, func(ctx context.Context, job *flotilla.Job[resize]) error {
-		_, err := wholeNamespace("jobs-alone").KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{flotilla.OpAck(job.Message)}})
+}
+
+// TestJobsThatAcknowledgeInATransactionCanBeTested: the result is written, and the acknowledgement does nothing.
+func TestJobsThatAcknowledgeInATransactionCanBeTested(t *testing.T) {
+	t.Parallel()
+	kv := wholeNamespace("jobs-alone").KV
+	var jobs flotilla.Jobs
+	var result *flotilla.TxnResult
+	flotilla.HandleJob(&jobs, func(ctx context.Context, job *flotilla.Job[resize]) (err error) {
+		if _, err := kv.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{flotilla.OpAck(job.Message)}}); err != nil {
+			return err
+		}
+		result, err = kv.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{
+			flotilla.OpPut("small", []byte("done"), nil), flotilla.OpAck(job.Message), flotilla.OpGet("small"),
+		}})
 		return err
 	})
-	require.ErrorIs(t, jobs.Do(t.Context(), resize{}), flotilla.ErrInvalid, "no queue has the message")
+	require.NoError(t, jobs.Do(t.Context(), resize{}))
+	require.Equal(t, "done", string(result.Results[2].KV.Value))
+	_, err := kv.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{flotilla.OpAck(&flotilla.Message{Receipt: "r"})}})
+	require.ErrorIs(t, err, flotilla.ErrInvalid, "a real receipt is never dropped in silence")
 }

@@ -150,10 +150,13 @@ func OpSend(queue string, body []byte, opts *SendOptions) Op {
 }
 
 // OpAck acknowledges a message: the transaction is refused with ErrReceiptStale if others may have
-// it.
+// it. For a message that Jobs.Do has made it does nothing, and the rest of the transaction runs.
 func OpAck(m *Message) Op {
+	if m.settled == nil {
+		return Op{wrong: invalid("ack", "the message was not received from a queue: use OpAckReceipts or Queue.Received for a receipt")}
+	}
 	if m.queue == nil {
-		return Op{wrong: invalid("ack", "the message is in no queue: Jobs.Do has made it")}
+		return OpTxn(Txn{}) // so that the results of the other operations keep their places
 	}
 	op := OpAckReceipts(m.queue.name, m.Receipt)
 	op.namespace = m.queue.namespace
