@@ -21,11 +21,14 @@ type RegisterOptions struct {
 	// Lease is one that is held, for the registration to go with. Default one of its own: only then does
 	// the instance register again by itself when the lease was lost.
 	Lease *Lease
+	// Wait makes Register go on trying for as long as its context lasts, as Locks.Acquire does: over an outage, and
+	// over refusals that pass, as while the tenant is suspended or has reached a limit.
+	Wait bool
 }
 
 // Register registers an instance for as long as this process lives, or until Deregister. If its lease is
 // lost, as over a long outage or while the tenant was suspended, it registers again by itself, with what it said
-// last. Register itself fails at once if the server refuses.
+// last. Register itself fails at once if the server refuses, unless RegisterOptions.Wait is set.
 //
 //	instance, err := ns.Registry.Register(ctx, flotilla.Instance{Service: "orders", Address: address, Port: 8080}, nil)
 //	if err != nil {
@@ -42,6 +45,12 @@ func (r *Registry) Register(ctx context.Context, instance Instance, opts *Regist
 	}
 	instance.ID = cmp.Or(instance.ID, rand.Text())
 	registered := &Registration{registry: r, opts: *opts, held: newHolding(), instance: instance}
+	if opts.Wait {
+		if err := registered.persist(ctx, false); err != nil {
+			return nil, err
+		}
+		return registered, nil
+	}
 	lease := opts.Lease
 	if lease == nil {
 		var err error
@@ -148,32 +157,37 @@ func (r *Registration) send(ctx context.Context, req *flotillav1.RegisterInstanc
 func (r *Registration) again() {
 	ctx, cancel := r.held.context(context.Background()) //nolint:forbidigo // it goes on for as long as the registration does
 	defer cancel()
-	for n := 1; ; n++ {
-		err := r.anew(ctx)
-		if errors.Is(err, ErrLeaseNotFound) && sleep(ctx, time.Now().Add(time.Hour), backoffFirst+backoff(n)) {
-			continue // that one was lost meanwhile, too
-		}
-		if err != nil {
-			r.held.end(err)
-		}
-		return
+	if err := r.persist(ctx, true); err != nil {
+		r.held.end(err)
 	}
 }
 
-// anew registers the instance on another lease. All attempts are the same request: else one whose answer was lost would
-// look like another process that has the id.
-func (r *Registration) anew(ctx context.Context) error {
-	c, lasts := r.registry.client, r.registry.client.newLasting(true)
-	var lease *Lease
-	err := c.persist(ctx, c.cfg.Timeout, lasts, func(ctx context.Context) (err error) {
-		lease, err = r.hold(ctx)
-		return err
-	})
-	if err != nil {
-		return err
+// persist registers the instance over any outage. worked says that it was registered before: see lasting.
+func (r *Registration) persist(ctx context.Context, worked bool) error {
+	for n := 1; ; n++ {
+		err := r.anew(ctx, worked)
+		lost := r.opts.Lease == nil && errors.Is(err, ErrLeaseNotFound) // the new lease has ended meanwhile
+		if !lost || !sleep(ctx, time.Now().Add(time.Hour), backoffFirst+backoff(n)) {
+			return err
+		}
+	}
+}
+
+// anew registers the instance on a new lease, or on the caller's. All attempts are the same request: else one whose answer
+// was lost would look like another process that has the id.
+func (r *Registration) anew(ctx context.Context, worked bool) error {
+	c, lease := r.registry.client, r.opts.Lease
+	if lease == nil {
+		err := c.persist(ctx, c.cfg.Timeout, c.newLasting(worked), func(ctx context.Context) (err error) {
+			lease, err = r.hold(ctx)
+			return err
+		})
+		if err != nil {
+			return err
+		}
 	}
 	id, said := c.ids.next(), r.Instance()
-	err = c.persist(ctx, c.cfg.Timeout, lasts, func(ctx context.Context) error {
+	err := c.persist(ctx, c.cfg.Timeout, c.newLasting(worked), func(ctx context.Context) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.held.over() {
