@@ -24,6 +24,8 @@ type clientOptions struct {
 	apiURLs                              []string
 	apiKey, tokenFile, namespace, caFile string
 	flags                                *pflag.FlagSet
+	// onStateChange is that of the client; it may be nil.
+	onStateChange func(flotilla.State)
 }
 
 func (o *clientOptions) bind(f *pflag.FlagSet) {
@@ -93,7 +95,7 @@ func (o *clientOptions) config() (cfg flotilla.Config, err error) {
 			o.tokenFile = ""
 		}
 	}
-	cfg = flotilla.Config{URLs: o.apiURLs, APIKey: strings.TrimSpace(o.apiKey)}
+	cfg = flotilla.Config{URLs: o.apiURLs, APIKey: strings.TrimSpace(o.apiKey), OnStateChange: o.onStateChange}
 	if o.tokenFile != "" {
 		text, err := textfile.Read(o.tokenFile)
 		if err != nil {

@@ -432,7 +432,7 @@ func newConfigWatchCommand(env *Env) *cobra.Command {
 	f.StringVar(&serve.Subject, "subject", "", "as whom to ask, which rollouts by percentage go by")
 	f.StringToStringVar(&serve.Labels, "label", nil, "with which labels, as name=value")
 	f.IntVar(&count, "count", 0, "end after so many versions; 0 is never")
-	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *interruptions) error {
 		return follow(ctx, ns.Configs.Observe(ctx, args[:1], serve), uint64(count), func(served map[string]*flotilla.ConfigVersion) error {
 			version := served[args[0]]
 			if version == nil {

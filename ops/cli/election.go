@@ -96,7 +96,7 @@ itself: its fencing token and its value, or "nobody". It goes on until it is end
 	}
 	output := bindOutput(cmd)
 	cmd.Flags().Uint64Var(&count, "count", 0, "end after so many lines; 0 is never")
-	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *interruptions) error {
 		return follow(ctx, ns.Elections.Observe(ctx, args[0]), count, func(leader flotilla.Leader) error { return printLeader(env, output.json(), leader) })
 	})
 }

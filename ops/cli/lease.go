@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -63,7 +64,8 @@ func newLeaseKeepAliveCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "keep-alive ID...",
 		Short: "Keep leases alive until interrupted",
-		Long:  "Keeps leases alive until it is interrupted, or until one of them has ended.",
+		Long: `Keeps leases alive until it is interrupted, or until the server says that one of them has
+ended. It goes on over an outage of any length, because leases stand still while no server runs.`,
 		Example: `  $ flotilla lease keep-alive 5577006791947779410
   $ flotilla lease keep-alive --once 5577006791947779410`,
 		Args: args(cobra.MinimumNArgs(1)),
@@ -79,7 +81,12 @@ func newLeaseKeepAliveCommand(env *Env) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "renew them once, and return")
-	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string, says *interruptions) error {
+		if once {
+			says.stop()
+		}
+		keeping, cancel := context.WithCancel(ctx)
+		defer cancel()
 		lost := make(chan error, len(ids))
 		for _, id := range ids {
 			lease, err := ns.Leases.Resume(ctx, id)
@@ -87,9 +94,7 @@ func newLeaseKeepAliveCommand(env *Env) *cobra.Command {
 				return err
 			}
 			tellf(env.Out, "lease %d lasts %s from now on\n", id, lease.TTL())
-			held, cancel := lease.Context(ctx)
-			defer cancel()
-			context.AfterFunc(held, func() { lost <- context.Cause(held) })
+			go func() { lost <- keepAlive(keeping, ns.Leases, lease) }()
 		}
 		if once {
 			return nil
@@ -99,6 +104,40 @@ func newLeaseKeepAliveCommand(env *Env) *cobra.Command {
 		}
 		return nil // it was interrupted
 	})
+}
+
+// keepAlive returns when the server says that a lease has ended. The SDK gives a lease up once it could not be renewed for
+// its TTL, as an owner must; but the server may still have it.
+func keepAlive(ctx context.Context, leases *flotilla.Leases, lease *flotilla.Lease) (err error) {
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-lease.Lost():
+			lease, err = resumeLease(ctx, leases, lease)
+		}
+	}
+	return err
+}
+
+// resumePauseFirst and resumePauseMax bound the pauses between attempts to resume a lease.
+const resumePauseFirst, resumePauseMax = 100 * time.Millisecond, 10 * time.Second
+
+// resumeLease holds a lost lease again, over any outage and refusal that may pass.
+func resumeLease(ctx context.Context, leases *flotilla.Leases, lost *flotilla.Lease) (*flotilla.Lease, error) {
+	var waits patience
+	longest := min(lost.TTL()/3, resumePauseMax) // so that it is renewed in time once the server is back
+	for pause := resumePauseFirst; ; pause = min(2*pause, longest) {
+		lease, err := leases.Resume(ctx, lost.ID())
+		if err == nil || errors.Is(err, flotilla.ErrLeaseNotFound) || !waits.goesOn(err) {
+			return lease, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(pause):
+		}
+	}
 }
 
 func newLeaseRevokeCommand(env *Env) *cobra.Command {

@@ -188,6 +188,7 @@ right away with --ack.`,
 	}
 	output := bindOutput(cmd)
 	f := cmd.Flags()
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return notNegative(cmd, "max") }
 	f.IntVar(&receive.Max, "max", 1, "how many at most, up to 100")
 	f.DurationVar(&wait, "wait", 0, "how long to wait for the first one")
 	config.OnCommandLine(f, "wait")
@@ -195,7 +196,10 @@ right away with --ack.`,
 	f.Int64Var(&receive.Lease, "lease", 0, "a lease with which they come back; 0 is none")
 	config.OnCommandLine(f, "lease")
 	f.BoolVar(&ack, "ack", false, "acknowledge them once they are printed")
-	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, says *interruptions) error {
+		if wait <= 0 {
+			says.stop()
+		}
 		messages, err := receiveWithin(ctx, ns.Queue(args[0]), &receive, wait)
 		if err != nil {
 			return err
@@ -303,6 +307,7 @@ func newQueuePeekCommand(env *Env) *cobra.Command {
 		Args:    args(cobra.ExactArgs(1)),
 	}
 	output := bindOutput(cmd)
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return notNegative(cmd, "limit") }
 	cmd.Flags().IntVar(&limit, "limit", 10, "how many at most, up to 100")
 	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		messages, err := ns.Queue(args[0]).Peek(ctx, limit)

@@ -22,8 +22,12 @@ import (
 // consumedGrace is how long a command may take to end that was asked to.
 const consumedGrace = 10 * time.Second
 
+// deadStatusMax is the highest exit status that shells leave to a command.
+const deadStatusMax = 125
+
 func newQueueConsumeCommand(env *Env) *cobra.Command {
 	consume := flotilla.ConsumeOptions{}
+	var deadStatus int
 	cmd := &cobra.Command{
 		Use:   "consume QUEUE [flags] -- COMMAND [ARG]...",
 		Short: "Run a command for each message",
@@ -36,8 +40,12 @@ Variables cannot have a NUL: it is U+FFFD there.
 A message is acknowledged if the command ends with the status 0, and comes again after a
 while if it does not. This goes on until it is ended, and then lets the commands that run
 come to their end; if it is killed, they are ended. A message whose command failed while this
-was ended goes back as if nobody had tried.`,
+was ended goes back as if nobody had tried.
+
+With --dead-letter-status a command can say "never again": if it ends with that status, the
+message is a dead letter at once.`,
 		Example: `  $ flotilla queue consume mails -- ./send-mail
+  $ flotilla queue consume mails --dead-letter-status 65 -- ./send-mail
   $ flotilla queue consume images --concurrency 4 -- convert - -resize 50% out.png`,
 		Args: args(cobra.MinimumNArgs(2)),
 		PreRunE: func(cmd *cobra.Command, args []string) error {
@@ -47,15 +55,19 @@ was ended goes back as if nobody had tried.`,
 			if _, err := exec.LookPath(args[1]); err != nil {
 				return usageError{fmt.Errorf("there is nothing to run: %w", err)}
 			}
-			return nil
+			if deadStatus < 0 || deadStatus > deadStatusMax {
+				return usageError{fmt.Errorf("--dead-letter-status must be 1 to %d, or 0 for none: higher ones mean that the command could not start, or had a signal", deadStatusMax)}
+			}
+			return notNegative(cmd, "concurrency")
 		},
 	}
 	f := cmd.Flags()
 	f.IntVar(&consume.Concurrency, "concurrency", 1, "how many commands run at the same time")
-	f.DurationVar(&consume.Visibility, "visibility", 0, "after how long others have the messages if this machine is gone; 0 is what the queue says")
+	f.DurationVar(&consume.Visibility, "visibility", 0, "after how long others have the messages if this machine is gone; it is extended while the command runs (30s)")
+	f.IntVar(&deadStatus, "dead-letter-status", 0, "the exit status, 1 to 125, that makes the message a dead letter at once (none)")
 	consume.OnError = func(m *flotilla.Message, err error) { tellf(env.Err, "flotilla: message %d: %v\n", m.ID, err) }
-	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
-		command := &messageCommand{env: env, args: args[1:], ending: ctx, grace: consumedGrace}
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *interruptions) error {
+		command := &messageCommand{env: env, args: args[1:], ending: ctx, grace: consumedGrace, deadStatus: statusError(deadStatus)}
 		if consume.Visibility > 0 { // it has ended before others have the message
 			command.grace = min(command.grace, consume.Visibility/3)
 		}
@@ -74,6 +86,8 @@ type messageCommand struct {
 	// ending ends when no more messages are received, as this process is to end.
 	ending context.Context //nolint:containedctx // it is that of all messages
 	grace  time.Duration
+	// deadStatus is the exit status that makes a dead letter of the message; 0 is none.
+	deadStatus statusError
 }
 
 // run runs the command for a message, and ends it when ctx ends.
@@ -119,6 +133,9 @@ func (c *messageCommand) judge(ctx context.Context, m *flotilla.Message, failed 
 		}
 	}
 	if c.ending.Err() == nil {
+		if errors.Is(failed, c.deadStatus) {
+			return flotilla.Permanent(fmt.Errorf("%w, which --dead-letter-status says is final", failed))
+		}
 		return failed
 	}
 	if err := m.Return(ctx); err != nil {

@@ -25,11 +25,12 @@ many are sent and acknowledged; where there is no terminal it prints a line each
 	}
 	output := bindOutput(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "go on until it is ended")
-	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, says *interruptions) error {
 		q := ns.Queue(args[0])
 		if watch {
-			return watchQueue(ctx, env, output.json(), q)
+			return watchQueue(ctx, env, output.json(), q, says)
 		}
+		says.stop()
 		info, err := q.Info(ctx)
 		if err != nil {
 			return err
@@ -41,13 +42,22 @@ many are sent and acknowledged; where there is no terminal it prints a line each
 // statsEvery is how often a queue is looked at that is watched.
 const statsEvery = time.Second
 
-func watchQueue(ctx context.Context, env *Env, asJSON bool, q *flotilla.Queue) error {
+func watchQueue(ctx context.Context, env *Env, asJSON bool, q *flotilla.Queue, says *interruptions) error {
 	var shown queuePlot
+	var waits *patience // nil until the queue was shown once
 	for range clock.Every(ctx, statsEvery) {
+		asked := time.Now()
 		info, err := q.Info(ctx)
+		if err == nil {
+			waits = &patience{}
+			says.end()
+		}
 		switch {
 		case ctx.Err() != nil:
 			return nil // the person who ended it knows
+		case err != nil && waits != nil && waits.goesOn(err):
+			says.begin(asked, err)
+			continue
 		case err != nil:
 			return err
 		case asJSON:

@@ -127,7 +127,7 @@ func newServiceWatchCommand(env *Env) *cobra.Command {
 	}
 	output := bindOutput(cmd)
 	cmd.Flags().IntVar(&count, "count", 0, "end after so many states; 0 is never")
-	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *interruptions) error {
 		return follow(ctx, ns.Registry.Watch(ctx, args[0]), uint64(count), func(instances []flotilla.Instance) error {
 			if !output.json() {
 				tell(env.Out, time.Now().Format(time.TimeOnly), len(instances), "instances")

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"os"
 	"os/exec"
 	"os/signal"
 	"syscall"
@@ -37,13 +38,19 @@ status is that of the command. Without one the instance is there until this is e
 
 With a check the instance is critical, and left out by callers, until that succeeds for the
 first time and whenever it fails. When this is asked to end, the instance is removed before the
-command is asked to.`,
+command is asked to.
+
+While the server is away, or refuses for a time, the command runs and this goes on trying to
+register it.`,
 		Example: `  $ flotilla service register orders --port 8080 --check-http /healthz -- ./orders
   $ flotilla service register db --address db1.internal --port 5432 --check-tcp`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
 			if dash > 1 || dash < 0 && len(args) != 1 || dash == 0 || len(args) == 0 {
 				return usageError{advisedError{errors.New("it takes the name of a service and, behind --, the command to run"), "Usage: " + cmd.UseLine()}}
+			}
+			if err := notNegative(cmd, "port", "weight"); err != nil {
+				return err
 			}
 			opts.instance.Service, opts.command = args[0], args[1:]
 			if len(opts.command) > 0 {
@@ -78,6 +85,9 @@ const registeredGrace = 10 * time.Second
 const deregisterMax = 2 * time.Second
 
 func (o *registerOptions) run(ctx context.Context, env *Env) error {
+	says := &interruptions{out: env.Err}
+	defer says.stop()
+	o.client.onStateChange = says.stateChanged
 	cfg, err := o.client.config()
 	if err != nil {
 		return err
@@ -99,38 +109,54 @@ func (o *registerOptions) run(ctx context.Context, env *Env) error {
 		o.instance.Health, o.instance.HealthNote = flotilla.HealthCritical, "was not checked yet"
 	}
 	var command *guardedCommand // nil if there is none
-	var reports <-chan report
 	if len(o.command) > 0 {
 		// It belongs to the process group of this process, so that a terminal treats both as it treats the command alone.
 		if command, err = startGuarded(env, o.command, nil, registeredGrace, false); err != nil {
 			return err
 		}
 		defer command.close()
+	}
+	return o.serve(ctx, env, client.Namespace(o.client.namespace).Registry, command, signals)
+}
+
+// serve keeps the instance registered until its command ends or, if that is nil, until a signal comes.
+func (o *registerOptions) serve(ctx context.Context, env *Env, registry *flotilla.Registry, command *guardedCommand, signals <-chan os.Signal) error {
+	var reports <-chan report
+	if command != nil {
 		reports = command.reports
 	}
-	registration, err := client.Namespace(o.client.namespace).Registry.Register(ctx, o.instance, &flotilla.RegisterOptions{TTL: o.ttl})
-	if err != nil {
-		if command != nil {
-			command.order(order{End: true})
-		}
-		return err
-	}
-	tellf(env.Err, "flotilla: registered %s at %s\n", printable([]byte(o.instance.Service)), addressText(&o.instance))
-	checking, stop := context.WithCancel(ctx)
+	wanted, stop := context.WithCancel(ctx) // ends when the instance is to go
 	defer stop()
-	if o.check.any() {
-		go o.check.run(checking, env, o.instance, registration.SetHealth)
-	}
+	var registration *flotilla.Registration // may be read once registering has answered
+	registering := make(chan error, 1)      // nil from then on
+	go func(answer chan<- error) {
+		var err error
+		registration, err = registry.Register(wanted, o.instance, &flotilla.RegisterOptions{TTL: o.ttl, Wait: true})
+		answer <- err
+	}(registering)
+	var gone <-chan struct{}
 	remove := func() {
 		stop()
-		removing, cancel := context.WithTimeout(ctx, deregisterMax)
-		defer cancel()
-		if err := registration.Deregister(removing); err != nil {
-			tellf(env.Err, "flotilla: the instance is gone only after %v: %s\n", o.ttl, describe(err))
+		if registering != nil {
+			<-registering //nolint:errcheck // it was given up, and only its success needs undoing
 		}
+		registering, gone = nil, nil
+		o.deregister(ctx, env, registration)
 	}
-	for gone := registration.Done(); ; {
+	for {
 		select {
+		case err := <-registering:
+			if err != nil {
+				if command != nil {
+					command.order(order{End: true})
+				}
+				return err
+			}
+			registering, gone = nil, registration.Done()
+			tellf(env.Err, "flotilla: registered %s at %s\n", printable([]byte(o.instance.Service)), addressText(&o.instance))
+			if o.check.any() {
+				go o.check.run(wanted, env, o.instance, registration.SetHealth)
+			}
 		case s := <-signals:
 			remove()
 			if command == nil {
@@ -142,12 +168,20 @@ func (o *registerOptions) run(ctx context.Context, env *Env) error {
 			if s, ok := s.(syscall.Signal); ok && (command.process == 0 || !isOfKeyboard(s)) { // else it has it already
 				command.order(order{Signal: s})
 			}
-			gone = nil
 		case told, ok := <-reports:
-			if ended, err := command.ended(told, ok); ended {
-				remove()
-				return err
+			ended, err := command.ended(told, ok)
+			if !ended {
+				continue
 			}
+			if registering != nil { // a mistake is reported however soon the command ends
+				select {
+				case refused := <-registering:
+					registering, err = nil, cmp.Or(refused, err)
+				case <-time.After(deregisterMax):
+				}
+			}
+			remove()
+			return err
 		case <-gone:
 			gone = nil
 			stop() // there is nothing to say of it any more
@@ -156,6 +190,18 @@ func (o *registerOptions) run(ctx context.Context, env *Env) error {
 				return registration.Err()
 			}
 		}
+	}
+}
+
+// deregister removes the instance, unless it was never registered.
+func (o *registerOptions) deregister(ctx context.Context, env *Env, registration *flotilla.Registration) {
+	if registration == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, deregisterMax)
+	defer cancel()
+	if err := registration.Deregister(ctx); err != nil {
+		tellf(env.Err, "flotilla: the instance is gone only after %v: %s\n", o.ttl, describe(err))
 	}
 }
 
