@@ -503,7 +503,7 @@ func resizing(ctx context.Context, ns *flotilla.Namespace, shrink func(context.C
 	flotilla.HandleJob(&jobs, func(ctx context.Context, job *flotilla.Job[Resize]) error {
 		small, err := shrink(ctx, job.Args.Image)
 		if err != nil {
-			return err // it comes again; flotilla.Permanent(err) makes a dead letter of it
+			return err // it comes again
 		}
 		_, err = ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{ // the result is there once the job is done, and never twice
 			flotilla.OpPut("small/"+job.Args.Image, small, nil), flotilla.OpAck(job.Message),
