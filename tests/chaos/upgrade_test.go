@@ -15,6 +15,7 @@ import (
 // TestUpgrade replaces the nodes of a released version one by one, under load. While both
 // versions are there, what only the new one knows is refused; no replica ends or comes to
 // another history, and no call fails. What was stored by the old version is there, and goes on.
+// Each node but the last goes back to the old version once.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	before := os.Getenv("FLOTILLA_BEFORE")
@@ -45,11 +46,18 @@ func TestUpgrade(t *testing.T) {
 	} else {
 		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "it knows no other operations")
 	}
-	for i, node := range c.Nodes {
-		node.Stop(t)
-		node.Home.Program = ""
-		node.Start(t)
+	replace := func(i int, program string) {
+		c.Nodes[i].Stop(t)
+		c.Nodes[i].Home.Program = program
+		c.Nodes[i].Start(t)
 		c.WaitReplicated(t, i, 3, replicatedMax)
+	}
+	for i := range c.Nodes {
+		replace(i, "")
+		if i < len(c.Nodes)-1 { // the last one raises the level
+			replace(i, before)
+			replace(i, "")
+		}
 		if stored != nil {
 			require.NoError(t, acquire())
 			if i < len(c.Nodes)-1 { // replicas of the old version would add it beside the other one
