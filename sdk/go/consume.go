@@ -134,6 +134,8 @@ type consumer struct {
 	handlers sync.WaitGroup
 	// received says that the server has let it receive.
 	received atomic.Bool
+	// lasts has one for each receiver.
+	lasts [receivers]lasting
 	// own is the queue's own visibility, as far as is known, and asked when it was asked for last, in Unix nanoseconds.
 	own, asked atomic.Int64
 	background sync.WaitGroup
@@ -160,9 +162,10 @@ func (c *consumer) receiveAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	errs := make([]error, receivers)
 	for i := range errs {
+		c.lasts[i] = lasting{worked: &c.received, health: c.queue.client.health}
 		all.Go(func() {
 			defer stop()
-			errs[i] = c.receive(ctx)
+			errs[i] = c.receive(ctx, &c.lasts[i])
 		})
 	}
 	all.Wait()
@@ -170,15 +173,14 @@ func (c *consumer) receiveAll(ctx context.Context) error {
 }
 
 // receive receives until the context ends, or messages are refused.
-func (c *consumer) receive(ctx context.Context) error {
-	lasts := &lasting{worked: &c.received, health: c.queue.client.health}
+func (c *consumer) receive(ctx context.Context, lasts *lasting) error {
 	defer lasts.over()
 	for {
 		free := c.takeSlots(ctx)
 		if free == 0 {
 			return nil
 		}
-		messages, err := c.receiveSome(ctx, lasts, min(free, 100))
+		messages, err := c.receiveSome(ctx, min(free, 100))
 		for range free - len(messages) {
 			<-c.slots
 		}
@@ -202,12 +204,14 @@ func (c *consumer) receive(ctx context.Context) error {
 
 // receiveSome receives messages, and waits for the first one. The end of the context ends the waiting and
 // no request: its answer may have messages, which nobody else would get for long.
-func (c *consumer) receiveSome(ctx context.Context, lasts *lasting, most int) ([]*Message, error) {
+func (c *consumer) receiveSome(ctx context.Context, most int) ([]*Message, error) {
 	for {
 		messages, err := c.queue.TryReceive(c.working, &ReceiveOptions{Max: most, Visibility: c.visibility()})
 		if err == nil {
 			c.received.Store(true)
-			lasts.health.works(lasts) // also if the queue is empty for long
+			for i := range c.lasts { // while the queue is empty this receiver keeps all slots, and no other one asks
+				c.queue.client.health.works(&c.lasts[i])
+			}
 		}
 		if err != nil || len(messages) > 0 || ctx.Err() != nil {
 			return messages, err

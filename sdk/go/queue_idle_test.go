@@ -62,3 +62,36 @@ func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
 		require.Zero(t, time.Since(queue.until))
 	})
 }
+
+// TestIdleConsumersAreConnectedOnceARefusalIsOver, although only one of their receivers gets to ask.
+func TestIdleConsumersAreConnectedOnceARefusalIsOver(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		resumed := time.Now().Add(3 * time.Second)
+		mux := http.NewServeMux()
+		mux.Handle(flotillav1connect.NewQueueServiceHandler(limitedQueue{until: resumed.Add(time.Hour)}))
+		mux.Handle(flotillav1connect.NewWaitServiceHandler(flotillav1connect.UnimplementedWaitServiceHandler{}))
+		mux.Handle(flotillav1connect.NewKVServiceHandler(&server{answer: func(*flotillav1.Operation) *flotillav1.OperationResult {
+			if time.Now().Before(resumed) {
+				return refusal(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED, nil)
+			}
+			packed, _ := anypb.New(&flotillav1.ReceiveMessagesResponse{})
+			return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Call{Call: packed}}
+		}}))
+		states := make(chan flotilla.State, 100)
+		client, err := flotilla.New(flotilla.Config{
+			URL: "http://n1", APIKey: "flk_test", HTTPClient: nodes{"n1": &node{handler: mux}}, OnStateChange: func(s flotilla.State) { states <- s },
+		})
+		require.NoError(t, err)
+		defer client.Close()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		ended := make(chan error, 1)
+		go func() { ended <- client.Namespace("default").Queue("q").Consume(ctx, nil, nil) }()
+		require.False(t, (<-states).Connected)
+		require.True(t, (<-states).Connected)
+		require.Less(t, time.Since(resumed), 15*time.Second)
+		stop()
+		require.NoError(t, <-ended)
+	})
+}
