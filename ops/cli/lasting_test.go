@@ -253,15 +253,12 @@ func TestPatienceEndsWithWhatCanNeverSucceed(t *testing.T) {
 	})
 }
 
-// TestNegativeNumbersAreWrongUsage, and not a way to ask for the default.
-func TestNegativeNumbersAreWrongUsage(t *testing.T) {
+// TestNegativeLimitsAreWrongUsage, and not a way to remove them.
+func TestNegativeLimitsAreWrongUsage(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, serves)
 	for _, r := range []*running{
 		s.begin(t, "queue set q --messages-max -1"), s.begin(t, "queue set q --deliveries-max -1"),
-		s.begin(t, "queue receive q --max -1"), s.begin(t, "queue peek q --limit -1"),
-		s.begin(t, "queue consume q --concurrency -1", "--", "true"),
-		s.begin(t, "service register s --port -1", "--", "true"), s.begin(t, "service register s --weight -1", "--", "true"),
 	} {
 		r.err.await(t, "cannot be negative: give 1 or more", 1)
 		require.Equal(t, exitUsage, <-r.code)

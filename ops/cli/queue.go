@@ -188,7 +188,6 @@ right away with --ack.`,
 	}
 	output := bindOutput(cmd)
 	f := cmd.Flags()
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return notNegative(cmd, "max") }
 	f.IntVar(&receive.Max, "max", 1, "how many at most, up to 100")
 	f.DurationVar(&wait, "wait", 0, "how long to wait for the first one")
 	config.OnCommandLine(f, "wait")
@@ -307,7 +306,6 @@ func newQueuePeekCommand(env *Env) *cobra.Command {
 		Args:    args(cobra.ExactArgs(1)),
 	}
 	output := bindOutput(cmd)
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return notNegative(cmd, "limit") }
 	cmd.Flags().IntVar(&limit, "limit", 10, "how many at most, up to 100")
 	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		messages, err := ns.Queue(args[0]).Peek(ctx, limit)

@@ -58,7 +58,7 @@ message is a dead letter at once.`,
 			if deadStatus < 0 || deadStatus > deadStatusMax {
 				return usageError{fmt.Errorf("--dead-letter-status must be 1 to %d, or 0 for none: higher ones mean that the command could not start, or had a signal", deadStatusMax)}
 			}
-			return notNegative(cmd, "concurrency")
+			return nil
 		},
 	}
 	f := cmd.Flags()

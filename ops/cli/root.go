@@ -5,7 +5,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"runtime"
@@ -110,16 +109,6 @@ func trimLists(flags *pflag.FlagSet) (err error) {
 		err = errors.Join(err, list.Replace(parts))
 	})
 	return err
-}
-
-// notNegative refuses a negative value of the named flags, for which the SDK would use its default.
-func notNegative(cmd *cobra.Command, names ...string) error {
-	for _, name := range names {
-		if value, err := cmd.Flags().GetInt(name); err == nil && value < 0 {
-			return usageError{fmt.Errorf("--%s cannot be negative: give 1 or more, or leave it out", name)}
-		}
-	}
-	return nil
 }
 
 // group makes a command that only holds others.

@@ -49,9 +49,6 @@ register it.`,
 			if dash > 1 || dash < 0 && len(args) != 1 || dash == 0 || len(args) == 0 {
 				return usageError{advisedError{errors.New("it takes the name of a service and, behind --, the command to run"), "Usage: " + cmd.UseLine()}}
 			}
-			if err := notNegative(cmd, "port", "weight"); err != nil {
-				return err
-			}
 			opts.instance.Service, opts.command = args[0], args[1:]
 			if len(opts.command) > 0 {
 				if _, err := exec.LookPath(opts.command[0]); err != nil {
