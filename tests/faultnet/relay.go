@@ -179,11 +179,11 @@ func (r *relayed) pump(to, from net.Conn, over *link) {
 		if !over.pass(c.sent, len(c.bytes), r.ended) {
 			return
 		}
+		over.carried.Add(int64(len(c.bytes))) // before anybody can have read them
 		if _, err := to.Write(c.bytes); err != nil {
 			r.reset()
 			return
 		}
-		over.carried.Add(int64(len(c.bytes)))
 		switch {
 		case c.last == nil:
 		case errors.Is(c.last, io.EOF):
