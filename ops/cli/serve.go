@@ -47,6 +47,11 @@ other joins it through the peer address of any that runs (--join). A cluster of
 three nodes or more keeps each shard on three of them by itself, and replaces
 what is lost. Later starts with the same data directory need neither flag.
 
+Where all nodes have the same flags, as in containers, give each --join with all
+of them, and --bootstrap-expect with their number. A new node then joins if one of
+them has a cluster. If all of them answer that they have none, one of them makes
+it. These flags can stay: a node that has lost its data never makes a second cluster.
+
 Nodes talk to each other on two ports, peer and raft, which are encrypted and
 where both sides show certificates of the cluster's authority; see 'flotilla
 cert'. A port that is not encrypted is for this machine alone, unless --insecure
@@ -81,13 +86,15 @@ the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML file that
 	f.StringVar(&c.Name, "node-name", "", "name of the node, which no other has (default the name of this host)")
 	f.StringVar(&c.Zone, "zone", "", "failure domain, such as a data center; replicas are spread over them")
 	f.BoolVar(&c.Bootstrap, "bootstrap", false, "make a new cluster, if the data directory is new")
+	f.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "make a new cluster with the nodes of --join once all of them answer, none has a cluster, and they are at least this `many`")
+	f.StringVar(&c.FirstOperatorFile, "first-operator-file", "", "file with the credential that the first operator of a new cluster gets (default: one is made, in operator.token in the data directory)")
 	f.StringSliceVar(&c.Join, "join", nil, "peer addresses of nodes of the cluster, by comma")
 	f.BoolVar(&c.AcceptOlderCopy, acceptOlderCopyFlag, false, "serve from a data directory that was put back to an older copy: what was written since may be lost")
 	config.ForOneStart(f, acceptOlderCopyFlag)
 	f.DurationVar(&c.JoinTimeout, "join-timeout", time.Minute, "how long a new node tries to join before it gives up")
 	f.StringSliceVar(&opts.roles, "roles", []string{roleHost, roleGateway}, "what the node does: host and gateway, or gateway alone, without replicas")
 	f.IntVar(&c.DataShards, dataShardsFlag, 0, "shards that hold namespaces: more than there are adds some, fewer is refused (default 16 in a new cluster, else those there are)")
-	f.IntVar(&c.Replication, "replicas", 3, "replicas of each shard that vote, with --bootstrap")
+	f.IntVar(&c.Replication, "replicas", 3, "replicas of each shard that vote, in a new cluster")
 	f.DurationVar(&c.ReplaceAfter, "replace-after", 5*time.Minute, "how long a node may be dead before its replicas are replaced")
 	f.StringVar(&opts.tenant, "tenant", "", "make this tenant, and write its API key to tenant-NAME.json in the data directory")
 	bindAddresses(f, &c.Addresses)

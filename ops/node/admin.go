@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/admin"
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/textfile"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -91,7 +92,7 @@ func (n *Node) ensureOperator(ctx context.Context) error {
 	hash := key.Hash()
 	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + n.cfg.Name, Procedure: "bootstrap"})
 	_, err = n.catalog.CreateOperator(ctx, catalog.Operator{
-		Name: bootstrapOperator, SecretHash: hash[:], Role: catalog.RoleOwner, Description: "made with the cluster",
+		Name: key.Name(), SecretHash: hash[:], Role: catalog.RoleOwner, Description: "made with the cluster",
 	})
 	if errors.As(err, new(*tenancy.AlreadyExistsError)) {
 		return nil // by an attempt whose answer was lost
@@ -99,8 +100,32 @@ func (n *Node) ensureOperator(ctx context.Context) error {
 	return err
 }
 
+// loadFirstOperator reads the credential that was given for the first operator. Every node
+// does at each start, so that a wrong file is told before a cluster is made without an operator.
+func (n *Node) loadFirstOperator(context.Context) (func() error, error) {
+	if n.cfg.FirstOperatorFile == "" {
+		return nothing, nil
+	}
+	text, err := textfile.Read(n.cfg.FirstOperatorFile)
+	if err != nil {
+		return nil, fmt.Errorf("--first-operator-file: %w", err)
+	}
+	key, err := auth.ParseOperatorKey(strings.TrimSpace(string(text)))
+	if err != nil {
+		return nil, fmt.Errorf("--first-operator-file: %s has no operator's credential: make one with %s", n.cfg.FirstOperatorFile, operatorRecipe)
+	}
+	n.firstOperator = &key
+	return nothing, nil
+}
+
+// operatorRecipe is a line for a shell that prints a credential.
+const operatorRecipe = `echo "flo_bootstrap_$(head -c 32 /dev/urandom | base32 | tr -d = | tr A-Z a-z)"`
+
 // operatorKey reads the credential of the first operator, or makes it.
 func (n *Node) operatorKey() (auth.OperatorKey, error) {
+	if n.firstOperator != nil {
+		return *n.firstOperator, nil
+	}
 	text, err := os.ReadFile(n.OperatorFile())
 	if err == nil {
 		key, err := auth.ParseOperatorKey(strings.TrimSpace(string(text)))

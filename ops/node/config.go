@@ -33,6 +33,12 @@ type Config struct {
 
 	// Bootstrap makes a new cluster of this node, if the data directory is new.
 	Bootstrap bool
+	// BootstrapExpect has the nodes of Join make a new cluster if none of them has
+	// one, and they are at least so many with this one. 0 makes none.
+	BootstrapExpect int
+	// FirstOperatorFile has the credential that the first operator of a new cluster
+	// gets. Default: one is made, and kept in the data directory.
+	FirstOperatorFile string
 	// Join are peer addresses of nodes of the cluster that the node belongs to.
 	// A new directory needs them, or Bootstrap; later they help to find the
 	// others should all have moved.
@@ -181,6 +187,15 @@ func (c Config) checkCluster() error {
 	var errs []error
 	if c.Bootstrap && len(c.Join) > 0 {
 		errs = append(errs, errors.New("--bootstrap makes a new cluster and --join enters one: take one of them"))
+	}
+	switch expect := c.BootstrapExpect; {
+	case expect == 0:
+	case expect < 0:
+		errs = append(errs, fmt.Errorf("--bootstrap-expect is %d, and takes the number of nodes that a new cluster begins with, such as 3", expect))
+	case len(c.Join) == 0:
+		errs = append(errs, errors.New("--bootstrap-expect needs --join with the peer addresses of all nodes that a new cluster begins with"))
+	case c.GatewayOnly:
+		errs = append(errs, errors.New("--roles is gateway, but the nodes that make a cluster host its shards: leave out --bootstrap-expect"))
 	}
 	for _, address := range c.Join {
 		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" || port == "0" {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/peer"
+	"github.com/flotillakv/flotilla/ops/datadir"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -81,9 +82,13 @@ func (n *Node) startReplicas(context.Context) (func() error, error) {
 	}
 	n.doubts = n.settlePast(n.met) != nil
 	if n.bootstraps && len(n.dir.Replicas()) == 0 {
-		return nothing, n.host.StartReplica(shards.ReplicaSpec{Shard: shards.SystemShard, Replica: shards.FirstReplica, First: true})
+		if err := n.host.StartReplica(shards.ReplicaSpec{Shard: shards.SystemShard, Replica: shards.FirstReplica, First: true}); err != nil {
+			return nil, err
+		}
+	} else if err := n.startKnown(n.doubts && n.dir.IsCopied()); err != nil {
+		return nil, err
 	}
-	return nothing, n.startKnown(n.doubts && n.dir.IsCopied())
+	return nothing, datadir.EndFounding(n.dir.Path())
 }
 
 // startKnown starts the replicas that ran here before. In a copy of the directory one that has

@@ -13,6 +13,14 @@ import (
 // openDirectory takes the data directory, which says who the node is, and finds
 // out which cluster it belongs to if it is new.
 func (n *Node) openDirectory(ctx context.Context) (func() error, error) {
+	if n.cfg.BootstrapExpect > 0 {
+		n.lobby = n.openLobby()
+		defer n.lobby.close()
+	}
+	return n.takeDirectory(ctx)
+}
+
+func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	recorded, known, err := datadir.Recorded(n.cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -22,10 +30,15 @@ func (n *Node) openDirectory(ctx context.Context) (func() error, error) {
 	case known: // it is what it is; whoever answers must agree: see checkOthers
 	case n.cfg.Bootstrap:
 		n.bootstraps = true // and its directory makes the cluster's id
+	case n.cfg.BootstrapExpect > 0:
+		cluster, err = n.gather(ctx)
 	case len(n.cfg.Join) > 0:
 		cluster, err = n.findCluster(ctx)
 	default:
 		err = fmt.Errorf("the data directory %s is new: start the cluster's first node with --bootstrap, and every other with --join and the peer address of one that runs", n.cfg.DataDir)
+	}
+	if err == nil && !known && !n.bootstraps {
+		err = datadir.EndFounding(n.cfg.DataDir) // of a start that ended before the directory had an identity
 	}
 	if err != nil {
 		return nil, err
@@ -47,7 +60,7 @@ func (n *Node) openDirectory(ctx context.Context) (func() error, error) {
 	n.introduces = true
 	// A bootstrap that was cut short is gone on with. Not so if the node knows of
 	// a cluster: then its replicas were moved away.
-	n.bootstraps = n.bootstraps || n.cfg.Bootstrap && len(dir.Replicas()) == 0 && n.directory.ClusterID() == ""
+	n.bootstraps = n.bootstraps || (n.cfg.Bootstrap || dir.IsFounding()) && len(dir.Replicas()) == 0 && n.directory.ClusterID() == ""
 	return dir.Close, nil
 }
 
@@ -58,21 +71,25 @@ func (n *Node) findCluster(ctx context.Context) (id string, err error) {
 	defer cancel()
 	err = again(ctx, n.cfg.Log, "finding the cluster", func(ctx context.Context) error {
 		found, err := n.meet(ctx, n.cfg.Join)
-		found = withoutGivenUp(found)
-		if len(found) == 0 {
-			return err
+		if found = withoutGivenUp(found); len(found) > 0 {
+			id, err = n.clusterOf(found)
 		}
-		id = found[0].GetClusterId()
-		for _, other := range found {
-			if other.GetClusterId() != id {
-				return final(fmt.Errorf("--join names nodes of two clusters, %s and %s: name nodes of one", id, other.GetClusterId()))
-			}
-			n.directory.Seed(other.GetDirectory())
-		}
-		return nil
+		return err
 	})
 	if err != nil {
 		return "", fmt.Errorf("join the cluster: %w", err)
+	}
+	return id, nil
+}
+
+// clusterOf is the cluster of nodes that have answered, and takes over what they know of it.
+func (n *Node) clusterOf(found []*internalv1.HelloResponse) (string, error) {
+	id := found[0].GetClusterId()
+	for _, other := range found {
+		if other.GetClusterId() != id {
+			return "", final(fmt.Errorf("--join names nodes of two clusters, %s and %s: name nodes of one", id, other.GetClusterId()))
+		}
+		n.directory.Seed(other.GetDirectory())
 	}
 	return id, nil
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
+	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
 // A Node is one running process's worth of Flotilla.
@@ -43,6 +44,8 @@ type Node struct {
 	introduces bool
 	// bootstraps is whether the node makes a new cluster.
 	bootstraps bool
+	// lobby answers for the node until it has its data directory; nil without BootstrapExpect.
+	lobby *lobby
 	// met are the nodes that answered at the start.
 	met []*internalv1.HelloResponse
 	// past is what the node has found out of its data directory's, and doubts whether
@@ -80,6 +83,8 @@ type Node struct {
 	tracing *traces.Tracer
 	// unread bounds the answers that callers do not take, on both ports of tenants.
 	unread *unread.Answers
+	// firstOperator is the credential of FirstOperatorFile; nil without one.
+	firstOperator *auth.OperatorKey
 	// admin serves operators; nil until the catalog can be reached.
 	admin   atomic.Pointer[http.Handler]
 	server  *gateway.Server
@@ -114,7 +119,8 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 	n.slow = shards.NewSlowLog(cfg.SlowOperation, cfg.Log, n.metrics)
 
 	return n.life.run(ctx, []part{
-		{"the certificates", n.loadTLS},         // what is wrong with one is told first
+		{"the certificates", n.loadTLS}, // what is wrong with one is told first
+		{"the first operator's credential", n.loadFirstOperator},
 		{"the ports", n.listen},                 // a taken port is told before anything is written
 		{"the data directory", n.openDirectory}, // it says who the node is, and whether it may touch the data
 		{"the operators' port", n.serveOps},

@@ -363,6 +363,108 @@ func (x *Directory) GetCluster() *ClusterRecord {
 	return nil
 }
 
+// GatherRequest asks a node whether it waits for a cluster to be made.
+type GatherRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatherRequest) Reset() {
+	*x = GatherRequest{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatherRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatherRequest) ProtoMessage() {}
+
+func (x *GatherRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatherRequest.ProtoReflect.Descriptor instead.
+func (*GatherRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{3}
+}
+
+// GatherResponse says that the node's data directory is empty, and that it belongs to no cluster.
+type GatherResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its process.
+	BootId string `protobuf:"bytes,2,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	// The processes with which it would make a cluster, its own included, in the order of their
+	// nodes' names. The first one is to make it. None while it waits for some.
+	Founders      []string `protobuf:"bytes,3,rep,name=founders,proto3" json:"founders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatherResponse) Reset() {
+	*x = GatherResponse{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatherResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatherResponse) ProtoMessage() {}
+
+func (x *GatherResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatherResponse.ProtoReflect.Descriptor instead.
+func (*GatherResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *GatherResponse) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GatherResponse) GetBootId() string {
+	if x != nil {
+		return x.BootId
+	}
+	return ""
+}
+
+func (x *GatherResponse) GetFounders() []string {
+	if x != nil {
+		return x.Founders
+	}
+	return nil
+}
+
 // LoadRequest asks for all that is measured.
 type LoadRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -372,7 +474,7 @@ type LoadRequest struct {
 
 func (x *LoadRequest) Reset() {
 	*x = LoadRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -384,7 +486,7 @@ func (x *LoadRequest) String() string {
 func (*LoadRequest) ProtoMessage() {}
 
 func (x *LoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -397,7 +499,7 @@ func (x *LoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadRequest.ProtoReflect.Descriptor instead.
 func (*LoadRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{5}
 }
 
 // LoadResponse is a node's load. Rates are by the second, smoothed over about a minute.
@@ -422,7 +524,7 @@ type LoadResponse struct {
 
 func (x *LoadResponse) Reset() {
 	*x = LoadResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -434,7 +536,7 @@ func (x *LoadResponse) String() string {
 func (*LoadResponse) ProtoMessage() {}
 
 func (x *LoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -447,7 +549,7 @@ func (x *LoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadResponse.ProtoReflect.Descriptor instead.
 func (*LoadResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LoadResponse) GetNodeId() string {
@@ -534,7 +636,7 @@ type ReplicaLoad struct {
 
 func (x *ReplicaLoad) Reset() {
 	*x = ReplicaLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +648,7 @@ func (x *ReplicaLoad) String() string {
 func (*ReplicaLoad) ProtoMessage() {}
 
 func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +661,7 @@ func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaLoad.ProtoReflect.Descriptor instead.
 func (*ReplicaLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReplicaLoad) GetShard() uint64 {
@@ -645,7 +747,7 @@ type NamespaceLoad struct {
 
 func (x *NamespaceLoad) Reset() {
 	*x = NamespaceLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -657,7 +759,7 @@ func (x *NamespaceLoad) String() string {
 func (*NamespaceLoad) ProtoMessage() {}
 
 func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -670,7 +772,7 @@ func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceLoad.ProtoReflect.Descriptor instead.
 func (*NamespaceLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NamespaceLoad) GetNamespaceId() uint64 {
@@ -698,7 +800,7 @@ type ShortenLogRequest struct {
 
 func (x *ShortenLogRequest) Reset() {
 	*x = ShortenLogRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -710,7 +812,7 @@ func (x *ShortenLogRequest) String() string {
 func (*ShortenLogRequest) ProtoMessage() {}
 
 func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -723,7 +825,7 @@ func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogRequest.ProtoReflect.Descriptor instead.
 func (*ShortenLogRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ShortenLogRequest) GetShard() uint64 {
@@ -748,7 +850,7 @@ type ShortenLogResponse struct {
 
 func (x *ShortenLogResponse) Reset() {
 	*x = ShortenLogResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +862,7 @@ func (x *ShortenLogResponse) String() string {
 func (*ShortenLogResponse) ProtoMessage() {}
 
 func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +875,7 @@ func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogResponse.ProtoReflect.Descriptor instead.
 func (*ShortenLogResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ShortenLogResponse) GetReplica() uint64 {
@@ -840,7 +942,12 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2 .flotilla.internal.v1.NodeRecordR\x05value:\x028\x01\x1ad\n" +
 	"\x0fPlacementsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12;\n" +
-	"\x05value\x18\x02 \x01(\v2%.flotilla.internal.v1.PlacementRecordR\x05value:\x028\x01\"\r\n" +
+	"\x05value\x18\x02 \x01(\v2%.flotilla.internal.v1.PlacementRecordR\x05value:\x028\x01\"\x0f\n" +
+	"\rGatherRequest\"Y\n" +
+	"\x0eGatherResponse\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
+	"\aboot_id\x18\x02 \x01(\tR\x06bootId\x12\x1a\n" +
+	"\bfounders\x18\x03 \x03(\tR\bfounders\"\r\n" +
 	"\vLoadRequest\"\xca\x02\n" +
 	"\fLoadResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
@@ -895,41 +1002,43 @@ func file_flotilla_internal_v1_membership_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_membership_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(Memory)(0),                // 0: flotilla.internal.v1.Memory
 	(*HelloRequest)(nil),       // 1: flotilla.internal.v1.HelloRequest
 	(*HelloResponse)(nil),      // 2: flotilla.internal.v1.HelloResponse
 	(*Directory)(nil),          // 3: flotilla.internal.v1.Directory
-	(*LoadRequest)(nil),        // 4: flotilla.internal.v1.LoadRequest
-	(*LoadResponse)(nil),       // 5: flotilla.internal.v1.LoadResponse
-	(*ReplicaLoad)(nil),        // 6: flotilla.internal.v1.ReplicaLoad
-	(*NamespaceLoad)(nil),      // 7: flotilla.internal.v1.NamespaceLoad
-	(*ShortenLogRequest)(nil),  // 8: flotilla.internal.v1.ShortenLogRequest
-	(*ShortenLogResponse)(nil), // 9: flotilla.internal.v1.ShortenLogResponse
-	nil,                        // 10: flotilla.internal.v1.HelloResponse.MemoryEntry
-	nil,                        // 11: flotilla.internal.v1.HelloResponse.SeenEntry
-	nil,                        // 12: flotilla.internal.v1.Directory.NodesEntry
-	nil,                        // 13: flotilla.internal.v1.Directory.PlacementsEntry
-	(*NodeRecord)(nil),         // 14: flotilla.internal.v1.NodeRecord
-	(*ClusterRecord)(nil),      // 15: flotilla.internal.v1.ClusterRecord
-	(*PlacementRecord)(nil),    // 16: flotilla.internal.v1.PlacementRecord
+	(*GatherRequest)(nil),      // 4: flotilla.internal.v1.GatherRequest
+	(*GatherResponse)(nil),     // 5: flotilla.internal.v1.GatherResponse
+	(*LoadRequest)(nil),        // 6: flotilla.internal.v1.LoadRequest
+	(*LoadResponse)(nil),       // 7: flotilla.internal.v1.LoadResponse
+	(*ReplicaLoad)(nil),        // 8: flotilla.internal.v1.ReplicaLoad
+	(*NamespaceLoad)(nil),      // 9: flotilla.internal.v1.NamespaceLoad
+	(*ShortenLogRequest)(nil),  // 10: flotilla.internal.v1.ShortenLogRequest
+	(*ShortenLogResponse)(nil), // 11: flotilla.internal.v1.ShortenLogResponse
+	nil,                        // 12: flotilla.internal.v1.HelloResponse.MemoryEntry
+	nil,                        // 13: flotilla.internal.v1.HelloResponse.SeenEntry
+	nil,                        // 14: flotilla.internal.v1.Directory.NodesEntry
+	nil,                        // 15: flotilla.internal.v1.Directory.PlacementsEntry
+	(*NodeRecord)(nil),         // 16: flotilla.internal.v1.NodeRecord
+	(*ClusterRecord)(nil),      // 17: flotilla.internal.v1.ClusterRecord
+	(*PlacementRecord)(nil),    // 18: flotilla.internal.v1.PlacementRecord
 }
 var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
-	14, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
+	16, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
 	3,  // 1: flotilla.internal.v1.HelloResponse.directory:type_name -> flotilla.internal.v1.Directory
-	14, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
-	10, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
-	11, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
-	12, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
-	13, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
-	15, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
-	6,  // 8: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
-	7,  // 9: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
+	16, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
+	12, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
+	13, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
+	14, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
+	15, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
+	17, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
+	8,  // 8: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
+	9,  // 9: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
 	0,  // 10: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
-	14, // 11: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	14, // 12: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	16, // 13: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
+	16, // 11: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	16, // 12: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	18, // 13: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
 	14, // [14:14] is the sub-list for method output_type
 	14, // [14:14] is the sub-list for method input_type
 	14, // [14:14] is the sub-list for extension type_name
@@ -949,7 +1058,7 @@ func file_flotilla_internal_v1_membership_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_membership_proto_rawDesc), len(file_flotilla_internal_v1_membership_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

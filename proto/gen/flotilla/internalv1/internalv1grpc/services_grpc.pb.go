@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	MembershipService_Hello_FullMethodName      = "/flotilla.internal.v1.MembershipService/Hello"
+	MembershipService_Gather_FullMethodName     = "/flotilla.internal.v1.MembershipService/Gather"
 	MembershipService_Load_FullMethodName       = "/flotilla.internal.v1.MembershipService/Load"
 	MembershipService_ShortenLog_FullMethodName = "/flotilla.internal.v1.MembershipService/ShortenLog"
 )
@@ -37,6 +38,9 @@ type MembershipServiceClient interface {
 	// Hello tells who answers and what it knows of the cluster, also while the
 	// system shard has no leader.
 	Hello(ctx context.Context, in *internalv1.HelloRequest, opts ...grpc.CallOption) (*internalv1.HelloResponse, error)
+	// Gather is answered by a node that has no cluster and waits for others to make one with.
+	// No other node knows the call, or answers it.
+	Gather(ctx context.Context, in *internalv1.GatherRequest, opts ...grpc.CallOption) (*internalv1.GatherResponse, error)
 	// Load tells what the node has to do, and what room it has. A node of an earlier version does
 	// not know the call.
 	Load(ctx context.Context, in *internalv1.LoadRequest, opts ...grpc.CallOption) (*internalv1.LoadResponse, error)
@@ -56,6 +60,16 @@ func (c *membershipServiceClient) Hello(ctx context.Context, in *internalv1.Hell
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(internalv1.HelloResponse)
 	err := c.cc.Invoke(ctx, MembershipService_Hello_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *membershipServiceClient) Gather(ctx context.Context, in *internalv1.GatherRequest, opts ...grpc.CallOption) (*internalv1.GatherResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(internalv1.GatherResponse)
+	err := c.cc.Invoke(ctx, MembershipService_Gather_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -92,6 +106,9 @@ type MembershipServiceServer interface {
 	// Hello tells who answers and what it knows of the cluster, also while the
 	// system shard has no leader.
 	Hello(context.Context, *internalv1.HelloRequest) (*internalv1.HelloResponse, error)
+	// Gather is answered by a node that has no cluster and waits for others to make one with.
+	// No other node knows the call, or answers it.
+	Gather(context.Context, *internalv1.GatherRequest) (*internalv1.GatherResponse, error)
 	// Load tells what the node has to do, and what room it has. A node of an earlier version does
 	// not know the call.
 	Load(context.Context, *internalv1.LoadRequest) (*internalv1.LoadResponse, error)
@@ -109,6 +126,9 @@ type UnimplementedMembershipServiceServer struct{}
 
 func (UnimplementedMembershipServiceServer) Hello(context.Context, *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Hello not implemented")
+}
+func (UnimplementedMembershipServiceServer) Gather(context.Context, *internalv1.GatherRequest) (*internalv1.GatherResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Gather not implemented")
 }
 func (UnimplementedMembershipServiceServer) Load(context.Context, *internalv1.LoadRequest) (*internalv1.LoadResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Load not implemented")
@@ -151,6 +171,24 @@ func _MembershipService_Hello_Handler(srv interface{}, ctx context.Context, dec 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MembershipServiceServer).Hello(ctx, req.(*internalv1.HelloRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MembershipService_Gather_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(internalv1.GatherRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembershipServiceServer).Gather(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MembershipService_Gather_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembershipServiceServer).Gather(ctx, req.(*internalv1.GatherRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -201,6 +239,10 @@ var MembershipService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Hello",
 			Handler:    _MembershipService_Hello_Handler,
+		},
+		{
+			MethodName: "Gather",
+			Handler:    _MembershipService_Gather_Handler,
 		},
 		{
 			MethodName: "Load",

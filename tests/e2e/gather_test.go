@@ -1,0 +1,76 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+func recordedCluster(t *testing.T, p *process.Process) string {
+	t.Helper()
+	identity, _, err := datadir.Recorded(p.DataDir)
+	require.NoError(t, err)
+	return identity.ClusterID
+}
+
+func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
+	t.Parallel()
+	token := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(token, []byte("flo_ada_"+strings.Repeat("a", 52)+"\n"), 0o600))
+	// Two are expected and three listed: the third may be the one that has data.
+	c := process.NewAlike(t, 3, "--bootstrap-expect", "2", "--data-shards", "1", "--first-operator-file", token)
+	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	n2.Launch(t)
+	n2.WaitOutput(t, "waiting for "+c.PeerAddress(0))
+	n1.Launch(t)
+	n1.WaitOutput(t, "waiting for "+c.PeerAddress(2))
+	require.Empty(t, recordedCluster(t, n1))
+
+	n3.Launch(t)
+	for _, p := range c.Nodes {
+		p.WaitReady(t)
+	}
+	id := recordedCluster(t, n1)
+	require.Equal(t, []string{id, id}, []string{recordedCluster(t, n2), recordedCluster(t, n3)})
+	for i := range c.Nodes {
+		c.WaitReplicated(t, i, 3, time.Minute)
+	}
+
+	// The node that made the cluster loses its disk while the others are down.
+	for _, p := range c.Nodes {
+		p.Kill(t)
+	}
+	n1.Wipe(t)
+	n1.Launch(t)
+	n1.WaitOutput(t, "waiting for "+c.PeerAddress(1))
+	n2.Launch(t)
+	require.Eventually(t, func() bool { return recordedCluster(t, n1) != "" }, time.Minute, 10*time.Millisecond)
+	require.Equal(t, id, recordedCluster(t, n1), "a node without a quorum has a cluster all the same")
+	n3.Launch(t)
+	n1.WaitReady(t)
+	listed := c.Home.Run(t, "operator", "list", "--ops-url", c.OpsURL(0), "--operator-token-file", token)
+	require.Zero(t, listed.Code, listed.Stderr)
+	require.Contains(t, listed.Stdout, "ada")
+}
+
+func TestMakingAClusterGoesOnAfterACrash(t *testing.T) {
+	t.Parallel()
+	c := process.NewAlike(t, 1, "--bootstrap-expect", "1", "--data-shards", "1")
+	p := c.Nodes[0]
+	require.NoError(t, datadir.BeginFounding(p.DataDir))
+	dir, err := datadir.Open(p.DataDir, datadir.Options{})
+	require.NoError(t, err)
+	require.NoError(t, dir.Close())
+	p.Start(t)
+	require.NoFileExists(t, filepath.Join(p.DataDir, "founding"))
+
+	require.Contains(t, c.Refused(t, "--bootstrap-expect", "3"), "--bootstrap-expect needs --join")
+	require.Contains(t, c.Refused(t, "--bootstrap", "--first-operator-file", filepath.Join(p.DataDir, "identity.json")), "has no operator's credential")
+}
