@@ -161,3 +161,5 @@ require (
 )
 
 ignore ./sdk/ts/node_modules
+
+tool github.com/flotillakv/flotilla/ops/cmd/flotilla-buckets

@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // An Address says where backups are: in a directory of this machine, or in a bucket of object storage. The zero value is nowhere.
@@ -43,7 +45,7 @@ func ParseAddress(text string) (Address, error) {
 			return Address{}, fmt.Errorf("%s is no address: %w", text, err)
 		}
 		return Address{dir: filepath.Clean(dir)}, nil
-	case schemeS3, schemeGCS, schemeAzure:
+	case buckets.SchemeS3, buckets.SchemeGCS, buckets.SchemeAzure:
 		return parseBucket(scheme, rest)
 	default:
 		return Address{}, fmt.Errorf("no backups are kept at %s: %s", text, addressForms)
@@ -108,6 +110,9 @@ func (a Address) String() string {
 		return a.dir
 	}
 }
+
+// InBucket reports whether the place is in object storage.
+func (a Address) InBucket() bool { return a.bucket.Host != "" }
 
 // Folder is the address of a folder of this place.
 func (a Address) Folder(name string) Address {

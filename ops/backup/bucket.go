@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"path"
 	"strings"
@@ -14,42 +12,18 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // bucket is a place in object storage. What is written there is seen whole or not at all: each of the stores shows an object
 // once it has all of it, and then to everybody.
 type bucket struct {
 	address Address
-	objects
+	objects buckets.Objects
 	patience
 	// reached says that the store has answered, so that it is worth waiting for.
 	reached atomic.Bool
-}
-
-// objects are what a store has in a bucket, by their whole names.
-type objects interface {
-	write(ctx context.Context, name string, data []byte) error
-	// read tells how many bytes it will take as soon as it knows.
-	read(ctx context.Context, name string, take func(bytes int)) ([]byte, error)
-	remove(ctx context.Context, name string) error
-	// list lists a page of what begins so, from where the last page said on. What has a slash after that is a folder, if they
-	// are asked for.
-	list(ctx context.Context, prefix string, folders bool, from []byte) (page, error)
-}
-
-// page is a part of a list.
-type page struct {
-	files []file
-	// folders end with a slash.
-	folders []string
-	// next is where the next page begins; empty after the last one.
-	next []byte
-}
-
-type file struct {
-	name    string
-	written time.Time
-	bytes   int64
 }
 
 // patience is how long a store is waited for. Its client library tries a few times within each of our tries, as the store's
@@ -78,9 +52,7 @@ func (b *bucket) try(ctx context.Context, doing, file string, do func(ctx contex
 	for tried, pause := 1, b.pause; ; tried, pause = tried+1, 2*pause {
 		attempt, cancel := context.WithCancelCause(ctx)
 		timer := time.AfterFunc(b.quiet, func() { cancel(errQuiet) })
-		err := guarded(func() error {
-			return do(attempt, func(bytes int) { timer.Reset(b.quiet + time.Duration(bytes)*time.Second/slowestBytes) })
-		})
+		err := do(attempt, func(bytes int) { timer.Reset(b.quiet + time.Duration(bytes)*time.Second/slowestBytes) })
 		timer.Stop()
 		if err != nil && context.Cause(attempt) != nil {
 			err = context.Cause(attempt)
@@ -103,17 +75,6 @@ func (b *bucket) try(ctx context.Context, doing, file string, do func(ctx contex
 	}
 }
 
-// guarded does something with the client library of a store. Some of them fail hard at what an address says, and a node has other things to do
-// than backups.
-func guarded(do func() error) (err error) {
-	defer func() {
-		if failure := recover(); failure != nil {
-			err = fmt.Errorf("the client library of the store cannot use this address (%v)", failure)
-		}
-	}()
-	return do()
-}
-
 // passes reports whether an error may be over in a moment.
 func (b *bucket) passes(err error) bool {
 	if a := answerOf(err); a.Status != 0 {
@@ -123,8 +84,7 @@ func (b *bucket) passes(err error) bool {
 	if errors.Is(err, errQuiet) {
 		return true
 	}
-	_, network := errors.AsType[net.Error](err)
-	return b.reached.Load() && (network || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF)) // else it may never have been there
+	return b.reached.Load() && answerOf(err).Interrupted // else it may never have been there
 }
 
 // object is the whole name of a file.
@@ -136,7 +96,7 @@ func (b *bucket) object(name string) string {
 // the cluster lets nobody back a namespace up twice at a time.
 func (b *bucket) Claim(ctx context.Context, folder string) (bool, error) {
 	files := 0
-	err := b.pages(ctx, folder+"/", false, func(p page) { files += len(p.files) })
+	err := b.pages(ctx, folder+"/", false, func(p buckets.Page) { files += len(p.Files) })
 	return files == 0, err
 }
 
@@ -144,14 +104,14 @@ func (b *bucket) Claim(ctx context.Context, folder string) (bool, error) {
 func (b *bucket) Write(ctx context.Context, name string, data []byte) error {
 	return b.try(ctx, "write", name, func(ctx context.Context, take func(int)) error {
 		take(len(data))
-		return b.write(ctx, b.object(name), data)
+		return b.objects.Write(ctx, b.object(name), data)
 	})
 }
 
 // Read implements Place.
 func (b *bucket) Read(ctx context.Context, name string) (data []byte, err error) {
 	err = b.try(ctx, "read", name, func(ctx context.Context, take func(int)) (err error) {
-		data, err = b.read(ctx, b.object(name), take)
+		data, err = b.objects.Read(ctx, b.object(name), take)
 		return err
 	})
 	if notThere(err) {
@@ -168,8 +128,8 @@ func notThere(err error) bool {
 
 // Folders implements Place.
 func (b *bucket) Folders(ctx context.Context) (list []string, err error) {
-	err = b.pages(ctx, "", true, func(p page) {
-		for _, folder := range p.folders {
+	err = b.pages(ctx, "", true, func(p buckets.Page) {
+		for _, folder := range p.Folders {
 			list = append(list, path.Base(folder))
 		}
 	})
@@ -177,18 +137,18 @@ func (b *bucket) Folders(ctx context.Context) (list []string, err error) {
 }
 
 // pages visits a list page by page.
-func (b *bucket) pages(ctx context.Context, folder string, folders bool, visit func(page)) error {
+func (b *bucket) pages(ctx context.Context, folder string, folders bool, visit func(buckets.Page)) error {
 	for from := []byte(nil); ; {
-		var p page
+		var p buckets.Page
 		err := b.try(ctx, "list", folder, func(ctx context.Context, _ func(int)) (err error) {
-			p, err = b.list(ctx, b.object(folder), folders, from)
+			p, err = b.objects.List(ctx, b.object(folder), folders, from)
 			return err
 		})
 		if err != nil {
 			return err
 		}
 		visit(p)
-		if from = p.next; len(from) == 0 {
+		if from = p.Next; len(from) == 0 {
 			return nil
 		}
 	}
@@ -196,10 +156,10 @@ func (b *bucket) pages(ctx context.Context, folder string, folders bool, visit f
 
 // Written implements Place.
 func (b *bucket) Written(ctx context.Context, folder string) (last time.Time, err error) {
-	err = b.pages(ctx, folder+"/", false, func(p page) {
-		for _, f := range p.files {
-			if f.written.After(last) {
-				last = f.written
+	err = b.pages(ctx, folder+"/", false, func(p buckets.Page) {
+		for _, f := range p.Files {
+			if f.Written.After(last) {
+				last = f.Written
 			}
 		}
 	})
@@ -211,21 +171,21 @@ func (b *bucket) Remove(ctx context.Context, folder string) error {
 	if err := b.removeObject(ctx, b.object(folder+"/"+manifestName)); err != nil {
 		return err
 	}
-	var files []file
-	if err := b.pages(ctx, folder+"/", false, func(p page) { files = append(files, p.files...) }); err != nil {
+	var files []buckets.File
+	if err := b.pages(ctx, folder+"/", false, func(p buckets.Page) { files = append(files, p.Files...) }); err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(atOnce)
 	for _, f := range files {
-		group.Go(func() error { return b.removeObject(ctx, f.name) })
+		group.Go(func() error { return b.removeObject(ctx, f.Name) })
 	}
 	return group.Wait()
 }
 
 // removeObject removes a file, if it is there.
 func (b *bucket) removeObject(ctx context.Context, object string) error {
-	err := b.try(ctx, "delete", strings.TrimPrefix(object, b.object("")), func(ctx context.Context, _ func(int)) error { return b.remove(ctx, object) })
+	err := b.try(ctx, "delete", strings.TrimPrefix(object, b.object("")), func(ctx context.Context, _ func(int)) error { return b.objects.Remove(ctx, object) })
 	if notThere(err) {
 		return nil
 	}

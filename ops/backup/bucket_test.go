@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,17 +18,25 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // TestMain has the libraries of stores find what these tests say, and look nowhere else for credentials. What an address has them ask that is not
 // on this machine is refused by a proxy here.
 func TestMain(m *testing.M) {
+	program, err := buckets.Program(context.Background()) // a build may have to download, which the proxy would refuse
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	for name, value := range map[string]string{
 		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true",
 		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull, "AWS_NEW_RETRIES_2026": "true",
 		"AZURE_STORAGE_ACCOUNT": "test", "AZURE_STORAGE_KEY": "dGVzdA==", "NO_PROXY": "127.0.0.1",
 		"GOOGLE_APPLICATION_CREDENTIALS": os.DevNull, "HTTP_PROXY": proxy.URL, "HTTPS_PROXY": proxy.URL,
+		"PATH": filepath.Dir(program) + string(filepath.ListSeparator) + os.Getenv("PATH"),
 	} {
 		if err := os.Setenv(name, value); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // A backup that goes on with a damaged one cannot be restored either. So what the next one would go on with is looked at first, each time:
@@ -93,9 +95,9 @@ func (b *bucket) check(ctx context.Context, files []partOf) error {
 		}
 		if !listed[begin] {
 			listed[begin] = true
-			err := b.pages(ctx, begin, false, func(p page) {
-				for _, file := range p.files {
-					there[file.name] = file.bytes
+			err := b.pages(ctx, begin, false, func(p buckets.Page) {
+				for _, file := range p.Files {
+					there[file.Name] = file.Bytes
 				}
 			})
 			if err != nil {

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // A Place keeps files by names such as "folder/file". All that backups need of it is what object storage has too.
@@ -34,25 +36,12 @@ func OpenPlace(ctx context.Context, a Address) (Place, error) {
 	if a.bucket.Host == "" {
 		return Dir(a.dir), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, openMax)
-	defer cancel()
-	open := map[string]func(context.Context, *url.URL) (objects, error){schemeS3: openS3, schemeGCS: openGCS, schemeAzure: openAzure}
-	var objects objects
-	err := guarded(func() (err error) {
-		if err := checkEndpoint(a.bucket.Query()); err != nil {
-			return err
-		}
-		objects, err = open[a.bucket.Scheme](ctx, &url.URL{Scheme: a.bucket.Scheme, Host: a.bucket.Host, RawQuery: a.bucket.RawQuery})
-		return err
-	})
+	objects, err := buckets.Open(ctx, &url.URL{Scheme: a.bucket.Scheme, Host: a.bucket.Host, RawQuery: a.bucket.RawQuery})
 	if err != nil {
 		return nil, fmt.Errorf("use %s: %w", a, err)
 	}
 	return &bucket{address: a, objects: objects, patience: patience{tries: 6, pause: time.Second, quiet: time.Minute}}, nil
 }
-
-// openMax is how long looking for the credentials of a store may take.
-const openMax = 30 * time.Second
 
 // Dir is a directory of this machine. It is made with the first file.
 type Dir string

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/flotillakv/flotilla/ops/buckets"
 	"github.com/flotillakv/flotilla/ops/config"
 	"github.com/flotillakv/flotilla/ops/version"
 )
@@ -37,7 +38,7 @@ func System() *Env {
 func Main(ctx context.Context, env *Env, args []string) int {
 	root := New(env)
 	root.SetArgs(args)
-	err := hinted(root, args, root.ExecuteContext(ctx))
+	err := hinted(root, args, root.ExecuteContext(buckets.WithProgress(ctx, func(line string) { _ = say(env.Err, line) })))
 	if errors.Is(err, errInterrupted) {
 		endInterrupted()
 	}

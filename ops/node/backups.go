@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/buckets"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fault"
 )
@@ -46,5 +47,14 @@ func (n *Node) backUp() (run func(context.Context) error, err error) {
 	policy := backup.Policy{Every: cfg.Every, Keep: backup.Rules{Within: cfg.KeepWithin}, Open: func(ctx context.Context) (backup.Place, error) {
 		return backup.OpenPlace(ctx, address)
 	}}
-	return backup.NewKeeper(carrier, policy, leads, fault.Now, n.metrics, n.cfg.Log).Run, nil
+	keeper := backup.NewKeeper(carrier, policy, leads, fault.Now, n.metrics, n.cfg.Log)
+	return func(ctx context.Context) error {
+		ctx = buckets.WithProgress(ctx, func(line string) { n.cfg.Log.Info("backups wait for a build", "progress", line) })
+		if address.InBucket() { // a node that lacks the program says so now, and not only once its turn has come
+			if _, err := buckets.Program(ctx); err != nil && ctx.Err() == nil {
+				n.cfg.Log.Error("this node cannot back the cluster up", "err", err)
+			}
+		}
+		return keeper.Run(ctx)
+	}, nil
 }

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -8,6 +9,8 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 const programPackage = "github.com/flotillakv/flotilla/ops/cmd/flotilla"
@@ -50,6 +53,23 @@ func moduleRoot() string {
 func Program(t *testing.T) string {
 	t.Helper()
 	return programPath(t, "")
+}
+
+// GoCaches are the variables with which a command in a home of its own finds the program for buckets among what Go has built on this machine.
+func GoCaches(t *testing.T) (env []string) {
+	t.Helper()
+	build := exec.Command("go", "tool", "-n", "flotilla-buckets") // a command has less time than the first build takes
+	build.Dir = moduleRoot()
+	output, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	output, err = exec.Command("go", "env", "-json", "GOCACHE", "GOFLAGS", "GOMODCACHE").Output()
+	require.NoError(t, err)
+	var variables map[string]string
+	require.NoError(t, json.Unmarshal(output, &variables))
+	for name, value := range variables {
+		env = append(env, name+"="+value)
+	}
+	return env
 }
 
 // programPath builds the program with the first call for these tags, with the race

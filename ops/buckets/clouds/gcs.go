@@ -1,4 +1,4 @@
-package backup
+package clouds
 
 import (
 	"bytes"
@@ -11,6 +11,8 @@ import (
 	"google.golang.org/api/googleapi"
 	"google.golang.org/api/option"
 	"google.golang.org/api/storage/v1"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // gcs is a bucket of Google's. The library that is used for the others has it too, and with it what this program would be a third
@@ -20,7 +22,7 @@ type gcs struct {
 	bucket  string
 }
 
-func openGCS(ctx context.Context, u *url.URL) (objects, error) {
+func openGCS(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 	opts := []option.ClientOption{option.WithScopes(storage.DevstorageReadWriteScope)}
 	for name, values := range u.Query() {
 		switch {
@@ -34,18 +36,18 @@ func openGCS(ctx context.Context, u *url.URL) (objects, error) {
 	}
 	service, err := storage.NewService(context.WithoutCancel(ctx), opts...) // which gets new credentials for as long as it is used
 	if err != nil {
-		return nil, fmt.Errorf("there are no credentials for it: %s (%w)", credentials(schemeGCS), err)
+		return nil, fmt.Errorf("there are no credentials for it: %s (%w)", buckets.Credentials(buckets.SchemeGCS), err)
 	}
 	return &gcs{objects: service.Objects, bucket: u.Host}, nil
 }
 
-func (g *gcs) write(ctx context.Context, name string, data []byte) error {
+func (g *gcs) Write(ctx context.Context, name string, data []byte) error {
 	_, err := g.objects.Insert(g.bucket, &storage.Object{Name: name}).
 		Media(bytes.NewReader(data), googleapi.ChunkSize(0), googleapi.ContentType(contentType)).Context(ctx).Do()
 	return err
 }
 
-func (g *gcs) read(ctx context.Context, name string, take func(bytes int)) ([]byte, error) {
+func (g *gcs) Read(ctx context.Context, name string, take func(bytes int)) ([]byte, error) {
 	response, err := g.objects.Get(g.bucket, name).Context(ctx).Download()
 	if err != nil {
 		return nil, err
@@ -55,11 +57,11 @@ func (g *gcs) read(ctx context.Context, name string, take func(bytes int)) ([]by
 	return io.ReadAll(response.Body)
 }
 
-func (g *gcs) remove(ctx context.Context, name string) error {
+func (g *gcs) Remove(ctx context.Context, name string) error {
 	return g.objects.Delete(g.bucket, name).Context(ctx).Do()
 }
 
-func (g *gcs) list(ctx context.Context, prefix string, folders bool, from []byte) (p page, err error) {
+func (g *gcs) List(ctx context.Context, prefix string, folders bool, from []byte) (p buckets.Page, err error) {
 	call := g.objects.List(g.bucket).Prefix(prefix).PageToken(string(from)).MaxResults(pageSize)
 	if folders {
 		call.Delimiter("/")
@@ -68,13 +70,13 @@ func (g *gcs) list(ctx context.Context, prefix string, folders bool, from []byte
 	if err != nil {
 		return p, err
 	}
-	p.folders, p.next = list.Prefixes, []byte(list.NextPageToken)
+	p.Folders, p.Next = list.Prefixes, []byte(list.NextPageToken)
 	for _, o := range list.Items {
 		written, err := time.Parse(time.RFC3339, o.Updated)
 		if err != nil {
-			return p, fmt.Errorf("when %s was written: %w", o.Name, err)
+			return p, fmt.Errorf("when %s was Written: %w", o.Name, err)
 		}
-		p.files = append(p.files, file{name: o.Name, written: written, bytes: int64(o.Size)})
+		p.Files = append(p.Files, buckets.File{Name: o.Name, Written: written, Bytes: int64(o.Size)})
 	}
 	return p, nil
 }

@@ -1,0 +1,42 @@
+// Package clouds speaks to the object storage of Amazon, Google and Microsoft, through their libraries. Only the program
+// flotilla-buckets links it.
+package clouds
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
+)
+
+const (
+	contentType = "application/octet-stream"
+	// pageSize is how many names are asked for at a time: no store gives more.
+	pageSize = 1000
+)
+
+// Open is a buckets.Opener.
+func Open(ctx context.Context, bucket *url.URL) (buckets.Objects, error) {
+	open, ok := map[string]buckets.Opener{buckets.SchemeS3: openS3, buckets.SchemeGCS: openGCS, buckets.SchemeAzure: openAzure}[bucket.Scheme]
+	if !ok {
+		return nil, fmt.Errorf("this version of %s knows no %s://", buckets.ProgramName, bucket.Scheme)
+	}
+	if err := checkEndpoint(bucket.Query()); err != nil {
+		return nil, err
+	}
+	objects, err := open(ctx, bucket)
+	return telling{objects}, err
+}
+
+// checkEndpoint refuses the address of a server that is none. The libraries see that late, and one of them by ending the program.
+func checkEndpoint(q url.Values) error {
+	endpoint := q.Get("endpoint")
+	if endpoint == "" {
+		return nil
+	}
+	if at, err := url.Parse(endpoint); err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
+		return fmt.Errorf("endpoint=%s is no URL of a server, such as endpoint=http://127.0.0.1:9000", endpoint)
+	}
+	return nil
+}

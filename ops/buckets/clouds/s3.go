@@ -1,0 +1,93 @@
+package clouds
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/feature/s3/transfermanager"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/aws/smithy-go/logging"
+	"gocloud.dev/blob"
+	"gocloud.dev/blob/s3blob"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
+)
+
+func openS3(ctx context.Context, u *url.URL) (buckets.Objects, error) {
+	q := u.Query()
+	usually := func(name, value string) {
+		if !q.Has(name) {
+			q.Set(name, value)
+		}
+	}
+	usually("response_checksum_validation", "when_required") // the manifest has better ones
+	if q.Has("endpoint") {                                   // other stores that speak S3 know less than Amazon's
+		usually("request_checksum_calculation", "when_required")
+		usually("use_path_style", "true")
+	}
+	u.RawQuery = q.Encode()
+	bucket, err := new(s3blob.URLOpener).OpenBucketURL(ctx, u)
+	if err != nil {
+		return nil, cmp.Or(errors.Unwrap(err), err) // without the address, which is told already
+	}
+	var client *s3.Client
+	if !bucket.As(&client) {
+		return nil, errors.New("it has no client of S3")
+	}
+	opts := client.Options()
+	if opts.Region == "" {
+		return nil, errors.New("it has no region: add ?region=REGION, or set AWS_REGION")
+	}
+	if opts.Credentials != nil { // an anonymous client has none
+		if _, err := opts.Credentials.Retrieve(ctx); err != nil { // requests would tell this among much else
+			return nil, fmt.Errorf("there are no credentials for it: %s (%w)", buckets.Credentials(buckets.SchemeS3), err)
+		}
+	}
+	// The library writes to the screen what goes wrong between its tries. The bucket is opened again to have it not.
+	opts.Logger = logging.Nop{}
+	settings := s3blob.Options{KMSEncryptionID: q.Get("kmskeyid"), RequestChecksumCalculation: opts.RequestChecksumCalculation}
+	for _, kind := range settings.EncryptionType.Values() {
+		if strings.EqualFold(string(kind), q.Get("ssetype")) {
+			settings.EncryptionType = kind
+		}
+	}
+	client = s3.New(opts)
+	bucket, err = s3blob.OpenBucket(ctx, client, u.Host, &settings)
+	return s3Bucket{blobs{bucket}, client}, err
+}
+
+// s3Bucket is a bucket of a store that speaks S3.
+type s3Bucket struct {
+	blobs
+	client *s3.Client
+}
+
+// errNamed ends a write of the library.
+var errNamed = errors.New("the name is known")
+
+// Write sends a file in one request. The library would send large ones in parts, and what there is of them when the program ends stays in the
+// bucket, where nobody sees it and the store wants money for it.
+func (b s3Bucket) Write(ctx context.Context, name string, data []byte) error {
+	var in *transfermanager.UploadObjectInput // the library knows how an object is named that it will read
+	_, err := b.NewWriter(ctx, name, &blob.WriterOptions{ContentType: contentType, BeforeWrite: func(as func(any) bool) error {
+		if !as(&in) {
+			return errors.New("it has no request of S3")
+		}
+		return errNamed
+	}})
+	if in == nil {
+		return err
+	}
+	_, err = b.client.PutObject(ctx, &s3.PutObjectInput{
+		Bucket: in.Bucket, Key: in.Key, ContentType: in.ContentType, Body: bytes.NewReader(data), ContentLength: aws.Int64(int64(len(data))),
+		ServerSideEncryption: types.ServerSideEncryption(in.ServerSideEncryption), SSEKMSKeyId: in.SSEKMSKeyID,
+	})
+	return err
+}
