@@ -20,6 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/rest"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/gateway/scrape"
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/gateway/watching"
@@ -130,7 +131,7 @@ func New(
 	mux.Handle(healthHandler(newChecker(cfg.Ready, "flotilla.v1")))
 	mux.HandleFunc("/", rest.NotFound)
 	calls := limitBodyTime(intercept.KeepCertificate(checkCallQuery(tellRefusals(mux, log))), intercept.TimeoutMax+intercept.ReadSlack, log)
-	plain := tracePlain(rest.New(kv, authenticator, metrics, log, &s.watches, cfg.StallMax, cfg.WatchSilenceMax), cfg.Tracing)
+	plain := tracePlain(rest.New(kv, scrape.New(kv, cat, time.Now), authenticator, metrics, log, &s.watches, cfg.StallMax, cfg.WatchSilenceMax), cfg.Tracing)
 
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)

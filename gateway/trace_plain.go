@@ -54,6 +54,9 @@ func methodOf(r *http.Request) string {
 
 // routeOf is a path of plain HTTP without what its caller has chosen, "" if it is of no known kind.
 func routeOf(path string) string {
+	if path == "/v1/metrics" {
+		return path
+	}
 	base, rest := "/v1/", strings.TrimPrefix(path, "/v1/")
 	if after, ok := strings.CutPrefix(rest, "ns/"); ok {
 		base = "/v1/ns/{namespace}/"

@@ -10,6 +10,7 @@
 //	POST   /v1/queues/{queue}/messages            sends the body as a message
 //	POST   /v1/queues/{queue}/receive?wait=       receives one
 //	DELETE /v1/queues/{queue}/messages/{receipt}  acknowledges it
+//	GET    /v1/metrics             the tenant's metrics, for Prometheus
 //
 // Another namespace than "default" is reached under /v1/ns/{namespace}/kv.
 // If-Match and If-None-Match make a write conditional. A key may contain
@@ -35,6 +36,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/gateway/scrape"
 	"github.com/flotillakv/flotilla/gateway/watching"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -50,6 +52,7 @@ const listKeysDefault = 1000
 // Handler serves the surface.
 type Handler struct {
 	kv       *route.KV
+	scraper  *scrape.Scraper
 	auth     *intercept.Authenticator
 	metrics  *intercept.Metrics
 	log      *slog.Logger
@@ -62,16 +65,16 @@ type Handler struct {
 // New makes a Handler. Its watches are noted in open; a caller that takes none of
 // their events for stallMax is cut off.
 func New(
-	kv *route.KV, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
+	kv *route.KV, scraper *scrape.Scraper, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
 	open *watching.Open, stallMax, silenceMax time.Duration,
 ) *Handler {
-	return &Handler{kv: kv, auth: auth, metrics: metrics, log: log, open: open, stallMax: stallMax, silenceMax: silenceMax}
+	return &Handler{kv: kv, scraper: scraper, auth: auth, metrics: metrics, log: log, open: open, stallMax: stallMax, silenceMax: silenceMax}
 }
 
 // Serves reports whether a path belongs to this surface. It is asked before any
 // cleaning of the path: "a//b" and "../c" are keys like others.
 func Serves(path string) bool {
-	return strings.HasPrefix(path, "/v1/kv") || strings.HasPrefix(path, "/v1/queues/") || strings.HasPrefix(path, "/v1/ns/")
+	return strings.HasPrefix(path, "/v1/kv") || strings.HasPrefix(path, "/v1/queues/") || strings.HasPrefix(path, "/v1/ns/") || path == metricsPath
 }
 
 // NotFound answers a request of a path at which there is nothing, whoever sends it.
@@ -86,6 +89,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, id := intercept.WithRequestID(r.Context())
 	w.Header().Set(intercept.RequestIDHeader, id)
 	watching, err := asksToWatch(r)
+	watching = watching && r.URL.Path != metricsPath
 	procedure := procedureOf(r, watching && err == nil)
 	logged := access.From(ctx)
 	logged.Is(procedure, id)
@@ -132,6 +136,9 @@ func procedureOf(r *http.Request, watching bool) string {
 			return "other /v1/queues"
 		}
 	}
+	if r.URL.Path == metricsPath {
+		return "GET " + metricsPath
+	}
 	if watching {
 		return "watch /v1/kv"
 	}
@@ -175,6 +182,9 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	r = r.WithContext(ctx)
 	if q, ok := queueOf(r); ok {
 		return h.serveQueue(w, r, q, principal.Limits)
+	}
+	if r.URL.Path == metricsPath {
+		return h.serveMetrics(w, r)
 	}
 	t, err := targetOf(r)
 	if err != nil {

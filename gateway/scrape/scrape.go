@@ -1,0 +1,328 @@
+// Package scrape answers a tenant's request for its metrics: its queues, and what it uses of its limits.
+//
+// Nothing is kept between two requests. Each one reads the shards with the caller's credential, through the same
+// admission as any other read. So an idle tenant costs nothing, every node gives the same answer, and a caller sees
+// no more of a queue than QueueService would show it. scrape.go reads, and text.go writes Prometheus's text format.
+package scrape
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/gateway/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+const (
+	// NamespacesMax is how many namespaces an answer covers, the first ones by name.
+	NamespacesMax = 1000
+	// QueuesMax is how many queues an answer covers, the first ones by namespace and name.
+	QueuesMax = 1000
+
+	// timeMax is how long the namespaces of a tenant are read: half of the time that Prometheus waits by default.
+	timeMax = 5 * time.Second
+	// readersMax is how many namespaces are read at a time.
+	readersMax = 8
+	// readsPerRequest is how many reads count as one request against the tenant's rate.
+	readsPerRequest = 20
+	// queueBytes is about what the series of one queue take in an answer.
+	queueBytes = 2 << 10
+)
+
+// Selection says what a caller asks for. The zero value is everything that it may see.
+type Selection struct {
+	// Namespace limits the answer to one namespace.
+	Namespace string
+	// Queue limits it to one queue, which need not exist, and Prefix to the queues whose names begin with it. Both are in
+	// the default namespace unless Namespace is set.
+	Queue, Prefix string
+}
+
+// A Scraper reads tenants' metrics.
+type Scraper struct {
+	kv      *route.KV
+	catalog *catalog.Catalog
+	now     func() time.Time
+}
+
+// New makes a Scraper.
+func New(kv *route.KV, cat *catalog.Catalog, now func() time.Time) *Scraper {
+	return &Scraper{kv: kv, catalog: cat, now: now}
+}
+
+// report is what one request has found.
+type report struct {
+	tenant tenancy.TenantID
+	limits *tenancy.Limits
+	now    time.Time
+	// whole is set if the request was for the whole tenant.
+	whole bool
+	// namespaceCount and usage are nil unless the caller may know them.
+	namespaceCount *uint64
+	usage          *flotillav1.Usage
+	namespaces     []*namespace
+	// Why something is missing.
+	tooManyNamespaces, tooManyQueues, unanswered bool
+}
+
+// namespace is what to read of a namespace, and what was found.
+type namespace struct {
+	name string
+	// prefixes are those of the queues that the caller may see.
+	prefixes []string
+
+	size   *mvcc.State
+	queues []*flotillav1.Queue
+	err    error
+}
+
+// Scrape returns the metrics of the caller's tenant in Prometheus's text format.
+//
+// If the selection names a namespace, any failure to read it is an error, so that an autoscaler never mistakes it for an
+// empty queue. An answer about the whole tenant leaves out the namespaces that do not answer, and says so.
+func (s *Scraper) Scrape(ctx context.Context, selected Selection) ([]byte, error) {
+	p, ok := tenancy.FromContext(ctx)
+	if !ok {
+		return nil, tenancy.ErrUnauthenticated
+	}
+	ctx, _ = meter.WithCall(ctx)
+	counted, err := s.kv.Meter().Admit(ctx, p, 1, 0)
+	if err != nil {
+		return nil, err
+	}
+	r := &report{tenant: p.Tenant, limits: &p.Limits, whole: selected == Selection{}}
+	if r.whole {
+		err = s.readTenant(ctx, p, r)
+	} else {
+		err = s.readSelected(ctx, p, r, selected)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.now = s.now()
+	r.cutQueues()
+	text := r.text()
+	if len(text) <= intercept.SmallAnswerBytes {
+		intercept.AnswerSmall(ctx, len(text))
+	} else if err := intercept.HoldOf(ctx).AtLeast(len(text)); err != nil {
+		return nil, err
+	}
+	counted.Answered(meter.Cost{Bytes: len(text)})
+	return text, nil
+}
+
+// readSelected reads one namespace, or some of its queues.
+func (s *Scraper) readSelected(ctx context.Context, p *tenancy.Principal, r *report, selected Selection) error {
+	ns := &namespace{name: cmp.Or(selected.Namespace, tenancy.DefaultNamespace)}
+	if err := tenancy.ValidateName("namespace", ns.name); err != nil {
+		return err
+	}
+	switch {
+	case selected.Queue != "":
+		found, err := route.Do[*flotillav1.GetQueueResponse](ctx, s.kv, &flotillav1.GetQueueRequest{Namespace: ns.name, Queue: selected.Queue})
+		ns.queues, r.namespaces = []*flotillav1.Queue{found.GetQueue()}, []*namespace{ns}
+		return err
+	case selected.Prefix != "":
+		r.namespaces = []*namespace{ns}
+		return s.listQueues(ctx, ns, selected.Prefix, QueuesMax)
+	case !p.Permissions.Reach(ns.name):
+		return p.Check(tenancy.ActionQueueReceive, ns.name, tenancy.AllKeys())
+	}
+	r.namespaces = []*namespace{allowedIn(p, ns.name)}
+	if err := s.admitReads(ctx, p, r.namespaces); err != nil {
+		return err
+	}
+	return s.readNamespace(ctx, r.namespaces[0], QueuesMax)
+}
+
+// readTenant reads everything that the caller may see.
+func (s *Scraper) readTenant(ctx context.Context, p *tenancy.Principal, r *report) error {
+	if err := s.readCatalog(ctx, p, r); err != nil {
+		return err
+	}
+	if err := s.admitReads(ctx, p, r.namespaces); err != nil {
+		return err
+	}
+	s.readAll(ctx, r.namespaces)
+	for _, ns := range r.namespaces {
+		switch {
+		case ns.err == nil:
+			continue
+		case errors.Is(ns.err, tenancy.ErrNamespaceNotFound): // a permission may name one that does not exist
+		case apierr.IsInternal(ns.err), errors.As(ns.err, new(*tenancy.QuotaError)):
+			return ns.err
+		default:
+			r.unanswered = true
+		}
+		ns.size, ns.queues = nil, nil
+	}
+	return nil
+}
+
+// readCatalog finds the namespaces in which the caller may do something, and the figures of the tenant as a whole.
+func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *report) error {
+	var names []string
+	everywhere := p.Permissions.Reach("")
+	if everywhere {
+		list, more, err := s.catalog.ListNamespaces(ctx, p.Tenant, "", NamespacesMax)
+		if err != nil {
+			return err
+		}
+		r.tooManyNamespaces = more
+		for _, ns := range list {
+			names = append(names, ns.Name)
+		}
+	} else {
+		for _, permission := range p.Permissions {
+			if p.Permissions.Reach(permission.Namespace) {
+				names = append(names, permission.Namespace)
+			}
+		}
+		slices.Sort(names)
+	}
+	for _, name := range slices.Compact(names) {
+		r.namespaces = append(r.namespaces, allowedIn(p, name))
+	}
+
+	admin := p.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
+	if !admin && !everywhere {
+		return nil
+	}
+	tenant, err := s.catalog.Tenant(ctx, p.Tenant)
+	if err != nil {
+		return err
+	}
+	r.namespaceCount = new(tenant.Namespaces)
+	if !admin {
+		return nil
+	}
+	// The counters begin anew each day, which keeps this read short. What nodes have not written down yet is left out:
+	// with its own share added, each node would give another answer.
+	hour := uint64(s.now().Unix()) / 3600
+	byHour, err := s.catalog.Usage(ctx, tenant.Usage, hour-hour%24, hour)
+	r.usage = &flotillav1.Usage{}
+	for _, usage := range byHour {
+		catalog.AddUsage(r.usage, usage)
+	}
+	return err
+}
+
+// allowedIn is what a caller may see of a namespace that it reaches.
+func allowedIn(p *tenancy.Principal, name string) *namespace {
+	ns := &namespace{name: name}
+	for _, prefix := range p.Permissions.Prefixes(tenancy.ActionQueueReceive, name) {
+		if utf8.Valid(prefix) { // other prefixes are meant for keys
+			ns.prefixes = append(ns.prefixes, string(prefix))
+		}
+	}
+	return ns
+}
+
+// admitReads counts a request that takes many reads as several requests.
+func (s *Scraper) admitReads(ctx context.Context, p *tenancy.Principal, namespaces []*namespace) error {
+	reads := 0
+	for _, ns := range namespaces {
+		reads += 1 + len(ns.prefixes)
+	}
+	if reads <= readsPerRequest {
+		return nil
+	}
+	_, err := s.kv.Meter().AdmitEach(ctx, p, (reads-1)/readsPerRequest, 0)
+	return err
+}
+
+// readAll reads namespaces, several at a time, and leaves each one's error in it.
+//
+// They are begun in their order, and each lists only as many queues as the earlier ones that have finished leave room
+// for. So the first QueuesMax queues are always found, whichever namespace answers first.
+func (s *Scraper) readAll(ctx context.Context, namespaces []*namespace) {
+	ctx, cancel := context.WithTimeout(ctx, timeMax)
+	defer cancel()
+	var (
+		mu      sync.Mutex
+		found   int
+		readers sync.WaitGroup
+	)
+	turns := make(chan struct{}, readersMax)
+	for _, ns := range namespaces {
+		turns <- struct{}{}
+		mu.Lock()
+		room := QueuesMax - found
+		mu.Unlock()
+		readers.Go(func() {
+			defer func() { <-turns }()
+			if ns.err = s.readNamespace(ctx, ns, room); ns.err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				found += len(ns.queues)
+			}
+		})
+	}
+	readers.Wait()
+}
+
+// readNamespace reads what a namespace holds, and lists its queues until it has more than room.
+func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, room int) (err error) {
+	defer intercept.Recovered(&err) // it may run on a goroutine of its own
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	size, err := s.kv.State(ctx, ns.name, shards.Linearizable)
+	if err != nil {
+		return err
+	}
+	ns.size = &size
+	for _, prefix := range ns.prefixes {
+		err := s.listQueues(ctx, ns, prefix, room)
+		// There are no queues in a cluster of an old version, or under a prefix that is longer than any name.
+		if err != nil && !errors.As(err, new(*shards.LevelError)) && apierr.ReasonOf(err) != flotillav1.Reason_REASON_TOO_LARGE {
+			return err
+		}
+	}
+	return nil
+}
+
+// listQueues adds the queues with a prefix to a namespace, until it has more than room.
+func (s *Scraper) listQueues(ctx context.Context, ns *namespace, prefix string, room int) error {
+	for after := ""; len(ns.queues) <= room; {
+		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, s.kv, &flotillav1.ListQueuesRequest{Namespace: ns.name, Prefix: prefix, After: after})
+		if err != nil {
+			return err
+		}
+		queues := page.GetQueues()
+		if bytes := len(queues) * queueBytes; bytes > intercept.SmallAnswerBytes {
+			if err := intercept.HoldOf(ctx).Add(bytes); err != nil {
+				return err
+			}
+		}
+		ns.queues = append(ns.queues, queues...)
+		if !page.GetMore() || len(queues) == 0 {
+			return nil
+		}
+		after = queues[len(queues)-1].GetName()
+	}
+	return nil
+}
+
+// cutQueues drops the queues after the first QueuesMax.
+func (r *report) cutQueues() {
+	room := QueuesMax
+	for _, ns := range r.namespaces {
+		if len(ns.queues) > room {
+			ns.queues, r.tooManyQueues = ns.queues[:room], true
+		}
+		room -= len(ns.queues)
+	}
+}
