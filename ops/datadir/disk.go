@@ -77,6 +77,15 @@ func FreeBytes(dir string) (uint64, error) {
 	return stat.Bavail * uint64(stat.Bsize), nil
 }
 
+// SizeBytes returns the size of the file system of a directory.
+func SizeBytes(dir string) (uint64, error) {
+	var stat syscall.Statfs_t
+	if err := syscall.Statfs(dir, &stat); err != nil {
+		return 0, fmt.Errorf("read the size of the disk of %s: %w", dir, err)
+	}
+	return stat.Blocks * uint64(stat.Bsize), nil
+}
+
 // DiskWatch has the node write less while its disk is nearly full.
 type DiskWatch struct {
 	// Watermark decides.

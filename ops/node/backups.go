@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/buckets"
 	"github.com/flotillakv/flotilla/shards"
@@ -47,6 +49,9 @@ func (n *Node) backUp() (run func(context.Context) error, err error) {
 	policy := backup.Policy{Every: cfg.Every, Keep: backup.Rules{Within: cfg.KeepWithin}, Open: func(ctx context.Context) (backup.Place, error) {
 		return backup.OpenPlace(ctx, address)
 	}}
+	n.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "flotilla_backup_interval_seconds", Help: "Time between two backups of the whole cluster: --backup-every.",
+	}, cfg.Every.Seconds))
 	keeper := backup.NewKeeper(carrier, policy, leads, fault.Now, n.metrics, n.cfg.Log)
 	return func(ctx context.Context) error {
 		ctx = buckets.WithProgress(ctx, func(line string) { n.cfg.Log.Info("backups wait for a build", "progress", line) })

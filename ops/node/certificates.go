@@ -23,7 +23,6 @@ const (
 type endings struct {
 	byPort map[string]func() time.Time
 	log    *slog.Logger
-	metric *prometheus.GaugeVec
 	warned map[string]time.Time
 }
 
@@ -38,21 +37,27 @@ func (n *Node) watchCertificates(ctx context.Context) error {
 	if len(e.byPort) == 0 {
 		return nil
 	}
-	e.metric = prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "flotilla_node_certificate_end_timestamp_seconds",
-		Help: "When the certificate of a port ends, or the authority that vouches for it, in seconds since 1970.",
-	}, []string{"port"})
-	n.metrics.MustRegister(e.metric)
+	e.register(n.metrics)
 	for range clock.Every(ctx, certificatesLook) {
 		e.look(time.Now())
 	}
 	return nil
 }
 
+// register has each scrape look at the certificates, so that an alert ends as soon as one is renewed.
+func (e *endings) register(metrics prometheus.Registerer) {
+	for port, ends := range e.byPort {
+		metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name:        "flotilla_node_certificate_end_timestamp_seconds",
+			Help:        "When the certificate of a port ends, or the authority that vouches for it, in seconds since 1970.",
+			ConstLabels: prometheus.Labels{"port": port},
+		}, func() float64 { return float64(ends().Unix()) }))
+	}
+}
+
 func (e *endings) look(now time.Time) {
 	for port, ends := range e.byPort {
 		end := ends()
-		e.metric.WithLabelValues(port).Set(float64(end.Unix()))
 		if end.Sub(now) > certificatesWarn || now.Sub(e.warned[port]) < certificatesRemind {
 			continue
 		}

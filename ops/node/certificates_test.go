@@ -21,8 +21,9 @@ func TestCertificatesThatEndAreTold(t *testing.T) {
 	e := &endings{
 		byPort: map[string]func() time.Time{"cluster": func() time.Time { return end }},
 		log:    slog.New(slog.NewTextHandler(&logged, nil)), warned: map[string]time.Time{},
-		metric: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "end", Help: "When it ends."}, []string{"port"}),
 	}
+	metrics := prometheus.NewPedanticRegistry()
+	e.register(metrics)
 	warnings := func(days int) int {
 		logged.Reset()
 		for range days * 24 {
@@ -32,10 +33,11 @@ func TestCertificatesThatEndAreTold(t *testing.T) {
 		return strings.Count(logged.String(), "ends soon")
 	}
 	require.Zero(t, warnings(334))
-	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(e.metric.WithLabelValues("cluster")), 0)
+	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(metrics), 0)
 	require.Equal(t, 10, warnings(11))
 	require.Contains(t, logged.String(), "port=cluster")
 	require.Contains(t, logged.String(), "days_left=21")
 	end = end.Add(365 * 24 * time.Hour)
+	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(metrics), 0, "the metric does not wait for the next look")
 	require.Zero(t, warnings(30), "it was renewed")
 }

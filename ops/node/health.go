@@ -129,7 +129,9 @@ type PlacedReplica struct {
 }
 
 // Status implements gateway.Health.
-func (n *Node) Status() any {
+func (n *Node) Status() any { return n.status() }
+
+func (n *Node) status() Status {
 	s := Status{
 		NodeID: n.dir.Identity().NodeID, ClusterID: n.dir.Identity().ClusterID, Name: n.cfg.Name,
 		UptimeSeconds: time.Since(n.started).Seconds(), Nodes: n.nodes(), Placements: n.placements(),

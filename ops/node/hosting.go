@@ -41,7 +41,7 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 		return nil, err
 	}
 	n.host = host
-	n.metrics.MustRegister(newStoreCollector(n.store.Metrics, n.dir.Path(), host.ReadOnly))
+	n.metrics.MustRegister(newStoreCollector(n.store.Metrics, n.dir.Path(), n.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
 	return func() error {
 		ctx, cancel := n.life.until(ctx, shardsBy)
 		defer cancel()

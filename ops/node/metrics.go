@@ -15,7 +15,9 @@ type storeCollector struct {
 	readOnly func() bool
 	figures  []storeFigure
 
-	free, readOnlyDesc *prometheus.Desc
+	reserveBytes uint64
+
+	free, size, reserve, readOnlyDesc *prometheus.Desc
 }
 
 type storeFigure struct {
@@ -24,13 +26,15 @@ type storeFigure struct {
 	of   func(store.Metrics) float64
 }
 
-func newStoreCollector(metrics func() store.Metrics, dir string, readOnly func() bool) *storeCollector {
+func newStoreCollector(metrics func() store.Metrics, dir string, reserveBytes uint64, readOnly func() bool) *storeCollector {
 	figure := func(name, help string, kind prometheus.ValueType, of func(store.Metrics) float64) storeFigure {
 		return storeFigure{prometheus.NewDesc("flotilla_store_"+name, help, nil, nil), kind, of}
 	}
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 	return &storeCollector{
-		metrics: metrics, dir: dir, readOnly: readOnly,
+		metrics: metrics, dir: dir, reserveBytes: reserveBytes, readOnly: readOnly,
+		size:         prometheus.NewDesc("flotilla_disk_size_bytes", "Size of the data directory's disk.", nil, nil),
+		reserve:      prometheus.NewDesc("flotilla_disk_reserve_bytes", "Free bytes below which the node refuses writes: --disk-reserve-bytes.", nil, nil),
 		free:         prometheus.NewDesc("flotilla_disk_free_bytes", "Bytes that may still be written to the data directory's disk.", nil, nil),
 		readOnlyDesc: prometheus.NewDesc("flotilla_node_read_only", "1 while writes are refused because the disk is nearly full.", nil, nil),
 		figures: []storeFigure{
@@ -59,6 +63,8 @@ func (c *storeCollector) Describe(descs chan<- *prometheus.Desc) {
 		descs <- f.desc
 	}
 	descs <- c.free
+	descs <- c.size
+	descs <- c.reserve
 	descs <- c.readOnlyDesc
 }
 
@@ -71,9 +77,9 @@ func (c *storeCollector) Collect(found chan<- prometheus.Metric) {
 	if free, err := datadir.FreeBytes(c.dir); err == nil {
 		found <- prometheus.MustNewConstMetric(c.free, prometheus.GaugeValue, float64(free))
 	}
-	readOnly := 0.0
-	if c.readOnly() {
-		readOnly = 1
+	if size, err := datadir.SizeBytes(c.dir); err == nil {
+		found <- prometheus.MustNewConstMetric(c.size, prometheus.GaugeValue, float64(size))
 	}
-	found <- prometheus.MustNewConstMetric(c.readOnlyDesc, prometheus.GaugeValue, readOnly)
+	found <- prometheus.MustNewConstMetric(c.reserve, prometheus.GaugeValue, float64(c.reserveBytes))
+	found <- prometheus.MustNewConstMetric(c.readOnlyDesc, prometheus.GaugeValue, oneIf(c.readOnly()))
 }

@@ -14,7 +14,7 @@ func TestStoreCollector(t *testing.T) {
 	readOnly := false
 	reg := prometheus.NewPedanticRegistry()
 	reg.MustRegister(newStoreCollector(
-		func() store.Metrics { return store.Metrics{DiskBytes: 7, WriteStalls: 3} }, t.TempDir(), func() bool { return readOnly }))
+		func() store.Metrics { return store.Metrics{DiskBytes: 7, WriteStalls: 3} }, t.TempDir(), 512, func() bool { return readOnly }))
 	gathered := func() map[string]float64 {
 		families, err := reg.Gather()
 		require.NoError(t, err)
@@ -29,6 +29,8 @@ func TestStoreCollector(t *testing.T) {
 	require.Equal(t, 7, int(values["flotilla_store_disk_bytes"]))
 	require.Equal(t, 3, int(values["flotilla_store_write_stalls_total"]))
 	require.Positive(t, values["flotilla_disk_free_bytes"])
+	require.Greater(t, values["flotilla_disk_size_bytes"], values["flotilla_disk_free_bytes"])
+	require.Equal(t, 512, int(values["flotilla_disk_reserve_bytes"]))
 	require.Zero(t, values["flotilla_node_read_only"])
 	readOnly = true
 	require.Equal(t, 1, int(gathered()["flotilla_node_read_only"]))

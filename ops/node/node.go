@@ -194,6 +194,7 @@ func (n *Node) background(ctx context.Context, run func(context.Context) error) 
 // serveOps serves the operators' port from the start, so that a probe is told
 // that the node is starting while it replays its log.
 func (n *Node) serveOps(context.Context) (func() error, error) {
+	n.metrics.MustRegister(newClusterCollector(n.status, n.Ready))
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
