@@ -172,6 +172,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		},
 		goOn: map[string]goesOn{"queue consume": {shows: "."}, "queue stats": {shows: "jobs|."}},
 	},
+	"runbooks.md": {alone: true, has: twoNodes, names: []string{"localhost:7703", "localhost:$OPS", "/var/lib/flotilla/operator", "n1/operator"}},
 	"schedules.md": {
 		has:  program("make-report", "cat"),
 		goOn: map[string]goesOn{"queue consume": {shows: "all"}},

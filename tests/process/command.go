@@ -70,3 +70,6 @@ func (c *Command) HasEnded() bool {
 		return false
 	}
 }
+
+// EndWithTest has another program that a test starts end with the test binary, as nodes do. Call it before the start.
+func EndWithTest(cmd *exec.Cmd) { endWithParent(cmd) }

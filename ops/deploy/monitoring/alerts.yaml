@@ -1,0 +1,412 @@
+# Alerts for Prometheus. Each has a section in docs/runbooks.md, and a case in tests/monitoring.
+#
+# The rules need no particular job name. If one Prometheus watches several clusters, give the targets of each a
+# label "cluster", as prometheus.yaml does.
+groups:
+  # For operators: these need /metrics of each node's operators' port.
+  - name: flotilla-platform
+    rules:
+      - alert: FlotillaClusterDown
+        expr: |
+          group by (cluster) (last_over_time(flotilla_node_info[1d]))
+          unless group by (cluster) (flotilla_node_info)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: No node of the cluster answers Prometheus.
+          description: The cluster is down, or cannot be reached. No other alert about it can fire meanwhile.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaclusterdown
+
+      # The second line also finds a node that service discovery has dropped.
+      - alert: FlotillaNodeDown
+        expr: |
+          group by (cluster, node_name) (last_over_time(flotilla_node_info[1d]) and on (cluster, job, instance) up == 0)
+          or group by (cluster, node_name) (flotilla_cluster_node_dead == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.node_name }} is down.
+          description: It does not answer Prometheus, or the other nodes list it as dead. The loss of another node may cost shards their quorum.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanodedown
+
+      - alert: FlotillaNodeNotReady
+        expr: flotilla_node_ready == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} runs, but is not ready.
+          description: Its /readyz gives the reason.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanodenotready
+
+      - alert: FlotillaNodeRestarting
+        expr: |
+          changes(process_start_time_seconds[30m]) >= 3
+          and on (cluster, job, instance) last_over_time(flotilla_node_info[30m])
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} keeps restarting.
+          description: It has started {{ $value }} times in 30 minutes.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanoderestarting
+
+      # Every node lists all shards, so this also fires if all replicas of a shard are down.
+      - alert: FlotillaShardHasNoLeader
+        expr: |
+          group by (cluster, shard) (flotilla_cluster_shard_live_voters)
+          unless group by (cluster, shard) (flotilla_shard_has_leader == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Shard {{ $labels.shard }} has no leader.
+          description: Its namespaces refuse writes and linearizable reads.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillashardhasnoleader
+
+      - alert: FlotillaShardsUnderReplicated
+        expr: max by (cluster) (flotilla_placement_under_replicated_shards) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Shards have fewer voters than they should.
+          description: The number of such shards is {{ $value }}, and placement has not repaired them.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillashardsunderreplicated
+
+      # One change of leader counts twice, on the former leader and on the new one.
+      - alert: FlotillaLeaderChangesOften
+        expr: sum by (cluster, shard) (changes(flotilla_shard_is_leader[10m])) > 4
+        for: 20m
+        labels:
+          severity: warning
+        annotations:
+          summary: The leader of shard {{ $labels.shard }} keeps changing.
+          description: Writes wait during each election.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaleaderchangesoften
+
+      - alert: FlotillaReplicaBehind
+        expr: |
+          flotilla_shard_applied_index
+          < on (cluster, shard) group_left () max by (cluster, shard) (flotilla_shard_applied_index offset 5m)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The replica of shard {{ $labels.shard }} on {{ $labels.instance }} is more than five minutes behind.
+          description: Its serializable reads and watches are stale, and it cannot take over quickly.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicabehind
+
+      - alert: FlotillaReplicasDiffer
+        expr: group by (cluster, shard) (flotilla_shard_history_differs == 1)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The replicas of shard {{ $labels.shard }} have different histories.
+          description: If no quorum agrees, the shard refuses writes and linearizable reads.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicasdiffer
+
+      - alert: FlotillaPlacementStalled
+        expr: time() - max by (cluster) (flotilla_placement_last_loop_timestamp_seconds) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Placement has not looked at the cluster for ten minutes.
+          description: Replicas of dead nodes are not replaced, and the count of under-replicated shards is stale.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaplacementstalled
+
+      - alert: FlotillaVersionsDiffer
+        expr: count by (cluster) (group by (cluster, version) (flotilla_node_info)) > 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: Nodes have run different versions for six hours.
+          description: There are {{ $value }} versions. The cluster keeps the feature level of the oldest.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaversionsdiffer
+
+      - alert: FlotillaClockSkew
+        expr: max by (cluster) (flotilla_node_clock_skew_seconds) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The clocks of the nodes differ.
+          description: Two of them are {{ $value | humanizeDuration }} apart. Schedules and delayed messages may come early or late.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaclockskew
+
+      - alert: FlotillaDiskNearlyFull
+        expr: (flotilla_disk_free_bytes - flotilla_disk_reserve_bytes) / flotilla_disk_size_bytes < 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of {{ $labels.instance }} is nearly full.
+          description: Beyond the reserve, {{ $value | humanizePercentage }} of it is free.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotilladisknearlyfull
+
+      - alert: FlotillaDiskFillingUp
+        expr: |
+          flotilla_disk_free_bytes / flotilla_disk_size_bytes < 0.4
+          and predict_linear(flotilla_disk_free_bytes[6h], 24 * 3600) < flotilla_disk_reserve_bytes
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of {{ $labels.instance }} will be full within a day.
+          description: It has {{ $value | humanizePercentage }} free, and the trend of the last six hours reaches the reserve.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotilladiskfillingup
+
+      - alert: FlotillaNodeReadOnly
+        expr: flotilla_node_read_only == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} refuses writes because its disk is full.
+          description: Other nodes lead its shards while they have space, but they store the same data.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanodereadonly
+
+      - alert: FlotillaFileDescriptorsLow
+        expr: |
+          process_open_fds / process_max_fds > 0.8
+          and on (cluster, job, instance) flotilla_node_info
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} is running out of file descriptors.
+          description: It uses {{ $value | humanizePercentage }} of its limit.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillafiledescriptorslow
+
+      # Three weeks, so that a tool that renews certificates 30 days ahead has had its turn.
+      - alert: FlotillaCertificateExpiresSoon
+        expr: min without (port) (flotilla_node_certificate_end_timestamp_seconds) - time() < 21 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate of {{ $labels.instance }} expires within three weeks.
+          description: The certificate, or its authority, has {{ $value | humanizeDuration }} left.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillacertificateexpiressoon
+
+      - alert: FlotillaCertificateExpiresNow
+        expr: min without (port) (flotilla_node_certificate_end_timestamp_seconds) - time() < 3 * 86400
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A certificate of {{ $labels.instance }} expires within three days, or has expired.
+          description: Nodes and callers refuse a node whose certificate has expired.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillacertificateexpiresnow
+
+      - alert: FlotillaBackupTooOld
+        expr: |
+          min by (cluster) (flotilla_backup_age_seconds)
+          > 2 * max by (cluster) (flotilla_backup_interval_seconds) + 600
+        for: 30m
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster has no recent backup.
+          description: The newest one is older than twice --backup-every, or there is none.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillabackuptooold
+
+      - alert: FlotillaBackupsAbsent
+        expr: |
+          group by (cluster) (flotilla_node_info)
+          unless group by (cluster) (flotilla_backup_age_seconds)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: No node backs the cluster up.
+          description: The node that leads the system shard runs without --backup-to.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillabackupsabsent
+
+      # The window spans two hourly backups. The wait is longer than the window, so a brief failure does not fire.
+      - alert: FlotillaBackupsFailing
+        expr: sum by (cluster) (increase(flotilla_backup_failures_total[70m])) > 0
+        for: 90m
+        labels:
+          severity: warning
+        annotations:
+          summary: Backups keep failing, or are incomplete.
+          description: The log of the node that leads the system shard has the reasons.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillabackupsfailing
+
+      # Refusals and deadlines do not count: a tenant can cause those at will. Nor do a few errors in an idle cluster.
+      - alert: FlotillaErrorRateHigh
+        expr: |
+          (sum by (cluster) (
+            rate(flotilla_gateway_request_duration_seconds_count{code=~"internal|unavailable|unknown|data_loss"}[5m])
+            or rate(flotilla_gateway_operation_duration_seconds_count{code=~"internal|unavailable|unknown|data_loss"}[5m])
+            or rate(flotilla_etcd_request_duration_seconds_count{code=~"Internal|Unavailable|Unknown|DataLoss"}[5m])
+          ) > 0.1)
+          / sum by (cluster) (
+            rate(flotilla_gateway_request_duration_seconds_count[5m])
+            or rate(flotilla_gateway_operation_duration_seconds_count[5m])
+            or rate(flotilla_etcd_request_duration_seconds_count[5m])
+          ) > 0.05
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: Many calls fail through the platform's fault.
+          description: The share of such calls is {{ $value | humanizePercentage }}.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaerrorratehigh
+
+      - alert: FlotillaRaftLogSlow
+        expr: histogram_quantile(0.99, sum without (shard) (rate(flotilla_shard_log_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Writes that {{ $labels.instance }} leads are slow to commit.
+          description: One log entry in a hundred takes {{ $value | humanizeDuration }} or longer. A disk or the network between nodes is slow.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaraftlogslow
+
+      - alert: FlotillaShardOverloaded
+        expr: max by (cluster, shard) (rate(flotilla_shard_apply_seconds_sum[5m])) > 0.8
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Shard {{ $labels.shard }} is close to the most writes that it can apply.
+          description: A replica is busy {{ $value | humanizePercentage }} of the time.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillashardoverloaded
+
+      - alert: FlotillaStoreStalls
+        expr: |
+          increase(flotilla_store_write_stalls_total[10m]) > 0
+          or increase(flotilla_store_flush_failures_total[10m]) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The store of {{ $labels.instance }} cannot write to its disk fast enough.
+          description: Writes wait for flushes or LSM compactions, or flushes fail.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillastorestalls
+
+      - alert: FlotillaLeasesEndLate
+        expr: histogram_quantile(0.9, rate(flotilla_lease_end_delay_seconds_bucket[5m])) > 2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Leases end late on the shards that {{ $labels.instance }} leads.
+          description: One in ten is {{ $value | humanizeDuration }} late or more, so locks and leaderships of dead programs are freed late.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaleasesendlate
+
+  # For tenants: these need /v1/metrics. They take the maximum over targets, because every node gives the same answer.
+  - name: flotilla-tenant
+    rules:
+      # Dead letter queues are left out: their messages are meant to wait.
+      - alert: FlotillaQueueMessagesOld
+        expr: |
+          max by (cluster, tenant, ns, queue) (flotilla_queue_oldest_ready_age_seconds{queue!~".*/dead"}) > 900
+          unless on (cluster, tenant, ns, queue)
+          label_replace(
+            group by (cluster, tenant, ns, dead_letter_queue) (flotilla_queue_dead_letter_queue_info),
+            "queue", "$1", "dead_letter_queue", "(?s)(.*)"
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Messages wait too long in queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }}.
+          description: The oldest one that is ready was sent {{ $value | humanizeDuration }} ago.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuemessagesold
+
+      # An empty queue without settings is forgotten, while its dead letters stay in NAME/dead.
+      - alert: FlotillaQueueHasDeadLetters
+        expr: |
+          max by (cluster, tenant, ns, queue) (
+            flotilla_queue_dead_letters > 0
+            or label_replace(flotilla_queue_backlog_messages{queue=~".*/dead"} > 0, "queue", "$1", "queue", "(.*)/dead")
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} has dead letters.
+          description: Their number is {{ $value }}.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuehasdeadletters
+
+      - alert: FlotillaQueueStopped
+        expr: max by (cluster, tenant, ns, queue) (flotilla_queue_stopped_groups) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Groups of queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} have stopped.
+          description: Their number is {{ $value }}. They deliver nothing until they are resumed.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuestopped
+
+      - alert: FlotillaQueueNearlyFull
+        expr: max by (cluster, tenant, ns, queue) (sum without (state) (flotilla_queue_messages) / flotilla_queue_messages_max) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} is nearly full.
+          description: It holds {{ $value | humanizePercentage }} of messages_max. A full queue refuses new messages.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuenearlyfull
+
+      - alert: FlotillaNamespaceNearLimit
+        expr: |
+          max by (cluster, tenant, ns, limit) (
+            label_replace(flotilla_namespace_keys / flotilla_namespace_keys_max, "limit", "keys_max", "", "")
+            or label_replace(flotilla_namespace_stored_bytes / flotilla_namespace_stored_bytes_max, "limit", "stored_bytes_max", "", "")
+          ) > 0.8
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Namespace {{ $labels.tenant }}/{{ $labels.ns }} is near its limit {{ $labels.limit }}.
+          description: It uses {{ $value | humanizePercentage }}. At the limit, writes that need more are refused.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanamespacenearlimit
+
+      - alert: FlotillaTenantNearLimit
+        expr: |
+          max by (cluster, tenant, limit) (
+            label_replace(rate(flotilla_tenant_requests_total[5m]) / flotilla_tenant_requests_per_second_max, "limit", "requests_per_second", "", "")
+            or label_replace(
+              (rate(flotilla_tenant_request_bytes_total[5m]) + rate(flotilla_tenant_answer_bytes_total[5m])) / flotilla_tenant_bytes_per_second_max,
+              "limit", "bytes_per_second", "", ""
+            )
+            or label_replace(flotilla_tenant_namespaces / flotilla_tenant_namespaces_max, "limit", "namespaces_max", "", "")
+          ) > 0.8
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Tenant {{ $labels.tenant }} is near its limit {{ $labels.limit }}.
+          description: It uses {{ $value | humanizePercentage }}. Requests beyond the limit are refused.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillatenantnearlimit
+
+      - alert: FlotillaTenantMetricsIncomplete
+        expr: max by (cluster, tenant, reason) (flotilla_tenant_metrics_incomplete) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The metrics of tenant {{ $labels.tenant }} are incomplete ({{ $labels.reason }}).
+          description: No alert can fire for the namespaces and queues that are left out.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillatenantmetricsincomplete
+
+      - alert: FlotillaTenantMetricsDown
+        expr: |
+          group by (cluster, tenant) (last_over_time(flotilla_tenant_metrics_incomplete[1d]))
+          unless group by (cluster, tenant) (flotilla_tenant_metrics_incomplete)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus gets no metrics of tenant {{ $labels.tenant }}.
+          description: No other alert about the tenant can fire, and autoscalers that ask Prometheus see no queues.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillatenantmetricsdown
