@@ -35,6 +35,7 @@ const (
 	exitNotFound
 	exitNotAllowed
 	exitTryAgain
+	exitViolated
 )
 
 // exitCode tells a script what kind of failure it was.

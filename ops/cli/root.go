@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -62,7 +63,7 @@ Start a node on this machine, and talk to it from another terminal:
   $ flotilla kv get greeting
 
 Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
-5 try again.`,
+5 try again, 6 verify has found a broken promise.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
@@ -70,7 +71,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
 				return usageError{err}
 			}
 			warnOfVariables(env, cmd.Root())
-			tellWhere(env, cmd.Name(), cmd.Flags())
+			tellWhere(env, verbOf(cmd), cmd.Flags())
 			return trimLists(cmd.Flags())
 		},
 	}
@@ -82,11 +83,17 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
 	root.SetVersionTemplate("flotilla {{.Version}}\n")
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.AddCommand(newDevCommand(env), newServeCommand(env), newKVCommand(env), newLeaseCommand(env), newLockCommand(env), newElectionCommand(env), newQueueCommand(env), newScheduleCommand(env), newServiceCommand(env), newConfigCommand(env), newWorkGroupCommand(env), newNamespaceCommand(env), newKeyCommand(env),
-		newTenantCommand(env), newContextCommand(env), newOperatorCommand(env), newOriginCommand(env), newAuditCommand(env), newNodeCommand(env), newShardCommand(env), newPlacementCommand(env), newBackupCommand(env), newEtcdCommand(env), newCertCommand(env), newRecoverCommand(env), newVersionCommand(env), newGuardCommand())
+		newTenantCommand(env), newContextCommand(env), newOperatorCommand(env), newOriginCommand(env), newAuditCommand(env), newNodeCommand(env), newShardCommand(env), newPlacementCommand(env), newBackupCommand(env), newEtcdCommand(env), newCertCommand(env), newRecoverCommand(env), newVerifyCommand(env), newVersionCommand(env), newGuardCommand())
 	addAliases(root)
 	takeLongTimes(root)
 	return root
 }
+
+// annotationChanges marks a command that changes something, though others of its name do not.
+const annotationChanges = "changes"
+
+// verbOf is what tells whether a command changes something: see changesNothing.
+func verbOf(cmd *cobra.Command) string { return cmp.Or(cmd.Annotations[annotationChanges], cmd.Name()) }
 
 // settings are a command's flags, those of its parents included.
 func settings(cmd *cobra.Command) *pflag.FlagSet {

@@ -1,28 +1,34 @@
 package linear
 
 import (
-	"context"
 	"math"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/verify"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/faultnet"
 	"github.com/flotillakv/flotilla/tests/process"
-	"github.com/flotillakv/flotilla/tests/watch"
 )
 
 const (
 	nodes = 3
 	// Namespaces that nobody else uses.
-	watched = "watched"
-	leased  = "leased"
+	watched   = "watched"
+	leased    = "leased"
+	contended = "contended"
+	elected   = "elected"
+	queued    = "queued"
+	served    = "services"
 )
 
 // startCluster starts three nodes that talk over a network which can be broken.
@@ -47,40 +53,43 @@ func startCluster(t *testing.T, flags ...string) (*process.Cluster, *faultnet.Ne
 
 // clusterPorts are ways to the default namespace: through the Go client and through
 // the etcd v3 API, beginning with each node.
-func clusterPorts(t *testing.T, c *process.Cluster) []port {
+func clusterPorts(t *testing.T, c *process.Cluster) []verify.Port {
 	t.Helper()
-	var ports []port
+	var ports []verify.Port
 	endpoints := c.EtcdEndpoints()
 	for i := range endpoints {
 		plain, err := newEtcd(slices.Concat(endpoints[i:], endpoints[:i]), c.TLS, c.Info.APIKey+"@"+c.Info.Namespace)
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = plain.close() })
-		ports = append(ports, plain, sdk{c.Client(t, i).Namespace(c.Info.Namespace).KV}, sdk{c.Client(t, i).Namespace(c.Info.Namespace).KV})
+		ports = append(ports, plain, verify.SDK{KV: c.Client(t, i).Namespace(c.Info.Namespace).KV}, verify.SDK{KV: c.Client(t, i).Namespace(c.Info.Namespace).KV})
 	}
 	return ports
 }
 
 // running is a workload that runs.
 type running struct {
-	*workload
+	*verify.Workload
 	done    chan struct{}
 	history []porcupine.Operation
 	err     error
 }
 
 // begin starts a workload that goes on until it is finished.
-func begin(t *testing.T, w *workload) *running {
+func begin(t *testing.T, w *verify.Workload) *running {
 	t.Helper()
-	r := &running{workload: w}
-	r.done = background(t, func(ctx context.Context) { r.history, r.err = w.run(ctx) })
-	t.Cleanup(w.stop)
+	r := &running{Workload: w, done: make(chan struct{})}
+	go func() {
+		defer close(r.done)
+		r.history, r.err = w.Run(t.Context())
+	}()
+	t.Cleanup(func() { <-r.done })
 	return r
 }
 
 // finish lets the calls end that were begun, and returns the history.
 func (r *running) finish(t *testing.T) []porcupine.Operation {
 	t.Helper()
-	r.stop()
+	r.Stop()
 	<-r.done
 	require.NoError(t, r.err)
 	return r.history
@@ -105,27 +114,21 @@ func TestClusterKeepsItsWordOverFaults(t *testing.T) {
 		flags = []string{"--cert-dir", process.Certificates(t, nodes)}
 	}
 	c, network := startCluster(t, flags...)
-	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), watched, leased))
+	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), watched, leased, contended, elected, queued, served))
 
-	callers := begin(t, &workload{
-		ports: clusterPorts(t, c), seed: seed, callers: 18, calls: math.MaxInt64, rest: 20 * time.Millisecond,
-		patience: 50 * time.Millisecond, start: time.Now(),
+	callers := begin(t, &verify.Workload{
+		Ports: clusterPorts(t, c), Seed: seed, Callers: 18, Calls: math.MaxInt64, Rest: 20 * time.Millisecond,
+		Patience: 50 * time.Millisecond, Start: time.Now(),
 	})
-	var made int
-	watches := watch.Start(t, func() *flotilla.KV {
-		made++
-		return c.Client(t, made%nodes).Namespace(watched).KV
-	}, seed)
-	var spaces []*flotilla.Namespace
-	for i := range nodes {
-		spaces = append(spaces, c.Client(t, i).Namespace(leased))
+	on := stages(t, c, seed)
+	watches := verify.StartWatches(t.Context(), on(watched), 200<<10)
+	ending := verify.StartLeases(t.Context(), on(leased))
+	locks := verify.StartContention(t.Context(), on(contended), "locks", 4, verify.Exclusive, verify.Shared, verify.Counted)
+	elections := verify.StartContention(t.Context(), on(elected), "elections", 2, verify.Election)
+	messages, limits := verify.StartQueue(t.Context(), on(queued)), verify.StartQueueLimits(t.Context(), on(queued))
+	services := []*verify.Part{
+		verify.StartServices(t.Context(), on(served)), verify.StartConfig(t.Context(), on(served)), verify.StartWorkGroups(t.Context(), on(served)),
 	}
-	ending := startLeases(t, spaces, seed)
-	locks := startContention(t, c, seed, contended, 4, exclusive, shared, counted)
-	elections := startContention(t, c, seed+1, elected, 2, election)
-	messages := startQueue(t, c, seed)
-	limits := startLimits(t, c, seed)
-	services := startServices(t, c, seed)
 
 	n := newNemesis(t, c, network, random)
 	all := allFaults()
@@ -135,17 +138,53 @@ func TestClusterKeepsItsWordOverFaults(t *testing.T) {
 		}
 		n.moment(100*time.Millisecond, 500*time.Millisecond)
 		n.strike(all[i%len(all)])
-		callers.epoch.Add(1)
-		locks.epoch.Add(1)
-		elections.epoch.Add(1)
+		callers.Epoch.Add(1)
+		locks.Advance()
+		elections.Advance()
 	}
 	history := callers.finish(t)
 	require.Greater(t, len(history), 200)
 	requireLinearizable(t, settled(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV, history))
-	watches.Finish(t, time.Minute)
-	ending.finish(t)
-	requireInLine(t, append(locks.finish(t), elections.finish(t)...))
-	limits.finish(t)
-	messages.finish(t)
-	services.finish(t)
+	requirePasses(t, watches, time.Minute)
+	// The longest TTL, what a crash may add to it, and the time of a machine that is busy with other tests.
+	requirePasses(t, ending, (6+6+15)*time.Second)
+	for _, contention := range []*verify.Contention{locks, elections} {
+		requirePasses(t, contention.Part, 2*recoverMax)
+		require.Zero(t, contention.AskedAgain, "somebody had to ask again, though the nodes are well")
+	}
+	before := limits.Count()
+	require.Eventually(t, func() bool { return limits.Count() > before+20 }, recoverMax, 10*time.Millisecond, "the queue stands still")
+	requirePasses(t, limits, recoverMax)
+	requirePasses(t, messages, 2*recoverMax)
+	for _, part := range services {
+		requirePasses(t, part, recoverMax)
+	}
+}
+
+// stages gives a stage in a namespace to each who asks, with clients and a seed of its own.
+func stages(t *testing.T, c *process.Cluster, seed uint64) func(namespace string) verify.Stage {
+	t.Helper()
+	return func(namespace string) verify.Stage {
+		target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, TLS: c.TLS})
+		require.NoError(t, err)
+		t.Cleanup(target.Close)
+		seed++
+		return verify.Stage{Target: target, Namespace: namespace, Seed: seed}
+	}
+}
+
+// requirePasses finishes a part once it has done enough, and fails with its history. The nodes must be well.
+func requirePasses(t *testing.T, part *verify.Part, patience time.Duration) {
+	t.Helper()
+	require.Eventually(t, part.Enough, time.Minute, 20*time.Millisecond, "too few calls succeed: %s", part.Name)
+	f := part.Finish(t.Context(), verify.Bounds{Patience: patience, CheckTime: 5 * time.Minute})
+	t.Logf("%s: %s: %s", f.Name, f.Verdict, f.Summary)
+	for extension, content := range map[string][]byte{".txt": f.History, ".html": f.Picture} {
+		if len(content) > 0 {
+			path := filepath.Join(os.TempDir(), "flotilla-"+t.Name()+"-"+f.Name+extension)
+			require.NoError(t, os.WriteFile(path, content, 0o600))
+			t.Log("the history is in", path)
+		}
+	}
+	require.Equal(t, verify.Passed, f.Verdict, "%s: %s", f.Name, strings.Join(f.Seen, "\n"))
 }

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/flotillakv/flotilla/ops/verify"
 )
 
 // etcd asks through the etcd v3 API, as a client does that never tries again: it
@@ -56,8 +58,8 @@ func (c *etcd) close() error {
 	return errors.Join(errs...)
 }
 
-// ask implements port.
-func (c *etcd) ask(ctx context.Context, in input) (output, error) {
+// Ask implements port.
+func (c *etcd) Ask(ctx context.Context, in verify.Input) (verify.Output, error) {
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, c.token)
 	asked := c.present.Load()
 	out, err := askEtcd(ctx, c.clients[int(asked)%len(c.clients)], in)
@@ -67,33 +69,33 @@ func (c *etcd) ask(ctx context.Context, in input) (output, error) {
 	return out, err
 }
 
-func askEtcd(ctx context.Context, kv pb.KVClient, in input) (output, error) {
-	key, value := []byte(keyName(in.group, in.key)), []byte(strconv.Itoa(in.value))
+func askEtcd(ctx context.Context, kv pb.KVClient, in verify.Input) (verify.Output, error) {
+	key, value := []byte(verify.KeyName(in.Group, in.Key)), []byte(strconv.Itoa(in.Value))
 	putOp := func(key []byte) *pb.RequestOp {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}
 	}
-	switch in.kind {
-	case get:
+	switch in.Kind {
+	case verify.Get:
 		res, err := kv.Range(ctx, &pb.RangeRequest{Key: key})
 		return foundAll(in, res.GetKvs(), err)
-	case list, count:
-		prefix := groupPrefix(in.group)
+	case verify.List, verify.Count:
+		prefix := verify.GroupPrefix(in.Group)
 		res, err := kv.Range(ctx, &pb.RangeRequest{
-			Key: []byte(prefix), RangeEnd: []byte(prefix[:len(prefix)-1] + "0"), CountOnly: in.kind == count,
+			Key: []byte(prefix), RangeEnd: []byte(prefix[:len(prefix)-1] + "0"), CountOnly: in.Kind == verify.Count,
 		})
-		if in.kind == count {
-			return output{count: int(res.GetCount())}, err
+		if in.Kind == verify.Count {
+			return verify.Output{Count: int(res.GetCount())}, err
 		}
 		return foundAll(in, res.GetKvs(), err)
-	case put:
+	case verify.Put:
 		res, err := kv.Put(ctx, &pb.PutRequest{Key: key, Value: value})
-		return output{revision: uint64(res.GetHeader().GetRevision())}, err
-	case putBoth:
-		res, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{putOp(key), putOp([]byte(keyName(in.group, in.other)))}})
-		return output{revision: uint64(res.GetHeader().GetRevision())}, err
-	case remove:
+		return verify.Output{Revision: uint64(res.GetHeader().GetRevision())}, err
+	case verify.PutBoth:
+		res, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{putOp(key), putOp([]byte(verify.KeyName(in.Group, in.Other)))}})
+		return verify.Output{Revision: uint64(res.GetHeader().GetRevision())}, err
+	case verify.Remove:
 		res, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
-		return output{revision: uint64(res.GetHeader().GetRevision()), count: int(res.GetDeleted())}, err
+		return verify.Output{Revision: uint64(res.GetHeader().GetRevision()), Count: int(res.GetDeleted())}, err
 	default:
 		return replaceEtcd(ctx, kv, in, putOp(key))
 	}
@@ -101,52 +103,52 @@ func askEtcd(ctx context.Context, kv pb.KVClient, in input) (output, error) {
 
 // replaceEtcd replaces a version by a transaction; swap reads the key if it
 // differs.
-func replaceEtcd(ctx context.Context, kv pb.KVClient, in input, put *pb.RequestOp) (output, error) {
+func replaceEtcd(ctx context.Context, kv pb.KVClient, in verify.Input, put *pb.RequestOp) (verify.Output, error) {
 	key := put.GetRequestPut().GetKey()
 	txn := &pb.TxnRequest{
 		Compare: []*pb.Compare{{
 			Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, Key: key,
-			TargetUnion: &pb.Compare_ModRevision{ModRevision: int64(in.expected)},
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: int64(in.Expected)},
 		}},
 		Success: []*pb.RequestOp{put},
 	}
-	if in.kind == swap {
+	if in.Kind == verify.Swap {
 		txn.Failure = []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}}
 	}
 	res, err := kv.Txn(ctx, txn)
 	switch {
 	case err != nil:
-		return output{}, err
+		return verify.Output{}, err
 	case res.GetSucceeded():
-		return output{done: true, revision: uint64(res.GetHeader().GetRevision())}, nil
-	case in.kind == swap:
+		return verify.Output{Done: true, Revision: uint64(res.GetHeader().GetRevision())}, nil
+	case in.Kind == verify.Swap:
 		return foundAll(in, res.GetResponses()[0].GetResponseRange().GetKvs(), nil)
 	default:
-		return output{}, nil
+		return verify.Output{}, nil
 	}
 }
 
 // foundAll is what a read of a group found.
-func foundAll(in input, kvs []*mvccpb.KeyValue, err error) (output, error) {
-	var out output
+func foundAll(in verify.Input, kvs []*mvccpb.KeyValue, err error) (verify.Output, error) {
+	var out verify.Output
 	for _, kv := range kvs {
-		key, parseErr := strconv.Atoi(strings.TrimPrefix(string(kv.GetKey()), groupPrefix(in.group)))
+		key, parseErr := strconv.Atoi(strings.TrimPrefix(string(kv.GetKey()), verify.GroupPrefix(in.Group)))
 		value, valueErr := strconv.Atoi(string(kv.GetValue()))
 		if err = errors.Join(err, parseErr, valueErr); err != nil {
-			return output{}, err
+			return verify.Output{}, err
 		}
-		if key < 0 || key >= keysPerGroup {
-			return output{}, fmt.Errorf("%q is none of the keys", kv.GetKey())
+		if key < 0 || key >= verify.KeysPerGroup {
+			return verify.Output{}, fmt.Errorf("%q is none of the keys", kv.GetKey())
 		}
-		out.found[key] = version{value: value, count: uint64(kv.GetVersion()), revision: uint64(kv.GetModRevision())}
+		out.Found[key] = verify.Version{Value: value, Count: uint64(kv.GetVersion()), Revision: uint64(kv.GetModRevision())}
 	}
 	return out, err
 }
 
-// unknown implements port. A node says Unavailable only of what was surely not
+// Unknown implements port. A node says Unavailable only of what was surely not
 // applied, but for its own time-out; so does the library while it has no
 // connection. Otherwise one broke after the write was sent.
-func (*etcd) unknown(err error) bool {
+func (*etcd) Unknown(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable:
 		said := status.Convert(err).Message()
@@ -163,8 +165,8 @@ func (*etcd) unknown(err error) bool {
 	}
 }
 
-// outage implements port.
-func (*etcd) outage(err error) bool {
+// Outage implements port.
+func (*etcd) Outage(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted:
 		return true

@@ -10,6 +10,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/verify"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -22,22 +23,22 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 func TestConcurrentCallersSeeOneOrder(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
-	w := &workload{ports: clients(t, node, 2), seed: process.Seed(t), callers: callers, calls: calls(), start: time.Now()}
-	history, err := w.run(t.Context())
+	w := &verify.Workload{Ports: clients(t, node, 2), Seed: process.Seed(t), Callers: callers, Calls: calls(), Start: time.Now()}
+	history, err := w.Run(t.Context())
 	require.NoError(t, err)
-	require.Empty(t, w.failed, "a node that runs answers every call")
+	require.Empty(t, w.Failed, "a node that runs answers every call")
 	requireLinearizable(t, settled(t, node.Client(t).Namespace(node.Info.Namespace).KV, history))
 
 	// The same history with one stale read at its end must be refused.
 	last := &history[len(history)-1]
 	for _, op := range history {
-		out := as[output](op.Output)
-		if op.Input == last.Input && out.found != [keysPerGroup]version{} && out.found != as[output](last.Output).found {
+		out := as[verify.Output](op.Output)
+		if op.Input == last.Input && out.Found != [verify.KeysPerGroup]verify.Version{} && out.Found != as[verify.Output](last.Output).Found {
 			last.Output = out
 			break
 		}
 	}
-	require.False(t, porcupine.CheckOperations(model(), history), "a stale read was not noticed")
+	require.False(t, porcupine.CheckOperations(verify.KeysModel(), history), "a stale read was not noticed")
 }
 
 // TestCallersSeeOneOrderOverCrashes kills the node twice under load and starts
@@ -46,26 +47,26 @@ func TestConcurrentCallersSeeOneOrder(t *testing.T) {
 func TestCallersSeeOneOrderOverCrashes(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
-	w := &workload{
+	w := &verify.Workload{
 		// More clients, because each has a budget of retries.
-		ports: clients(t, node, 8), seed: process.Seed(t), callers: callers, calls: calls(),
-		patience: 30 * time.Millisecond, start: time.Now(),
+		Ports: clients(t, node, 8), Seed: process.Seed(t), Callers: callers, Calls: calls(),
+		Patience: 30 * time.Millisecond, Start: time.Now(),
 	}
 	var history []porcupine.Operation
 	var err error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		history, err = w.run(context.WithoutCancel(t.Context()))
+		history, err = w.Run(context.WithoutCancel(t.Context()))
 	}()
 	type outage struct{ killed, ready int64 }
 	var outages []outage
-	for _, after := range []int64{w.calls / 3, 2 * w.calls / 3} {
-		require.Eventually(t, func() bool { return w.made.Load() > after }, time.Minute, time.Millisecond)
-		killed := w.now()
+	for _, after := range []int64{w.Calls / 3, 2 * w.Calls / 3} {
+		require.Eventually(t, func() bool { return w.Made.Load() > after }, time.Minute, time.Millisecond)
+		killed := w.Now()
 		node.Kill(t)
 		node.Start(t)
-		outages = append(outages, outage{killed, w.now()})
+		outages = append(outages, outage{killed, w.Now()})
 	}
 	<-done
 	require.NoError(t, err)
@@ -73,7 +74,7 @@ func TestCallersSeeOneOrderOverCrashes(t *testing.T) {
 	retried := 0
 	for _, op := range history {
 		for _, o := range outages {
-			if as[input](op.Input).kind.write() && op.Call < o.killed && op.Return > o.ready && op.Return != never {
+			if as[verify.Input](op.Input).Kind.Writes() && op.Call < o.killed && op.Return > o.ready && op.Return != verify.Never {
 				retried++
 			}
 		}
@@ -91,11 +92,11 @@ func calls() int64 {
 }
 
 // clients makes some clients of a node, as handles on its namespace.
-func clients(t *testing.T, node *process.Process, n int) []port {
+func clients(t *testing.T, node *process.Process, n int) []verify.Port {
 	t.Helper()
-	var handles []port
+	var handles []verify.Port
 	for range n {
-		handles = append(handles, sdk{node.Client(t).Namespace(node.Info.Namespace).KV})
+		handles = append(handles, verify.SDK{KV: node.Client(t).Namespace(node.Info.Namespace).KV})
 	}
 	return handles
 }
@@ -104,9 +105,7 @@ func clients(t *testing.T, node *process.Process, n int) []port {
 // tells them.
 func settled(t *testing.T, kv *flotilla.KV, history []porcupine.Operation) []porcupine.Operation {
 	t.Helper()
-	events, err := journal(t.Context(), kv)
-	require.NoError(t, err)
-	history, err = settle(history, events)
+	history, err := verify.Settled(t.Context(), kv, 1, history)
 	require.NoError(t, err)
 	return history
 }
@@ -115,12 +114,18 @@ func settled(t *testing.T, kv *flotilla.KV, history []porcupine.Operation) []por
 func requireLinearizable(t *testing.T, history []porcupine.Operation) {
 	t.Helper()
 	start := time.Now()
-	result, info := porcupine.CheckOperationsVerbose(model(), history, 5*time.Minute)
+	result, info := porcupine.CheckOperationsVerbose(verify.KeysModel(), history, 5*time.Minute)
 	t.Logf("%d operations: %s, checked in %s", len(history), result, time.Since(start).Round(time.Millisecond))
 	if result == porcupine.Ok {
 		return
 	}
 	path := filepath.Join(os.TempDir(), "flotilla-"+t.Name()+".html")
-	require.NoError(t, porcupine.VisualizePath(model(), info, path))
+	require.NoError(t, porcupine.VisualizePath(verify.KeysModel(), info, path))
 	require.FailNow(t, "the history is not linearizable", "%s: open %s in a browser", result, path)
+}
+
+// as undoes the checker's lack of types.
+func as[T any](value any) T {
+	typed, _ := value.(T)
+	return typed
 }

@@ -2,12 +2,14 @@ package linear
 
 import (
 	"math"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/verify"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/faultnet"
 	"github.com/flotillakv/flotilla/tests/process"
@@ -34,7 +36,7 @@ func TestPlantedBugIsFound(t *testing.T) {
 	checked, unchecked := 0, 0
 	for began := time.Now(); checked < checkedMax && unchecked < uncheckedMax && time.Since(began) < giveUp; {
 		history := roundWithNodeCutOff(t, c, network, seed, 1+checked+unchecked)
-		result := porcupine.CheckOperationsTimeout(model(), history, checkTimeout)
+		result := porcupine.CheckOperationsTimeout(verify.KeysModel(), history, checkTimeout)
 		t.Logf("%d calls with stale reads: %s", len(history), result)
 		switch result {
 		case porcupine.Illegal:
@@ -53,12 +55,12 @@ func TestPlantedBugIsFound(t *testing.T) {
 func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Network, seed uint64, round int) []porcupine.Operation {
 	t.Helper()
 	leader := c.WaitLeader(t, tenantShard, recoverMax)
-	w := &workload{
-		ports: clusterPorts(t, c), seed: seed + uint64(round), callers: 18, readers: 9, calls: math.MaxInt64,
+	w := &verify.Workload{
+		Ports: clusterPorts(t, c), Seed: seed + uint64(round), Callers: 18, Readers: 9, Calls: math.MaxInt64,
 		// Writes of those who are cut off are of unknown outcome; few can be checked soon.
-		rest: 5 * time.Millisecond, timeout: 500 * time.Millisecond, start: time.Now(),
+		Rest: 5 * time.Millisecond, Timeout: 500 * time.Millisecond, Start: time.Now(),
 	}
-	w.epoch.Store(int64(round))
+	w.Epoch.Store(int64(round))
 	callers := begin(t, w)
 	answered(t, callers, 500)
 	for other := range nodes {
@@ -73,8 +75,8 @@ func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Net
 // answered waits until a workload has made some more calls.
 func answered(t *testing.T, w *running, calls int64) {
 	t.Helper()
-	upTo := w.made.Load() + calls
-	require.Eventually(t, func() bool { return w.made.Load() >= upTo }, time.Minute, time.Millisecond)
+	upTo := w.Made.Load() + calls
+	require.Eventually(t, func() bool { return w.Made.Load() >= upTo }, time.Minute, time.Millisecond)
 }
 
 // TestPlantedFenceIsFound has a node write what comes with a fence as if it had none. Whoever has lost a
@@ -89,14 +91,17 @@ func TestPlantedFenceIsFound(t *testing.T) {
 		return err == nil
 	}, time.Minute, time.Millisecond, "the fence holds")
 
-	refused := make(map[lineKind]bool)
-	seed := process.Seed(t)
-	locks := startContention(t, c, seed, contended, 4, exclusive, shared, counted)
-	elections := startContention(t, c, seed+1, elected, 2, election)
-	for _, part := range partitionLines(append(locks.finish(t), elections.finish(t)...)) {
-		if !porcupine.CheckOperations(lineModel(), part) {
-			refused[as[lineInput](part[0].Input).kind] = true
-		}
+	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), contended, elected))
+	on, seen := stages(t, c, process.Seed(t)), ""
+	for _, contention := range []*verify.Contention{
+		verify.StartContention(t.Context(), on(contended), "locks", 4, verify.Exclusive, verify.Shared, verify.Counted),
+		verify.StartContention(t.Context(), on(elected), "elections", 2, verify.Election),
+	} {
+		f := contention.Finish(t.Context(), verify.Bounds{Patience: recoverMax, CheckTime: 5 * time.Minute})
+		require.Equal(t, verify.Violated, f.Verdict, f.Seen)
+		seen += strings.Join(f.Seen, "\n")
 	}
-	require.Len(t, refused, int(lineKinds), "old holders wrote, and it was noticed of %v alone", refused)
+	for _, kind := range []verify.LineKind{verify.Exclusive, verify.Shared, verify.Counted, verify.Election} {
+		require.Contains(t, seen, "["+kind.String()+"-", "old holders wrote, and it was not noticed")
+	}
 }

@@ -1,0 +1,140 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+)
+
+// A Contention is a Part whose callers contend for locks or leaderships.
+type Contention struct {
+	*Part
+	// AskedAgain is how often those who waited in the last hand-over had to ask again. It is 0 if the nodes were well, and known
+	// once the part is finished.
+	AskedAgain int64
+}
+
+// StartContention has so many callers at each node contend for names of some kinds. Elections cannot share a namespace
+// with locks, and locks can share it with nothing that takes a lock: see identify.
+func StartContention(ctx context.Context, s Stage, name string, callers int, kinds ...LineKind) *Contention {
+	r := &contention{crew: s.crew(), kinds: kinds, waits: make(map[int]string), hurried: make(map[string]int)}
+	client := &http.Client{
+		Transport:     &http.Transport{TLSClientConfig: s.Target.cfg.TLS.Clone(), Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 16},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	context.AfterFunc(ctx, client.CloseIdleConnections)
+	for node := range r.spaces {
+		r.clients = append(r.clients, newLineClient(s.Target, client, node, s.Namespace))
+	}
+	c := &Contention{}
+	c.Part = r.start(ctx, &Part{
+		Name: name, needed: 30, unit: "calls", epoch: &r.epoch,
+		run:   func(ctx context.Context) { r.run(ctx, callers) },
+		count: func() int { return len(r.history) },
+		stuck: func() string { return fmt.Sprintf("the claims %v still wait", r.waits) },
+		rest: func(ctx context.Context) error {
+			before := r.awaits()
+			err := r.handOverAll(ctx)
+			c.AskedAgain = r.awaits() - before - int64(len(kinds)*r.waiters())
+			return err
+		},
+		check: func(ctx context.Context, b Bounds, f *Finding) error {
+			if err := linearize(ctx, lineModel(), identify(r.history), b, f); err != nil {
+				return err
+			}
+			if refused := r.refused(); len(refused) < len(kinds) {
+				return fmt.Errorf("no holder of some kinds was paused until others had the lock: writes refused: %v", refused)
+			}
+			return nil
+		},
+		summary: func() string {
+			refused := 0
+			for _, n := range r.refused() {
+				refused += n
+			}
+			return fmt.Sprintf("%d calls, %d writes with a stale token refused", len(r.history), refused)
+		},
+		record: func(w io.Writer) { writeHistory(w, lineModel(), r.history) },
+	})
+	return c
+}
+
+// refused is how many writes were refused for their fence.
+func (c *contention) refused() map[LineKind]int {
+	refused := make(map[LineKind]int)
+	for _, op := range c.history {
+		if in := as[lineInput](op.Input); in.act == writes && !as[lineOutput](op.Output).done {
+			refused[in.kind]++
+		}
+	}
+	return refused
+}
+
+// handOverAll hands every kind of lock over once more.
+func (c *contention) handOverAll(ctx context.Context) error {
+	var work sync.WaitGroup
+	errs := make([]error, len(c.kinds))
+	for i, kind := range c.kinds {
+		work.Go(func() {
+			if err := c.handOver(ctx, kind); err != nil {
+				errs[i] = fmt.Errorf("hand over (%s): %w", kind, err)
+			}
+		})
+	}
+	work.Wait()
+	return errors.Join(errs...)
+}
+
+// waiters is how many wait for a lock that is handed over.
+func (c *contention) waiters() int { return 2 * len(c.spaces) }
+
+// awaits is how many calls have waited for a lock.
+func (c *contention) awaits() (n int64) {
+	for _, client := range c.clients {
+		n += client.awaits.Load()
+	}
+	return n
+}
+
+// handOver has a caller pause that holds a lock, and others wait who ask once. Each gets the lock in its
+// turn. Then the first one goes on, with its old token.
+func (c *contention) handOver(ctx context.Context, kind LineKind) error {
+	var line []*taken
+	for ttl := pausedTTL; len(line) <= c.waiters(); {
+		i := len(line)
+		caller := &contender{contention: c, id: 100 + i, space: c.spaces[i%len(c.spaces)], client: c.clients[i%len(c.clients)]}
+		one, err := caller.take(ctx, c.newClaim(kind, i > 0, "handed-over"), ttl, 0)
+		if err = errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+		if one != nil { // else it took so long that the lease has ended
+			line, ttl = append(line, one), heldTTL
+		}
+	}
+	paused, errs := line[0], make(chan error, len(line))
+	for _, one := range line[1:] {
+		go func() {
+			err := one.await(ctx, waitMax)
+			if err == nil && one.where != holding {
+				err = fmt.Errorf("the claim %d has lost its place", one.token)
+			}
+			if err == nil {
+				err = one.leave(ctx)
+			}
+			errs <- err
+		}()
+	}
+	paused.lease.Release()
+	for range line[1:] {
+		if err := <-errs; err != nil {
+			return err
+		}
+	}
+	if err := paused.pause(ctx); err != nil { // it wakes now
+		return err
+	}
+	return paused.leave(ctx)
+}

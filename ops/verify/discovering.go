@@ -1,0 +1,186 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"sync"
+	"time"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	discovered = "orders"
+	// discoveredInstances come and go, each looked after by a process of its own, which says how often it has changed.
+	discoveredInstances = 6
+	// dyingTTL is how long an instance is listed that dies.
+	dyingTTL = 2 * time.Second
+)
+
+// discovering is instances of a service, and those who look for them.
+type discovering struct {
+	*crew
+	saw discoveryHistory
+}
+
+// discoveryHistory is what was seen of the instances.
+type discoveryHistory struct {
+	// looks are what who changed an instance found just afterwards.
+	looks []discoveryLook
+	// states are what each of those who watch saw, one after the other: how often each instance had changed, and 0 for one
+	// that was not listed.
+	states [][]discoveryState
+}
+
+// discoveryState is the changes of all instances.
+type discoveryState [discoveredInstances]int
+
+// discoveryLook is the changes of an instance as it was found, and as they were; 0 is one that is not there.
+type discoveryLook struct{ instance, found, made int }
+
+// StartServices has instances of a service come, change and go, while others look for them.
+func StartServices(ctx context.Context, s Stage) *Part {
+	d := &discovering{crew: s.crew()}
+	return d.start(ctx, &Part{
+		Name: "services", needed: 11, unit: "changes", run: d.run, check: plainly(d.saw.check),
+		count:   func() int { return len(d.saw.looks) },
+		stuck:   func() string { return "an instance that has died was not seen to go" },
+		summary: func() string { return fmt.Sprintf("%d changes of instances", len(d.saw.looks)) },
+		record: func(w io.Writer) {
+			list(w, "instances as they were found after a change", d.saw.looks)
+			list(w, "what each watcher saw", d.saw.states)
+		},
+	})
+}
+
+// run has instances come and go until they are to stop, and watches them until ctx ends.
+func (d *discovering) run(ctx context.Context) {
+	d.saw.states = make([][]discoveryState, len(d.spaces))
+	var living, watching sync.WaitGroup
+	watched, stop := context.WithCancel(ctx)
+	for i, space := range d.spaces {
+		watching.Go(func() { d.watch(watched, space.Registry, i) })
+	}
+	for i := range discoveredInstances {
+		living.Go(func() { d.live(ctx, i) })
+	}
+	living.Wait()
+	d.settle(ctx)
+	stop()
+	watching.Wait()
+}
+
+func (d *discovering) watch(ctx context.Context, registry *flotilla.Registry, watcher int) {
+	for instances, err := range registry.Watch(ctx, discovered) {
+		if err != nil {
+			if ctx.Err() == nil {
+				d.fail(fmt.Errorf("watch the service: %w", err))
+			}
+			return
+		}
+		d.mu.Lock()
+		d.saw.states[watcher] = append(d.saw.states[watcher], stateOf(instances))
+		d.mu.Unlock()
+	}
+}
+
+func stateOf(instances []flotilla.Instance) (state discoveryState) {
+	for _, i := range instances {
+		id, _ := strconv.Atoi(i.ID)
+		state[id], _ = strconv.Atoi(i.Version)
+	}
+	return state
+}
+
+// live is the life of an instance. Whatever is changed about it is looked at through another node.
+func (d *discovering) live(ctx context.Context, id int) {
+	random := d.chance(200 + id)
+	space, other := d.spaces[id%len(d.spaces)], d.spaces[(id+1)%len(d.spaces)]
+	var registration *flotilla.Registration
+	for changes := 1; d.goesOn(ctx, 2); changes++ {
+		made := changes
+		var err error
+		switch act := random.IntN(10); {
+		case registration == nil:
+			instance := flotilla.Instance{Service: discovered, ID: strconv.Itoa(id), Address: "127.0.0.1", Version: strconv.Itoa(changes)}
+			registration, err = space.Registry.Register(ctx, instance, &flotilla.RegisterOptions{TTL: heldTTL})
+		case act == 0:
+			err = registration.Deregister(ctx)
+			registration, made = nil, 0
+		default:
+			err = registration.Update(ctx, func(i *flotilla.Instance) { i.Version = strconv.Itoa(changes) })
+		}
+		if err != nil && !passes(err) {
+			d.fail(fmt.Errorf("change the instance %d: %w", id, err))
+			return
+		}
+		if err == nil {
+			d.look(ctx, other.Registry, id, made)
+		}
+		wait(ctx, time.Duration(50+random.IntN(300))*time.Millisecond)
+	}
+}
+
+func (d *discovering) look(ctx context.Context, registry *flotilla.Registry, id, made int) {
+	instances, err := registry.Resolve(ctx, discovered, nil)
+	if err != nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.saw.looks = append(d.saw.looks, discoveryLook{id, stateOf(instances)[id], made})
+}
+
+// settle has an instance die whose lease nobody renews, and waits until all who watch have seen the end.
+func (d *discovering) settle(ctx context.Context) {
+	space := d.spaces[0]
+	lease, err := space.Leases.Hold(ctx, dyingTTL, nil)
+	if err == nil {
+		_, err = space.Registry.Register(ctx, flotilla.Instance{Service: discovered, ID: "0", Address: "127.0.0.1", Version: "1000000"}, &flotilla.RegisterOptions{Lease: lease})
+	}
+	if err != nil {
+		d.fail(fmt.Errorf("register an instance that dies: %w", err))
+		return
+	}
+	lease.Release()
+	for ctx.Err() == nil {
+		d.mu.Lock()
+		left := len(d.saw.states)
+		for _, states := range d.saw.states {
+			if last := len(states) - 1; last > 0 && states[last][0] == 0 {
+				left--
+			}
+		}
+		failed := d.err
+		d.mu.Unlock()
+		if left == 0 || failed != nil {
+			return
+		}
+		wait(ctx, 10*time.Millisecond)
+	}
+	d.fail(errors.New("a dead instance is still listed"))
+}
+
+// check returns what a registry must never do.
+func (h *discoveryHistory) check() error {
+	for _, l := range h.looks {
+		if l.found != l.made {
+			return fmt.Errorf("the instance %d was found as of its change %d, after the change %d was acknowledged", l.instance, l.found, l.made)
+		}
+	}
+	for watcher, states := range h.states {
+		var newest discoveryState
+		for _, state := range states {
+			for id, changes := range state {
+				if changes != 0 && changes < newest[id] {
+					return fmt.Errorf("the watcher %d saw the instance %d as of its change %d after %d", watcher, id, changes, newest[id])
+				}
+				newest[id] = max(newest[id], changes)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,203 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	heldLeases = 5
+	// heldTTL outlasts what the nodes suffer, so a lease that is held is never lost.
+	heldTTL = 90 * time.Second
+	// endingTTLMax is how long leases last that nobody renews, in seconds.
+	endingTTLMax = 6
+)
+
+// leases are leases of two sorts: such as are held, which
+// must be there at the end, and such as nobody renews, none of which may end before
+// its TTL has passed.
+type leases struct {
+	*crew
+	held   []*flotilla.Lease
+	ending []ending // guarded by mu
+}
+
+// ending is a lease that nobody renews, with a key.
+type ending struct {
+	key string
+	ttl time.Duration
+	// asked is when it was asked for. It was granted later, so it lasts for its
+	// TTL from then at least.
+	asked time.Time
+}
+
+// String implements fmt.Stringer.
+func (e ending) String() string {
+	return fmt.Sprintf("%s %s %s", e.key, e.ttl, e.asked.Format(time.RFC3339Nano))
+}
+
+func (e ending) until() time.Time { return e.asked.Add(e.ttl) }
+
+// StartLeases begins to grant leases and to look after them.
+func StartLeases(ctx context.Context, s Stage) *Part {
+	l := &leases{crew: s.crew()}
+	return l.start(ctx, &Part{
+		Name: "leases", needed: 1, unit: "leases", run: l.run, rest: l.rest,
+		count: func() int { return len(l.ending) },
+		summary: func() string {
+			return fmt.Sprintf("%d leases left to end, %d held all the time", len(l.ending), len(l.held))
+		},
+		record: func(w io.Writer) { list(w, "leases that nobody renews: key, TTL, asked for at", l.ending) },
+	})
+}
+
+func (l *leases) run(ctx context.Context) {
+	for len(l.held) < heldLeases && ctx.Err() == nil {
+		i := len(l.held)
+		lease, err := l.spaces[i%len(l.spaces)].Leases.Hold(ctx, heldTTL, nil)
+		if err == nil {
+			_, err = l.spaces[0].KV.Put(ctx, heldKey(i), nil, &flotilla.PutOptions{Lease: lease.ID()})
+		}
+		if err == nil {
+			l.held = append(l.held, lease)
+		} else if !leaseOutage(err) {
+			l.fail(err)
+			return
+		}
+	}
+	var work sync.WaitGroup
+	for i, space := range l.spaces {
+		work.Go(func() { l.grant(ctx, space, i, l.chance(400+i)) })
+		work.Go(func() { l.look(ctx, space.KV) })
+	}
+	work.Wait()
+}
+
+func heldKey(i int) string { return fmt.Sprintf("held/%d", i) }
+
+// grant grants one lease after the other through one node, each with a key.
+func (l *leases) grant(ctx context.Context, space *flotilla.Namespace, name int, random *rand.Rand) {
+	for n := 0; l.goesOn(ctx, 2); n++ {
+		e := ending{
+			key: fmt.Sprintf("ends/%d-%d", name, n), asked: time.Now(),
+			ttl: time.Duration(1+random.IntN(endingTTLMax)) * time.Second,
+		}
+		lease, err := space.Leases.Grant(ctx, e.ttl, nil)
+		if err == nil {
+			_, err = space.KV.Put(ctx, e.key, nil, &flotilla.PutOptions{Lease: lease.ID})
+		}
+		switch {
+		case err == nil:
+			l.mu.Lock()
+			l.ending = append(l.ending, e)
+			l.mu.Unlock()
+		case errors.Is(err, flotilla.ErrLeaseNotFound) && time.Now().Before(e.until()):
+			l.fail(violated("the lease of %s is gone %s before its TTL has passed", e.key, time.Until(e.until())))
+		case errors.Is(err, flotilla.ErrLeaseNotFound): // it took so long
+		case !leaseOutage(err):
+			l.fail(err)
+		}
+		wait(ctx, time.Duration(random.IntN(400))*time.Millisecond)
+	}
+}
+
+// look reads the keys over and over through one node: one that is gone before its
+// lease's TTL has passed is a failure.
+func (l *leases) look(ctx context.Context, kv *flotilla.KV) {
+	for l.goesOn(ctx, 1) {
+		l.mu.Lock()
+		known := l.ending
+		l.mu.Unlock()
+		left, err := endingKeys(ctx, kv)
+		now := time.Now()
+		switch {
+		case err == nil:
+		case leaseOutage(err):
+			continue
+		default:
+			l.fail(err)
+			return
+		}
+		for _, e := range known {
+			if !left[e.key] && now.Before(e.until()) {
+				l.fail(violated("%s is gone %s before the TTL of its lease has passed", e.key, e.until().Sub(now)))
+			}
+		}
+		wait(ctx, 50*time.Millisecond)
+	}
+}
+
+func endingKeys(ctx context.Context, kv *flotilla.KV) (map[string]bool, error) {
+	left := make(map[string]bool)
+	for found, err := range kv.Range(ctx, flotilla.Prefix("ends/"), &flotilla.RangeOptions{KeysOnly: true}) {
+		if err != nil {
+			return nil, err
+		}
+		left[found.Key] = true
+	}
+	return left, nil
+}
+
+// leaseOutage is whether what the nodes suffer, or the end of the run, explains an
+// error.
+func leaseOutage(err error) bool {
+	var answered *flotilla.Error
+	if !errors.As(err, &answered) {
+		return false
+	}
+	switch answered.Code {
+	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled:
+		return true
+	default:
+		return flotilla.OutcomeUnknown(err) || overRate(err)
+	}
+}
+
+// overRate is whether the tenant's rates refused a call for as long as it was tried.
+func overRate(err error) bool {
+	answered, ok := errors.AsType[*flotilla.Error](err)
+	return ok && errors.Is(err, flotilla.ErrQuotaExceeded) && answered.RetryAfter > 0
+}
+
+// rest waits until all leases have ended that nobody renews. The others must be there.
+func (l *leases) rest(ctx context.Context) error {
+	kv := l.spaces[0].KV
+	for ; ; wait(ctx, 100*time.Millisecond) {
+		left, err := endingKeys(ctx, kv)
+		if err == nil && len(left) == 0 {
+			break
+		}
+		if ctx.Err() != nil {
+			return errors.Join(errors.New("leases that nobody renews were not seen to end"), err)
+		}
+	}
+	for i, lease := range l.held {
+		_, err := kv.Get(ctx, heldKey(i), nil)
+		switch {
+		case lease.Err() != nil:
+			return fmt.Errorf("a lease could not be held: %w", lease.Err())
+		case errors.Is(err, flotilla.ErrKeyNotFound):
+			return violated("%s is gone, and its lease is held", heldKey(i))
+		case err != nil:
+			return err
+		}
+	}
+	return nil
+}
+
+// wait lets time pass, or returns when ctx ends.
+func wait(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,203 @@
+package verify
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/anishathalye/porcupine"
+)
+
+const (
+	// groups of keys are independent of each other: an operation stays within
+	// one, so the checker looks at one group at a time.
+	groups = 4
+	// KeysPerGroup is how many keys a group has.
+	KeysPerGroup = 3
+)
+
+// Never is when an operation of unknown outcome ends.
+const Never = math.MaxInt64
+
+// Kind is what an operation does.
+type Kind int
+
+// The kinds of operations.
+const (
+	Get     Kind = iota // reads a key
+	List                // reads all keys of the group at one revision
+	Count               // counts the keys of the group
+	Put                 // writes a key
+	PutBoth             // writes two keys in one transaction
+	Remove              // deletes a key
+	Replace             // writes a key if its mod revision is the expected one
+	Swap                // the same by a transaction, that reads the key otherwise
+)
+
+// Writes is whether the kind may change something.
+func (k Kind) Writes() bool { return k >= Put }
+
+// Input is what a caller asked for. Every write has a value of its own, so
+// that a value tells which write it comes from.
+type Input struct {
+	Kind  Kind
+	Group int
+	Key   int
+	Other int // the second key of putBoth
+	Value int // of a write
+	// Expected is the mod revision that replace and swap ask for.
+	Expected uint64
+}
+
+// Version is what is known of a key: the zero value is that it does not exist.
+type Version struct {
+	Value int
+	// Count is the key's version: how often it was written since its creation.
+	Count    uint64
+	Revision uint64 // its mod revision
+}
+
+// Output is what the caller was told.
+type Output struct {
+	Unknown  bool // the outcome of a write is not known; settle finds it out
+	Done     bool // replace and swap: the condition held
+	Found    [KeysPerGroup]Version
+	Count    int    // of count and remove
+	Revision uint64 // of a write
+}
+
+// state is the keys of one group.
+type state [KeysPerGroup]Version
+
+// KeysModel is the sequential specification of a group.
+func KeysModel() porcupine.Model {
+	return porcupine.Model{
+		Partition: partition,
+		Init:      func() any { return state{} },
+		Step: func(before, in, out any) (bool, any) {
+			return step(as[state](before), as[Input](in), as[Output](out))
+		},
+		DescribeOperation: func(in, out any) string { return describe(as[Input](in), as[Output](out)) },
+		DescribeState:     func(s any) string { return fmt.Sprintf("%+v", s) },
+	}
+}
+
+func partition(history []porcupine.Operation) [][]porcupine.Operation {
+	parts := make(map[int][]porcupine.Operation)
+	for _, op := range history {
+		group := as[Input](op.Input).Group
+		parts[group] = append(parts[group], op)
+	}
+	return slices.Collect(maps.Values(parts))
+}
+
+// as undoes the library's lack of types.
+func as[T any](value any) T {
+	typed, _ := value.(T)
+	return typed
+}
+
+// step reports whether the group may answer so, and how it is afterwards.
+func step(s state, in Input, out Output) (bool, state) {
+	switch in.Kind {
+	case Get:
+		return s[in.Key] == out.Found[in.Key], s
+	case List:
+		return s == state(out.Found), s
+	case Count:
+		return s.size() == out.Count, s
+	case Put:
+		return s.write(in, out, in.Key)
+	case PutBoth:
+		return s.write(in, out, in.Key, in.Other)
+	case Remove:
+		return s.remove(in, out)
+	case Replace, Swap:
+		return s.replace(in, out)
+	default:
+		return false, s
+	}
+}
+
+func (s state) size() (n int) {
+	for _, v := range s {
+		if v.Count > 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// write is a write of some keys at one revision, which is newer than all before.
+func (s state) write(in Input, out Output, keys ...int) (bool, state) {
+	for _, v := range s {
+		if out.Revision <= v.Revision {
+			return false, s
+		}
+	}
+	for _, key := range keys {
+		s[key] = Version{Value: in.Value, Count: s[key].Count + 1, Revision: out.Revision}
+	}
+	return true, s
+}
+
+// remove is a deletion. One that finds the key is newer than the version that it deletes.
+func (s state) remove(in Input, out Output) (bool, state) {
+	existed, before := 0, s[in.Key]
+	if before.Count > 0 {
+		existed = 1
+	}
+	s[in.Key] = Version{}
+	return out.Count == existed && (existed == 0 || out.Revision > before.Revision), s
+}
+
+// replace is a write under a condition.
+func (s state) replace(in Input, out Output) (bool, state) {
+	holds := s[in.Key].Revision == in.Expected
+	switch {
+	case out.Done != holds:
+		return false, s
+	case holds:
+		return s.write(in, out, in.Key)
+	default:
+		return in.Kind == Replace || s[in.Key] == out.Found[in.Key], s
+	}
+}
+
+func describe(in Input, out Output) string {
+	names := [...]string{"get", "list", "count", "put", "put both", "remove", "replace", "swap"}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s %s", names[in.Kind], GroupPrefix(in.Group))
+	if in.Kind != List && in.Kind != Count {
+		fmt.Fprint(&b, in.Key)
+	}
+	if in.Kind == PutBoth {
+		fmt.Fprintf(&b, ",%d", in.Other)
+	}
+	if in.Kind.Writes() {
+		fmt.Fprintf(&b, " = %d", in.Value)
+	}
+	if in.Expected != 0 {
+		fmt.Fprintf(&b, " if revision %d", in.Expected)
+	}
+	if out.Unknown {
+		return b.String() + ": outcome unknown"
+	}
+	switch {
+	case in.Kind == Get, in.Kind == Swap && !out.Done:
+		fmt.Fprintf(&b, ": found %+v", out.Found[in.Key])
+	case in.Kind == List:
+		fmt.Fprintf(&b, ": found %+v", out.Found)
+	case in.Kind == Count:
+		fmt.Fprintf(&b, ": %d keys", out.Count)
+	case in.Kind == Remove:
+		fmt.Fprintf(&b, ": %d deleted, revision %d", out.Count, out.Revision)
+	case in.Kind == Replace && !out.Done:
+		b.WriteString(": refused")
+	default:
+		fmt.Fprintf(&b, ": revision %d", out.Revision)
+	}
+	return b.String()
+}

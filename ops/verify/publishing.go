@@ -1,0 +1,182 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// versionsKept is how many of the newest versions of a document its history has at least, as docs/config.md says.
+const versionsKept = 1000
+
+// publishedDocuments are always published together, with the same body.
+func publishedDocuments() []string { return []string{"one", "other"} }
+
+// publishing is those who publish documents over the version that they have read, and those who watch them.
+type publishing struct {
+	*crew
+	saw publishHistory
+}
+
+// publishHistory is what was published and seen.
+type publishHistory struct {
+	// acknowledged are the bodies by their versions.
+	acknowledged map[uint64]string
+	// twice is a version that two have published.
+	twice uint64
+	// kept are the bodies that the history of the documents has in the end.
+	kept map[uint64]string
+	// seen are what each of those who watch saw of the two documents: version and body.
+	seen [][][2]string
+}
+
+// StartConfig has documents published and watched.
+func StartConfig(ctx context.Context, s Stage) *Part {
+	p := &publishing{crew: s.crew()}
+	p.saw.acknowledged, p.saw.seen = make(map[uint64]string), make([][][2]string, len(p.spaces))
+	return p.start(ctx, &Part{
+		Name: "configuration", needed: 4, unit: "versions", run: p.run, check: plainly(p.saw.check),
+		count:   func() int { return len(p.saw.acknowledged) },
+		stuck:   func() string { return "not all who watch have seen the last version" },
+		summary: func() string { return fmt.Sprintf("%d versions published", len(p.saw.acknowledged)) },
+		record: func(w io.Writer) {
+			fmt.Fprintf(w, "# versions as acknowledged, and as kept\n%v\n%v\n", p.saw.acknowledged, p.saw.kept)
+			list(w, "what each watcher saw", p.saw.seen)
+		},
+	})
+}
+
+// run has documents published until that is to stop, and watched until all have seen the last version.
+func (p *publishing) run(ctx context.Context) {
+	var publishers, watchers sync.WaitGroup
+	watched, stop := context.WithCancel(ctx)
+	for i, space := range p.spaces {
+		watchers.Go(func() { p.watch(watched, space.Configs, i) })
+		publishers.Go(func() { p.publish(ctx, space, i) })
+	}
+	publishers.Wait()
+	p.settle(ctx)
+	stop()
+	watchers.Wait()
+}
+
+func (p *publishing) watch(ctx context.Context, configs *flotilla.Configs, watcher int) {
+	for served, err := range configs.Observe(ctx, publishedDocuments(), nil) {
+		if err != nil {
+			if ctx.Err() == nil {
+				p.fail(fmt.Errorf("watch the documents: %w", err))
+			}
+			return
+		}
+		var state [2]string
+		for i, name := range publishedDocuments() {
+			if version := served[name]; version != nil {
+				state[i] = fmt.Sprintf("%d %s", version.Version, version.Body)
+			}
+		}
+		p.mu.Lock()
+		p.saw.seen[watcher] = append(p.saw.seen[watcher], state)
+		p.mu.Unlock()
+	}
+}
+
+func (p *publishing) publish(ctx context.Context, space *flotilla.Namespace, publisher int) {
+	random := p.chance(300 + publisher)
+	for n := 0; p.goesOn(ctx, 2); n++ {
+		wait(ctx, time.Duration(random.IntN(400))*time.Millisecond)
+		_, info, err := space.Configs.Get(ctx, publishedDocuments()[0], 0)
+		if err != nil && !errors.Is(err, flotilla.ErrConfigNotFound) {
+			continue
+		}
+		body := []byte(fmt.Sprintf("%d%07d", publisher+1, n))
+		txn := flotilla.Txn{}
+		for _, name := range publishedDocuments() {
+			txn.Then = append(txn.Then, flotilla.OpPublish(name, body, &flotilla.PublishOptions{Expected: &info.Newest}))
+		}
+		switch result, err := space.KV.Txn(ctx, txn); {
+		case err == nil:
+			p.mu.Lock()
+			version := result.Results[0].Published
+			if p.saw.acknowledged[version] != "" {
+				p.saw.twice = version
+			}
+			p.saw.acknowledged[version] = string(body)
+			p.mu.Unlock()
+		case !errors.Is(err, flotilla.ErrVersionMismatch) && !passes(err):
+			p.fail(fmt.Errorf("publish the documents: %w", err))
+			return
+		}
+	}
+}
+
+// settle reads the history, and waits until all who watch have seen its end. The nodes must be well.
+func (p *publishing) settle(ctx context.Context) {
+	p.saw.kept = make(map[uint64]string)
+	configs, newest := p.spaces[0].Configs, ""
+	for info, err := range configs.History(ctx, publishedDocuments()[0]) {
+		if err != nil {
+			p.fail(err)
+			return
+		}
+		version, _, err := configs.Get(ctx, publishedDocuments()[0], info.Version)
+		if err != nil {
+			p.fail(err)
+			return
+		}
+		if p.saw.kept[info.Version] = string(version.Body); newest == "" {
+			newest = fmt.Sprintf("%d %s", version.Version, version.Body)
+		}
+	}
+	for ctx.Err() == nil {
+		p.mu.Lock()
+		left := len(p.saw.seen)
+		for _, states := range p.saw.seen {
+			if last := len(states) - 1; last >= 0 && states[last][0] == newest {
+				left--
+			}
+		}
+		failed := p.err
+		p.mu.Unlock()
+		if left == 0 || failed != nil {
+			return
+		}
+		wait(ctx, 10*time.Millisecond)
+	}
+	p.fail(fmt.Errorf("somebody never saw the last version, %s", newest))
+}
+
+// check returns what configuration documents must never do.
+func (h *publishHistory) check() error {
+	if h.twice != 0 {
+		return fmt.Errorf("two have published the version %d", h.twice)
+	}
+	newest := uint64(0)
+	for version := range h.acknowledged {
+		newest = max(newest, version)
+	}
+	for version, body := range h.acknowledged {
+		if newest-version < versionsKept && h.kept[version] != body {
+			return fmt.Errorf("version %d was published as %s, and is %q", version, body, h.kept[version])
+		}
+	}
+	for watcher, states := range h.seen {
+		last := 0
+		for _, state := range states {
+			if state[0] != state[1] {
+				return fmt.Errorf("the watcher %d saw %q beside %q", watcher, state[0], state[1])
+			}
+			version := 0
+			_, _ = fmt.Sscan(state[0], &version) // there may be none yet
+			if version < last {
+				return fmt.Errorf("the watcher %d saw version %d after %d", watcher, version, last)
+			}
+			last = version
+		}
+	}
+	return nil
+}

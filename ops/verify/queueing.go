@@ -1,0 +1,334 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	// queued is a queue that is first in, first out, and deadLetters has what nobody could deal with.
+	queued      = "work"
+	deadLetters = "work/dead"
+	// queueGroups are groups of the queue, each with a producer of its own.
+	queueGroups = 6
+	// queueDeliveries is after how many deliveries a message is a dead letter.
+	queueDeliveries = 3
+	queueVisibility = 2 * time.Second
+)
+
+// queueing is producers and consumers of one queue, and all that they see. Times are in nanoseconds
+// since the start.
+type queueing struct {
+	*crew
+	saw queueHistory
+}
+
+// queueHistory is what producers and consumers saw.
+type queueHistory struct {
+	// sent are the messages of each group, in the order in which they were sent.
+	sent       [queueGroups]int
+	deliveries []queueDelivery
+	settled    []queueSettled
+	// dead are the bodies of the dead letters, and deadCounted is how many the queue has counted.
+	dead        []string
+	deadCounted uint64
+}
+
+// queueDelivery is a message that somebody has received.
+type queueDelivery struct {
+	body            string
+	deliveries      int
+	asked, answered int64
+}
+
+// queueSettled is what somebody did with one of the deliveries.
+type queueSettled struct {
+	delivery    int // its place in the history
+	ack         bool
+	begun, done int64
+	// known is false if no answer came, and refused tells that the receipt was stale.
+	known, refused bool
+}
+
+// StartQueue has producers and consumers work on a queue that keeps the order of its groups.
+func StartQueue(ctx context.Context, s Stage) *Part {
+	q := &queueing{crew: s.crew()}
+	return q.start(ctx, &Part{
+		Name: "queues", needed: 51, unit: "deliveries", run: q.run, rest: q.drain, summary: q.saw.String, check: plainly(q.saw.check),
+		count: func() int { return len(q.saw.deliveries) },
+		record: func(w io.Writer) {
+			list(w, "messages sent, by group", q.saw.sent[:])
+			list(w, "deliveries", q.saw.deliveries)
+			list(w, "what was done with them", q.saw.settled)
+			list(w, "dead letters", q.saw.dead)
+		},
+	})
+}
+
+// run has producers and consumers work until they are stopped.
+func (q *queueing) run(ctx context.Context) {
+	q.setQueue(ctx, queued, flotilla.QueueSettings{FIFO: true, DeliveriesMax: queueDeliveries, DeadLetterQueue: deadLetters, DedupWindow: time.Hour})
+	var all sync.WaitGroup
+	for group := range queueGroups {
+		all.Go(func() { q.produce(ctx, group) })
+	}
+	for i := range 4 * len(q.spaces) {
+		all.Go(func() {
+			random := q.chance(i)
+			for q.goesOn(ctx, 3) {
+				q.consume(ctx, q.spaces[i%len(q.spaces)].Queue(queued), random, false)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// produce sends the messages of a group one after the other. Whoever does not learn whether one was sent
+// sends it again: its id keeps a second one out.
+func (q *queueing) produce(ctx context.Context, group int) {
+	to := q.spaces[group%len(q.spaces)].Queue(queued)
+	random := q.chance(100 + group)
+	for n := 0; q.goesOn(ctx, 1); n++ {
+		body := fmt.Sprintf("%d/%d", group, n)
+		opts := &flotilla.SendOptions{Group: strconv.Itoa(group), DedupID: body}
+		var first *flotilla.SendResult
+		for first == nil && ctx.Err() == nil {
+			sent, err := to.Send(ctx, []byte(body), opts)
+			if err != nil && !passes(err) {
+				q.fail(fmt.Errorf("send %s: %w", body, err))
+				return
+			}
+			first = sent
+		}
+		if random.IntN(5) == 0 {
+			again, err := to.Send(ctx, []byte(body), opts)
+			if err == nil && first != nil && (!again.Duplicate || again.ID != first.ID) {
+				q.fail(violated("%s was sent twice, as %+v and %+v", body, first, again))
+				return
+			}
+		}
+		if first != nil {
+			q.mu.Lock()
+			q.saw.sent[group] = n + 1
+			q.mu.Unlock()
+		}
+		wait(ctx, time.Duration(random.IntN(200))*time.Millisecond)
+	}
+}
+
+// consume receives some messages, and deals with them well or not.
+func (q *queueing) consume(ctx context.Context, from *flotilla.Queue, random *rand.Rand, well bool) {
+	got, asked, answered := q.receive(ctx, from, 1+random.IntN(4), queueVisibility)
+	for _, m := range got {
+		q.mu.Lock()
+		place := len(q.saw.deliveries)
+		q.saw.deliveries = append(q.saw.deliveries, queueDelivery{string(m.Body), m.Deliveries, asked, answered})
+		q.mu.Unlock()
+		act := random.IntN(20)
+		switch {
+		case well: // it acknowledges
+		case act == 0: // as one that dies
+			continue
+		case act == 1: // as one that was paused, and goes on when others have the message
+			wait(ctx, queueVisibility+queueVisibility/2)
+		case act < 4:
+			q.settle(place, false, func() error { return m.Nack(ctx, time.Duration(random.IntN(2))*100*time.Millisecond) })
+			continue
+		case act < 8:
+			q.settle(place, false, func() error { return m.Extend(ctx, queueVisibility) })
+		}
+		q.settle(place, true, func() error { return m.Ack(ctx) })
+	}
+}
+
+func (q *queueing) settle(delivery int, ack bool, do func() error) {
+	s := queueSettled{delivery: delivery, ack: ack, begun: q.now()}
+	err := do()
+	s.done, s.refused = q.now(), errors.Is(err, flotilla.ErrReceiptStale)
+	s.known = err == nil || s.refused
+	if !s.known && !passes(err) {
+		q.fail(fmt.Errorf("settle a message: %w", err))
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.saw.settled = append(q.saw.settled, s)
+}
+
+// drain deals with all that is left, and looks at the dead letters.
+func (q *queueing) drain(ctx context.Context) error {
+	consumers, end := context.WithCancel(ctx)
+	defer end()
+	var all sync.WaitGroup
+	for i := range 4 * len(q.spaces) {
+		all.Go(func() {
+			random := q.chance(1000 + i)
+			for consumers.Err() == nil && q.failure() == nil {
+				q.consume(consumers, q.spaces[i%len(q.spaces)].Queue(queued), random, true)
+			}
+		})
+	}
+	err := q.watchDrain(ctx)
+	end()
+	all.Wait()
+	if err = errors.Join(err, q.failure()); err != nil {
+		return err
+	}
+	dead := q.spaces[0].Queue(deadLetters)
+	for {
+		got, err := dead.TryReceive(ctx, &flotilla.ReceiveOptions{Max: 100, Visibility: time.Hour})
+		if err != nil || len(got) == 0 {
+			return err
+		}
+		for _, m := range got {
+			if m.DeadFrom != queued {
+				return violated("the dead letter %s comes from %q", m.Body, m.DeadFrom)
+			}
+			q.saw.dead = append(q.saw.dead, string(m.Body))
+		}
+	}
+}
+
+// watchDrain returns once the queue is empty.
+func (q *queueing) watchDrain(ctx context.Context) error {
+	for ; q.failure() == nil; wait(ctx, 100*time.Millisecond) {
+		info, err := q.spaces[0].Queue(queued).Info(ctx)
+		if err != nil {
+			return fmt.Errorf("the queue was not seen to get empty: %w", err)
+		}
+		if info.Ready+info.InFlight+info.Delayed == 0 {
+			q.saw.deadCounted = info.DeadLettered
+			return nil
+		}
+	}
+	return nil
+}
+
+// check returns what a queue must never do.
+func (h *queueHistory) check() error {
+	byBody := make(map[string][]int)
+	for i, d := range h.deliveries {
+		byBody[d.body] = append(byBody[d.body], i)
+	}
+	dead := make(map[string]bool)
+	for _, body := range h.dead {
+		if dead[body] {
+			return fmt.Errorf("%s is a dead letter twice", body)
+		}
+		dead[body] = true
+	}
+	if uint64(len(h.dead)) != h.deadCounted {
+		return fmt.Errorf("there are %d dead letters, and %d were counted", len(h.dead), h.deadCounted)
+	}
+	settled := make(map[int][]queueSettled)
+	for _, s := range h.settled {
+		settled[s.delivery] = append(settled[s.delivery], s)
+	}
+	for group, count := range h.sent {
+		over := int64(0) // when the messages before can have been over at the earliest
+		for n := range count {
+			body := fmt.Sprintf("%d/%d", group, n)
+			end, err := h.checkMessage(body, byBody[body], settled, dead[body])
+			if err != nil {
+				return err
+			}
+			for _, i := range byBody[body] {
+				if h.deliveries[i].answered < over {
+					ahead := fmt.Sprintf("%d/%d", group, n-1)
+					return fmt.Errorf("%s was received at %v, before the message ahead of it can have been over, at %v\n%s%s",
+						body, time.Duration(h.deliveries[i].answered), time.Duration(over), h.story(ahead), h.story(body))
+				}
+			}
+			over = max(over, end)
+		}
+	}
+	return nil
+}
+
+// story is all that was seen of a message, a line for each delivery and for what was done with it.
+func (h *queueHistory) story(body string) string {
+	var s strings.Builder
+	fmt.Fprintf(&s, "%s: is a dead letter: %t\n", body, slices.Contains(h.dead, body))
+	for i, d := range h.deliveries {
+		if d.body != body {
+			continue
+		}
+		fmt.Fprintf(&s, "  delivery %d: asked for at %v, received at %v\n", d.deliveries, time.Duration(d.asked), time.Duration(d.answered))
+		for _, did := range h.settled {
+			if did.delivery == i {
+				fmt.Fprintf(&s, "    from %v to %v: acknowledged: %t, answered: %t, refused: %t\n",
+					time.Duration(did.begun), time.Duration(did.done), did.ack, did.known, did.refused)
+			}
+		}
+	}
+	return s.String()
+}
+
+// checkMessage checks one message, and returns when it can have been over at the earliest.
+func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[int][]queueSettled, dead bool) (over int64, err error) {
+	slices.SortFunc(deliveries, func(a, b int) int { return cmp.Compare(h.deliveries[a].deliveries, h.deliveries[b].deliveries) })
+	acked, maybe := 0, false
+	if over = math.MaxInt64; dead { // it was over after its last delivery, of which the answer may have been late or lost
+		over = 0
+	}
+	for place, i := range deliveries {
+		d := h.deliveries[i]
+		if d.deliveries > queueDeliveries || place > 0 && d.deliveries == h.deliveries[deliveries[place-1]].deliveries {
+			return 0, fmt.Errorf("%s was delivered for the %d. time after %d", body, d.deliveries, place)
+		}
+		next := int64(math.MaxInt64) // when somebody else has it for sure
+		for _, later := range deliveries[place+1:] {
+			next = min(next, h.deliveries[later].answered)
+		}
+		for _, s := range settled[i] {
+			if s.known && !s.refused && s.begun > next {
+				return 0, fmt.Errorf("two had a valid receipt for %s at once", body)
+			}
+			if s.ack && !s.refused {
+				if !dead {
+					over = min(over, s.begun)
+				}
+				maybe = maybe || !s.known
+				if s.known {
+					acked++
+				}
+			}
+		}
+		if dead {
+			over = max(over, d.asked)
+		}
+	}
+	switch {
+	case acked > 1 || acked == 1 && dead:
+		return 0, fmt.Errorf("%s was acknowledged %d times, and is a dead letter: %t", body, acked, dead)
+	case acked == 0 && !dead && !maybe:
+		return 0, fmt.Errorf("%s is lost: it was delivered %d times, and nobody has acknowledged it", body, len(deliveries))
+	}
+	return over, nil
+}
+
+// String tells what there was, so that a run in which nothing happened is noticed.
+func (h *queueHistory) String() string {
+	var sent []string
+	for _, n := range h.sent {
+		sent = append(sent, strconv.Itoa(n))
+	}
+	refused := 0
+	for _, s := range h.settled {
+		if s.refused {
+			refused++
+		}
+	}
+	return fmt.Sprintf("%s messages sent, %d deliveries, %d stale receipts, %d dead letters", strings.Join(sent, "+"), len(h.deliveries), refused, len(h.dead))
+}

@@ -1,0 +1,239 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/flotillakv/flotilla/ops/clock"
+)
+
+const (
+	// DurationMax keeps a run within the hour for which a namespace has its history at least.
+	DurationMax = 30 * time.Minute
+	// callsMax bounds the history: a long run has a lower rate.
+	callsMax = 100_000
+	// epochSeconds is for how long callers use the same keys and names.
+	epochSeconds = 5
+)
+
+// A primitive is something that a run can check.
+type primitive struct {
+	name string
+	// share is its weight in the rate.
+	share float64
+	// suffix is that of its namespace: see Suffixes.
+	suffix string
+	start  func(context.Context, Stage) *Part
+}
+
+// primitives are all that there are. Whoever starts keys is told of them.
+func primitives(keys func(*Keys)) []primitive {
+	return []primitive{
+		{"keys", 25, "", func(ctx context.Context, s Stage) *Part {
+			k := StartKeys(ctx, s)
+			keys(k)
+			return k.Part
+		}},
+		{"watches", 20, "-watches", func(ctx context.Context, s Stage) *Part { return StartWatches(ctx, s, 1<<10) }},
+		{"leases", 5, "", StartLeases},
+		{"locks", 12, "-locks", func(ctx context.Context, s Stage) *Part {
+			return StartContention(ctx, s, "locks", perNode(9, s), Exclusive, Shared, Counted).Part
+		}},
+		{"elections", 6, "", func(ctx context.Context, s Stage) *Part {
+			return StartContention(ctx, s, "elections", perNode(4, s), Election).Part
+		}},
+		{"queues", 16, "", StartQueue},
+		{"queue-limits", 5, "", StartQueueLimits},
+		{"services", 4, "", StartServices},
+		{"configuration", 3, "", StartConfig},
+		{"work-groups", 4, "", StartWorkGroups},
+	}
+}
+
+// perNode spreads so many callers over the nodes.
+func perNode(callers int, s Stage) int { return max(1, callers/len(s.Target.clients)) }
+
+// Primitives are the names of what can be checked.
+func Primitives() (names []string) {
+	for _, p := range primitives(nil) {
+		names = append(names, p.name)
+	}
+	return names
+}
+
+// Config describes a run.
+type Config struct {
+	// Only are the primitives to check; all if there are none.
+	Only []string
+	// Duration is for how long calls are made. While too few have succeeded it goes on, for up to Patience.
+	Duration time.Duration
+	// Rate is about how many calls are made in a second at most.
+	Rate float64
+	Seed uint64
+	Bounds
+	// Progress is told once a second how the run goes.
+	Progress func(Progress)
+}
+
+// Progress is how far a run has come.
+type Progress struct {
+	Elapsed time.Duration
+	// Succeeded is the sum of what the parts count.
+	Succeeded int
+	// Short are the parts for which the run goes on after its duration, and Ending those that are being finished.
+	Short, Ending []string
+}
+
+// Validate tells what is wrong.
+func (c Config) Validate() error {
+	for _, name := range c.Only {
+		if !slices.Contains(Primitives(), name) {
+			return fmt.Errorf("%q is none of %s", name, strings.Join(Primitives(), ", "))
+		}
+	}
+	switch {
+	case c.Duration <= 0 || c.Duration > DurationMax:
+		return fmt.Errorf("the duration must be more than 0 and at most %s", DurationMax)
+	case !(c.Rate >= 1):
+		return errors.New("the rate must be at least 1")
+	case c.Patience <= 0 || c.Patience > 10*time.Minute:
+		return errors.New("the patience must be more than 0 and at most 10m")
+	case c.CheckTime <= 0:
+		return errors.New("the checker's time must be more than 0")
+	}
+	return nil
+}
+
+func (c Config) chosen(keys func(*Keys)) []primitive {
+	return slices.DeleteFunc(primitives(keys), func(p primitive) bool { return len(c.Only) > 0 && !slices.Contains(c.Only, p.name) })
+}
+
+// Suffixes tell which new namespaces a run needs: one for each, whose name ends with it. Watches and locks need one to
+// themselves, because their models count on revisions and tokens without gaps.
+func (c Config) Suffixes() (suffixes []string) {
+	for _, p := range c.chosen(nil) {
+		suffixes = append(suffixes, p.suffix)
+	}
+	slices.Sort(suffixes)
+	return slices.Compact(suffixes)
+}
+
+// BoundedRate is the rate that keeps the history within its limit.
+func (c Config) BoundedRate() float64 { return min(c.Rate, callsMax/c.Duration.Seconds()) }
+
+// A Report is what a run has found.
+type Report struct {
+	// Verdict is the worst of the findings.
+	Verdict  Verdict
+	Findings []Finding
+	// Answered is how many calls on keys each URL has answered itself; nil if keys were not checked.
+	Answered []int64
+}
+
+// Run checks the target in the namespaces whose names are a prefix and Suffixes. It fails only if ctx ends.
+func Run(ctx context.Context, target *Target, prefix string, cfg Config) (*Report, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var keys *Keys
+	chosen, shares := cfg.chosen(func(k *Keys) { keys = k }), 0.0
+	for _, p := range chosen {
+		shares += p.share
+	}
+	r := &run{cfg: cfg, began: time.Now()}
+	for i, p := range chosen {
+		r.parts = append(r.parts, p.start(ctx, Stage{target, prefix + p.suffix, cfg.Seed + uint64(i), cfg.BoundedRate() * p.share / shares}))
+	}
+	r.work(ctx)
+	report := &Report{Verdict: Passed, Findings: r.finish(ctx)}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	for _, f := range report.Findings {
+		if f.Verdict != Passed && report.Verdict != Violated {
+			report.Verdict = f.Verdict
+		}
+	}
+	if keys != nil {
+		for i := range keys.Answered {
+			report.Answered = append(report.Answered, keys.Answered[i].Load())
+		}
+	}
+	return report, nil
+}
+
+type run struct {
+	cfg   Config
+	began time.Time
+	parts []*Part
+}
+
+func (r *run) progress() Progress {
+	now := Progress{Elapsed: time.Since(r.began)}
+	for _, p := range r.parts {
+		now.Succeeded += p.Count()
+	}
+	return now
+}
+
+// work returns when the callers have worked for long enough.
+func (r *run) work(ctx context.Context) {
+	seconds := 0
+	for range clock.Every(ctx, time.Second) {
+		now := r.progress()
+		over, failed := now.Elapsed >= r.cfg.Duration, 0
+		for _, p := range r.parts {
+			if over && !p.Enough() {
+				now.Short = append(now.Short, p.Name)
+			}
+			if p.crew.failure() != nil {
+				failed++
+			}
+			if seconds > 0 && seconds%epochSeconds == 0 {
+				p.Advance()
+			}
+		}
+		if over && len(now.Short) == 0 || failed == len(r.parts) || now.Elapsed >= r.cfg.Duration+r.cfg.Patience {
+			return
+		}
+		seconds++
+		r.cfg.Progress(now)
+	}
+}
+
+// finish finishes all parts at once.
+func (r *run) finish(ctx context.Context) []Finding {
+	findings, finished := make([]Finding, len(r.parts)), make([]chan struct{}, len(r.parts))
+	var all sync.WaitGroup
+	for i, p := range r.parts {
+		finished[i] = make(chan struct{})
+		all.Go(func() {
+			defer close(finished[i])
+			findings[i] = p.Finish(ctx, r.cfg.Bounds)
+		})
+	}
+	telling, done := context.WithCancel(ctx)
+	go func() {
+		defer done()
+		all.Wait()
+	}()
+	for range clock.Every(telling, time.Second) {
+		now := r.progress()
+		for i, p := range r.parts {
+			select {
+			case <-finished[i]:
+			default:
+				now.Ending = append(now.Ending, p.Name)
+			}
+		}
+		if len(now.Ending) > 0 {
+			r.cfg.Progress(now)
+		}
+	}
+	all.Wait()
+	return findings
+}

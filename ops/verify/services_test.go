@@ -1,0 +1,32 @@
+package verify
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestWrongServicesAreFound: what registries, documents and work groups must never do is noticed.
+func TestWrongServicesAreFound(t *testing.T) {
+	t.Parallel()
+	for want, check := range map[string]func() error{
+		"<nil>":                                  (&discoveryHistory{looks: []discoveryLook{{1, 2, 2}}, states: [][]discoveryState{{{1}, {0}, {2}}, {{2}}}}).check,
+		"as of its change 1, after the change 2": (&discoveryHistory{looks: []discoveryLook{{1, 1, 2}}}).check,
+		"as of its change 0, after the change 2": (&discoveryHistory{looks: []discoveryLook{{1, 0, 2}}}).check,
+		"saw the instance 0 as of its change 1":  (&discoveryHistory{states: [][]discoveryState{{{2}, {0}, {1}}}}).check,
+		"two have published the version 7":       (&publishHistory{twice: 7}).check,
+		`was published as a, and is "b"`:         (&publishHistory{acknowledged: map[uint64]string{1: "a"}, kept: map[uint64]string{1: "b"}}).check,
+		`was published as a, and is ""`:          (&publishHistory{acknowledged: map[uint64]string{1: "a"}}).check,
+		"version 2 was published as a":           (&publishHistory{acknowledged: map[uint64]string{1: "a", 2: "a", 1001: "b"}, kept: map[uint64]string{1001: "b"}}).check,
+		`saw "1 a" beside "2 b"`:                 (&publishHistory{seen: [][][2]string{{{"1 a", "2 b"}}}}).check,
+		"saw version 1 after 2":                  (&publishHistory{seen: [][][2]string{{{"", ""}, {"2 b", "2 b"}, {"1 a", "1 a"}}}}).check,
+		"1 partitions stay without an owner":     (&shareHistory{left: 1}).check,
+		"had two owners at once, 1 and 2":        (&shareHistory{shifts: []shift{{0, 2, 5, 9}, {0, 1, 1, 6}}}).check,
+		"had two owners at once, 2 and 1":        (&shareHistory{shifts: []shift{{0, 2, 1, 2}, {0, 1, 3, 4}}}).check,
+		"the former owner 1 has written":         (&shareHistory{writes: []fencedWrite{{0, 1, 9}, {0, 2, 8}}}).check,
+	} {
+		require.Contains(t, fmt.Sprint(check()), want)
+	}
+	require.NoError(t, (&publishHistory{acknowledged: map[uint64]string{1: "a", 1001: "b"}, kept: map[uint64]string{1001: "b"}}).check(), "old versions go")
+}

@@ -1,0 +1,179 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/anishathalye/porcupine"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// Settled is a history with the writes of unknown outcome as the journal of the namespace tells them. since is a revision that the
+// namespace had before the history began.
+func Settled(ctx context.Context, kv *flotilla.KV, since uint64, history []porcupine.Operation) ([]porcupine.Operation, error) {
+	events, err := journal(ctx, kv, since)
+	if err != nil {
+		return nil, fmt.Errorf("read what was written: %w", err)
+	}
+	return settle(history, events)
+}
+
+// journal is every change of a namespace after a revision, in its order.
+func journal(ctx context.Context, kv *flotilla.KV, since uint64) ([]*flotilla.Event, error) {
+	end, err := kv.Put(ctx, "journal/end", nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	var events []*flotilla.Event
+	for batch, err := range kv.WatchBatches(ctx, flotilla.AllKeys(), &flotilla.WatchOptions{From: since + 1}) {
+		if err != nil {
+			return nil, err
+		}
+		events = append(events, batch.Events...)
+		if batch.Revision >= end.Revision {
+			return events, nil
+		}
+	}
+	return nil, errors.New("the watch ended before the journal did")
+}
+
+// changes is what a journal tells of writes.
+type changes struct {
+	written map[written]uint64 // and at which revision
+	deleted map[string][]uint64
+}
+
+// written is a value that a key had. Each write of a workload has its own.
+type written struct{ key, value string }
+
+// changesOf gathers the changes of the groups that a history is about.
+func changesOf(events []*flotilla.Event, history []porcupine.Operation) (*changes, error) {
+	about := make(map[string]bool)
+	for _, op := range history {
+		about[GroupPrefix(as[Input](op.Input).Group)] = true
+	}
+	c := &changes{written: make(map[written]uint64), deleted: make(map[string][]uint64)}
+	for _, e := range events {
+		if group, _, _ := strings.Cut(e.KV.Key, "/"); !about[group+"/"] {
+			continue
+		}
+		if e.Deleted {
+			c.deleted[e.KV.Key] = append(c.deleted[e.KV.Key], e.KV.ModRevision)
+			continue
+		}
+		w := written{e.KV.Key, string(e.KV.Value)}
+		if before := c.written[w]; before != 0 {
+			return nil, violated("%s was written to %s twice, at revisions %d and %d", w.value, w.key, before, e.KV.ModRevision)
+		}
+		c.written[w] = e.KV.ModRevision
+	}
+	return c, nil
+}
+
+// claim takes out the changes that a write has made.
+func (c *changes) claim(in Input, out Output) {
+	if in.Kind == Remove {
+		if out.Count == 0 {
+			return // its revision is another write's
+		}
+		key := KeyName(in.Group, in.Key)
+		c.deleted[key] = slices.DeleteFunc(c.deleted[key], func(revision uint64) bool { return revision == out.Revision })
+		return
+	}
+	for _, key := range []int{in.Key, in.Other} {
+		w := written{KeyName(in.Group, key), strconv.Itoa(in.Value)}
+		if c.written[w] == out.Revision {
+			delete(c.written, w)
+		}
+	}
+}
+
+// unclaimed is an error if there are changes left that nobody made: callers were told that
+// their writes had surely not happened.
+func (c *changes) unclaimed() error {
+	for w, revision := range c.written {
+		return violated("revision %d wrote %s to %s, and its caller was told otherwise", revision, w.value, w.key)
+	}
+	for key, revisions := range c.deleted {
+		if len(revisions) > 0 {
+			return violated("revision %d deleted %s, and its caller was told otherwise", revisions[0], key)
+		}
+	}
+	return nil
+}
+
+// settle finds out what became of the writes of unknown outcome. The checker would have
+// to try each of them at every moment after its call, and each one doubles its work: on a
+// slow machine, where calls are lost by the dozen, it would not come to an end. What it is
+// told instead does not make it more lenient: it still has to find the place of each
+// write among what the callers saw.
+func settle(history []porcupine.Operation, events []*flotilla.Event) ([]porcupine.Operation, error) {
+	found, err := changesOf(events, history)
+	if err != nil {
+		return nil, err
+	}
+	var settled, lost []porcupine.Operation
+	told := make(map[int][]write)
+	for _, op := range history {
+		in, out := as[Input](op.Input), as[Output](op.Output)
+		if out.Unknown {
+			lost = append(lost, op)
+			continue
+		}
+		settled = append(settled, op)
+		if !in.Kind.Writes() || out.Revision == 0 {
+			continue
+		}
+		told[in.Group] = append(told[in.Group], write{out.Revision, op.Call, op.Return})
+		found.claim(in, out)
+	}
+	// Deletions of a key that nobody was told of are alike but for the time of their
+	// calls, so the first one may have been the first.
+	slices.SortFunc(lost, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
+	for _, op := range lost {
+		in := as[Input](op.Input)
+		key := KeyName(in.Group, in.Key)
+		out := Output{Revision: found.written[written{key, strconv.Itoa(in.Value)}], Done: true}
+		if in.Kind == Remove {
+			out = Output{Count: 1}
+			if left := found.deleted[key]; len(left) > 0 {
+				out.Revision = left[0]
+			}
+		}
+		if out.Revision == 0 {
+			continue // it changed nothing, as far as anybody has seen
+		}
+		found.claim(in, out)
+		op.Output = out
+		op.Call, op.Return = between(op.Call, out.Revision, told[in.Group])
+		settled = append(settled, op)
+	}
+	return settled, found.unclaimed()
+}
+
+// write is a write of which a caller was told.
+type write struct {
+	revision       uint64
+	call, answered int64
+}
+
+// between is when a write at a revision has happened: after the call of each earlier one,
+// and before a later one was answered.
+func between(call int64, revision uint64, told []write) (from, to int64) {
+	from, to = call, Never
+	for _, w := range told {
+		switch {
+		case w.revision < revision:
+			from = max(from, w.call)
+		case w.revision > revision && w.answered > call:
+			to = min(to, w.answered)
+		}
+	}
+	return from, max(from, to)
+}

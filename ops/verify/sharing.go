@@ -1,0 +1,163 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	sharedGroup      = "sharers"
+	sharedPartitions = 6
+	sharedTTL        = 6 * time.Second
+)
+
+// sharing is the workers of a group, who come and go.
+type sharing struct {
+	*crew
+	saw shareHistory
+}
+
+// shareHistory is who worked on what. Times are in nanoseconds since the start.
+type shareHistory struct {
+	shifts []shift
+	writes []fencedWrite
+	// left is how many partitions nobody had in the end, while there was a worker.
+	left int
+}
+
+// shift is the time in which a function worked on a partition.
+type shift struct {
+	partition  int
+	token      uint64
+	begun, end int64
+}
+
+// fencedWrite is a write to a partition's key that was acknowledged.
+type fencedWrite struct {
+	partition       int
+	token, revision uint64
+}
+
+// StartWorkGroups has workers join and leave a group, and write to the partitions that they get.
+func StartWorkGroups(ctx context.Context, stage Stage) *Part {
+	s := &sharing{crew: stage.crew()}
+	return s.start(ctx, &Part{
+		Name: "work-groups", needed: 11, unit: "writes", run: s.run, check: plainly(s.saw.check),
+		count:   func() int { return len(s.saw.writes) },
+		stuck:   func() string { return "the last worker has not got all partitions" },
+		summary: func() string { return fmt.Sprintf("%d shifts, %d fenced writes", len(s.saw.shifts), len(s.saw.writes)) },
+		record: func(w io.Writer) {
+			list(w, "shifts", s.saw.shifts)
+			list(w, "fenced writes", s.saw.writes)
+		},
+	})
+}
+
+func (s *sharing) run(ctx context.Context) {
+	var workers sync.WaitGroup
+	for i, space := range s.spaces {
+		random := s.chance(500 + i)
+		workers.Go(func() {
+			for s.goesOn(ctx, 2) {
+				s.member(ctx, space, time.Duration(1+random.IntN(8))*time.Second)
+				wait(ctx, time.Duration(random.IntN(500))*time.Millisecond)
+			}
+		})
+	}
+	workers.Wait()
+	s.settle(ctx)
+}
+
+// member takes part for a while.
+func (s *sharing) member(ctx context.Context, space *flotilla.Namespace, stay time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, stay)
+	defer cancel()
+	defer context.AfterFunc(s.halted, cancel)()
+	err := space.WorkGroups.Run(ctx, sharedGroup, &flotilla.WorkOptions{Partitions: sharedPartitions, TTL: sharedTTL}, func(ctx context.Context, p *flotilla.Partition) error {
+		if err := s.work(ctx, space, p); err != nil {
+			s.fail(fmt.Errorf("share the work: %w", err))
+			<-ctx.Done()
+		}
+		return nil
+	})
+	if err != nil && !passes(err) {
+		s.fail(fmt.Errorf("share the work: %w", err))
+	}
+}
+
+// work writes to the partition's key until it is to end.
+func (s *sharing) work(ctx context.Context, space *flotilla.Namespace, p *flotilla.Partition) error {
+	begun := s.now()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.saw.shifts = append(s.saw.shifts, shift{p.Number, p.Token, begun, s.now()})
+	}()
+	for s.pace(ctx, 1); ctx.Err() == nil; s.pace(ctx, 1) {
+		put, err := space.KV.Put(ctx, "shared/"+strconv.Itoa(p.Number), []byte(strconv.FormatUint(p.Token, 10)), &flotilla.PutOptions{Fence: p.Fence()})
+		switch {
+		case err == nil:
+			s.mu.Lock()
+			s.saw.writes = append(s.saw.writes, fencedWrite{p.Number, p.Token, put.Revision})
+			s.mu.Unlock()
+		case errors.Is(err, flotilla.ErrFencingTokenStale): // it learns the same in a moment
+		case !passes(err):
+			return err
+		}
+		wait(ctx, 150*time.Millisecond)
+	}
+	return nil
+}
+
+// settle has one worker alone, who must get all partitions. The nodes must be well.
+func (s *sharing) settle(ctx context.Context) {
+	ctx, all := context.WithCancel(ctx)
+	defer all()
+	var has atomic.Int32
+	err := s.spaces[0].WorkGroups.Run(ctx, sharedGroup, &flotilla.WorkOptions{TTL: sharedTTL}, func(ctx context.Context, p *flotilla.Partition) error {
+		if has.Add(1) == sharedPartitions {
+			all()
+		}
+		<-ctx.Done()
+		return nil
+	})
+	if err != nil {
+		s.fail(err)
+	}
+	s.saw.left = sharedPartitions - int(has.Load())
+}
+
+// check returns what a work group must never do.
+func (h *shareHistory) check() error {
+	if h.left > 0 {
+		return fmt.Errorf("%d partitions stay without an owner", h.left)
+	}
+	slices.SortFunc(h.shifts, func(a, b shift) int {
+		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.begun, b.begun))
+	})
+	for i := 1; i < len(h.shifts); i++ {
+		before, after := h.shifts[i-1], h.shifts[i]
+		if before.partition == after.partition && (after.begun < before.end || after.token <= before.token) {
+			return fmt.Errorf("the partition %d had two owners at once, %d and %d", after.partition, before.token, after.token)
+		}
+	}
+	slices.SortFunc(h.writes, func(a, b fencedWrite) int {
+		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.revision, b.revision))
+	})
+	for i := 1; i < len(h.writes); i++ {
+		if before, after := h.writes[i-1], h.writes[i]; before.partition == after.partition && after.token < before.token {
+			return fmt.Errorf("the former owner %d has written to the partition %d after %d had", after.token, after.partition, before.token)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,45 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/flotillakv/flotilla/ops/verify/watches"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// StartWatches has writers, watchers and a compactor work in a namespace that nobody else uses. Some values are longer than others
+// by up to padding bytes.
+func StartWatches(ctx context.Context, s Stage, padding int) *Part {
+	c, made := s.crew(), 0
+	load := watches.New(watches.Config{
+		Seed: s.Seed, Padding: padding, Pace: func(ctx context.Context) { c.pace(ctx, 1) },
+		KV: func() *flotilla.KV {
+			made++
+			return c.spaces[made%len(c.spaces)].KV
+		},
+	})
+	return c.start(ctx, &Part{
+		Name: "watches", needed: watches.Needed, unit: "writes", count: load.Count, summary: load.String, check: plainly(load.Check),
+		run: func(ctx context.Context) {
+			if err := load.Run(ctx, c.halted.Done()); err != nil {
+				c.fail(err)
+			}
+		},
+		stuck: func() string { return "the watches have not shown the last write" },
+		record: func(w io.Writer) {
+			records, writes := load.Seen()
+			list(w, "acknowledged writes", writes)
+			for _, r := range records {
+				fmt.Fprintf(w, "# %s: %+v, %+v\n", r.Name, r.Keys, r.Opts)
+				for _, batch := range r.Batches {
+					for _, e := range batch.Events {
+						fmt.Fprintf(w, "revision %d: %s = %.20q, version %d, deleted: %t\n", e.KV.ModRevision, e.KV.Key, e.KV.Value, e.KV.Version, e.Deleted)
+					}
+					fmt.Fprintf(w, "up to revision %d\n", batch.Revision)
+				}
+			}
+		},
+	})
+}
