@@ -320,9 +320,9 @@ func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[i
 
 // String tells what there was, so that a run in which nothing happened is noticed.
 func (h *queueHistory) String() string {
-	var sent []string
+	sent := 0
 	for _, n := range h.sent {
-		sent = append(sent, strconv.Itoa(n))
+		sent += n
 	}
 	refused := 0
 	for _, s := range h.settled {
@@ -330,5 +330,5 @@ func (h *queueHistory) String() string {
 			refused++
 		}
 	}
-	return fmt.Sprintf("%s messages sent, %d deliveries, %d stale receipts, %d dead letters", strings.Join(sent, "+"), len(h.deliveries), refused, len(h.dead))
+	return fmt.Sprintf("%d messages sent, %d deliveries, %d stale receipts, %d dead letters", sent, len(h.deliveries), refused, len(h.dead))
 }
