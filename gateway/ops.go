@@ -1,10 +1,12 @@
 package gateway
 
 import (
+	"context"
 	"encoding/json"
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"strconv"
 
 	"connectrpc.com/grpcreflect"
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,6 +22,12 @@ type Health interface {
 	Ready() error
 	// Status is told as JSON.
 	Status() any
+}
+
+// Inspected is a Health that tells more to its own machine, at /debug/inspect.
+type Inspected interface {
+	// Inspect returns files by their names, after a profile of so many seconds.
+	Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte
 }
 
 // OpsHandler serves the operators' port: /healthz (the process lives), /readyz
@@ -42,6 +50,13 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 		_ = json.NewEncoder(w).Encode(health.Status())
 	})
 	mux.Handle("GET /metrics", checkTextQuery(promhttp.HandlerFor(metrics, promhttp.HandlerOpts{})))
+	if node, ok := health.(Inspected); ok {
+		mux.Handle("GET /debug/inspect", fromHere(func(w http.ResponseWriter, r *http.Request) {
+			seconds, _ := strconv.ParseUint(r.URL.Query().Get("seconds"), 10, 32) // none is 0
+			w.Header().Set("Content-Type", "application/json")
+			_ = json.NewEncoder(w).Encode(node.Inspect(r.Context(), uint32(seconds)))
+		}))
+	}
 	mux.Handle("GET /debug/pprof/", fromHere(pprof.Index))
 	mux.Handle("GET /debug/pprof/cmdline", fromHere(pprof.Cmdline))
 	mux.Handle("GET /debug/pprof/profile", fromHere(pprof.Profile))

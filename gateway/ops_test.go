@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -124,3 +125,18 @@ type node struct {
 }
 
 func (n node) Ready() error { return n.ready() }
+
+type inspectedNode struct{ wellNode }
+
+func (inspectedNode) Inspect(context.Context, uint32) map[string][]byte { return nil }
+
+func TestANodeTellsOfItselfToThisMachineAlone(t *testing.T) {
+	t.Parallel()
+	ops := gateway.OpsHandler(inspectedNode{}, prometheus.NewRegistry(), http.NotFoundHandler(), intercept.Proxies{})
+	for peer, want := range map[string]int{"127.0.0.1:4000": http.StatusOK, "192.0.2.1:4000": http.StatusForbidden} {
+		request, answer := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/debug/inspect", http.NoBody), httptest.NewRecorder()
+		request.RemoteAddr = peer
+		ops.ServeHTTP(answer, request)
+		require.Equal(t, want, answer.Code, peer)
+	}
+}

@@ -43,6 +43,8 @@ type Config struct {
 	Loads *placement.Loads
 	// ShortenLog has a node's replica of a shard make its state durable, and shorten its log.
 	ShortenLog func(ctx context.Context, node string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error)
+	// Inspect has a node tell of itself, in files by their names.
+	Inspect func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
 	// Policy is that of placement, for what PlanPlacement tells.
 	Policy plan.Policy
 	// Guard slows those down who try credentials.
@@ -62,7 +64,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 		&operatorHandler{
 			administration: administration{catalog: cfg.Catalog, kv: cfg.KV, now: cfg.Now},
 			steering:       placement.NewSteering(cfg.Catalog, cfg.Loads, cfg.Now), leader: cfg.Leader, policy: cfg.Policy,
-			loads: cfg.Loads, shortenLog: cfg.ShortenLog,
+			loads: cfg.Loads, shortenLog: cfg.ShortenLog, inspect: cfg.Inspect,
 		},
 		connect.WithHandlerOptions(intercept.OperatorChain(intercept.OperatorConfig{
 			Operators: cfg.Operators, Role: roleOf, Guard: cfg.Guard, Metrics: cfg.Metrics, Log: cfg.Log, Now: cfg.Now,
@@ -113,6 +115,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceMoveNamespaceProcedure:       catalog.RoleOperator,
 	adminv1connect.AdminServiceCancelNamespaceMoveProcedure: catalog.RoleOperator,
 	adminv1connect.AdminServiceSnapshotShardProcedure:       catalog.RoleOperator,
+	adminv1connect.AdminServiceInspectNodeProcedure:         catalog.RoleOperator,
 	adminv1connect.AdminServiceBeginBackupProcedure:         catalog.RoleOperator,
 	adminv1connect.AdminServiceReadBackupProcedure:          catalog.RoleOperator,
 	adminv1connect.AdminServiceEndBackupProcedure:           catalog.RoleOperator,
@@ -141,7 +144,8 @@ type operatorHandler struct {
 	leader   func(shards.ShardID) string
 	policy   plan.Policy
 	loads    *placement.Loads
-	// shortenLog is that of Config.
+	// inspect and shortenLog are those of Config.
+	inspect    func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
 	shortenLog func(ctx context.Context, node string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error)
 }
 

@@ -46,27 +46,10 @@ var errNoOperator = errors.New("no operator's credential: set " + operatorTokenV
 // connect makes a client of the operators' port. What is not given comes from the
 // context in use.
 func (o *adminOptions) connect(cmd *cobra.Command, env *Env) (adminClient, error) {
-	token, file := "", o.tokenFile
-	if o.typed(cmd.Flags()) && !config.Typed(cmd.Flags(), "operator-token-file") {
-		file = "" // the environment's is of another cluster
-	} else if file == "" {
-		token, _ = env.LookupEnv(operatorTokenVariable)
-	}
-	ofNode, err := o.choose(cmd.Flags(), token == "" && file == "")
+	token, err := o.credential(cmd, env)
 	if err != nil {
 		return nil, err
 	}
-	if token == "" {
-		file = cmp.Or(file, ofNode)
-	}
-	if file != "" {
-		text, err := textfile.Read(file)
-		if err != nil {
-			return nil, usageError{fmt.Errorf("read the operator's credential: %w", err)}
-		}
-		token = string(text)
-	}
-	token = strings.TrimSpace(strings.TrimPrefix(token, "\ufeff")) // the mark of a file that a shell has read
 	trusted, err := tlsOf(o.caFile)
 	if err != nil {
 		return nil, err
@@ -81,6 +64,31 @@ func (o *adminOptions) connect(cmd *cobra.Command, env *Env) (adminClient, error
 		connect.WithInterceptors(bearerCredential(token)),
 		connect.WithAcceptCompression("gzip", nil, nil), // it would cost a node more than all else that a backup does there
 	), nil
+}
+
+// credential finds the port to call, and returns the credential for it.
+func (o *adminOptions) credential(cmd *cobra.Command, env *Env) (string, error) {
+	token, file := "", o.tokenFile
+	if o.typed(cmd.Flags()) && !config.Typed(cmd.Flags(), "operator-token-file") {
+		file = "" // the environment's is of another cluster
+	} else if file == "" {
+		token, _ = env.LookupEnv(operatorTokenVariable)
+	}
+	ofNode, err := o.choose(cmd.Flags(), token == "" && file == "")
+	if err != nil {
+		return "", err
+	}
+	if token == "" {
+		file = cmp.Or(file, ofNode)
+	}
+	if file != "" {
+		text, err := textfile.Read(file)
+		if err != nil {
+			return "", usageError{fmt.Errorf("read the operator's credential: %w", err)}
+		}
+		token = string(text)
+	}
+	return strings.TrimSpace(strings.TrimPrefix(token, "\ufeff")), nil // the mark of a file that a shell has read
 }
 
 // adminClient is what commands of operators call.

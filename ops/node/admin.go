@@ -56,7 +56,7 @@ func (n *Node) startAdmin(ctx context.Context) (func() error, error) {
 
 func (n *Node) adminConfig() admin.Config {
 	cfg := admin.Config{
-		Loads: n.loads, ShortenLog: n.shortenLogOf, Policy: n.policy(),
+		Loads: n.loads, ShortenLog: n.shortenLogOf, Inspect: n.inspectionOf, Policy: n.policy(),
 		Catalog: n.catalog, KV: n.kv, Guard: n.guard, Metrics: n.requests, Now: fault.Now, Log: n.cfg.Log,
 	}
 	if n.host != nil {

@@ -77,6 +77,8 @@ type Node struct {
 	proxies intercept.Proxies
 	// access logs calls; nil if nobody wants that.
 	access *access.Log
+	// recent is the last lines of the log.
+	recent recentLog
 	// slow tells of operations that take long.
 	slow *shards.SlowLog
 	// tracing is nil if nobody wants traces.
@@ -115,6 +117,8 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectory(),
 		proxies: proxies, started: time.Now(), registered: make(chan struct{}), access: access.New(cfg.AccessLog),
 	}
+	cfg.Log = n.recent.beside(cfg.Log)
+	n.cfg.Log = cfg.Log
 	n.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n.slow = shards.NewSlowLog(cfg.SlowOperation, cfg.Log, n.metrics)
 

@@ -51,6 +51,9 @@ func Load(files Files, env Env) (*Identity, error) {
 	return i, nil
 }
 
+// Leaf is the certificate that is shown now.
+func (i *Identity) Leaf() *x509.Certificate { return i.keeper.get().Leaf }
+
 // Ends is when the certificate is good no more: it ends then, or the authority does that vouches for it.
 func (i *Identity) Ends() time.Time {
 	end := i.keeper.get().Leaf.NotAfter

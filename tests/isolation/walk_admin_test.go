@@ -55,6 +55,7 @@ func walkAdmin() map[string]catalog.Role {
 		"AdminService.MoveNamespace":       operator,
 		"AdminService.CancelNamespaceMove": operator,
 		"AdminService.SnapshotShard":       operator,
+		"AdminService.InspectNode":         operator,
 		"AdminService.BeginBackup":         operator,
 		"AdminService.ReadBackup":          operator,
 		"AdminService.EndBackup":           operator,

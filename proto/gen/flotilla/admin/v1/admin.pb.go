@@ -2724,7 +2724,7 @@ var File_flotilla_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x1dflotilla/admin/v1/admin.proto\x12\x11flotilla.admin.v1\x1a\x1eflotilla/admin/v1/backup.proto\x1a!flotilla/admin/v1/placement.proto\x1a\x1fflotilla/admin/v1/removed.proto\x1a%flotilla/admin/v1/tenant_backup.proto\x1a\x17flotilla/v1/error.proto\x1a\x18flotilla/v1/tenant.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x03\n" +
+	"\x1dflotilla/admin/v1/admin.proto\x12\x11flotilla.admin.v1\x1a\x1eflotilla/admin/v1/backup.proto\x1a\x1fflotilla/admin/v1/inspect.proto\x1a!flotilla/admin/v1/placement.proto\x1a\x1fflotilla/admin/v1/removed.proto\x1a%flotilla/admin/v1/tenant_backup.proto\x1a\x17flotilla/v1/error.proto\x1a\x18flotilla/v1/tenant.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x03\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12;\n" +
@@ -2903,7 +2903,7 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x19OPERATOR_ROLE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OPERATOR_ROLE_VIEWER\x10\x01\x12\x1a\n" +
 	"\x16OPERATOR_ROLE_OPERATOR\x10\x02\x12\x17\n" +
-	"\x13OPERATOR_ROLE_OWNER\x10\x032\x93(\n" +
+	"\x13OPERATOR_ROLE_OWNER\x10\x032\xf6(\n" +
 	"\fAdminService\x12b\n" +
 	"\rCreateTenants\x12'.flotilla.admin.v1.CreateTenantsRequest\x1a(.flotilla.admin.v1.CreateTenantsResponse\x12a\n" +
 	"\vListTenants\x12%.flotilla.admin.v1.ListTenantsRequest\x1a&.flotilla.admin.v1.ListTenantsResponse\"\x03\x90\x02\x01\x12[\n" +
@@ -2943,7 +2943,8 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\vRemoveShard\x12%.flotilla.admin.v1.RemoveShardRequest\x1a&.flotilla.admin.v1.RemoveShardResponse\x12V\n" +
 	"\tKeepShard\x12#.flotilla.admin.v1.KeepShardRequest\x1a$.flotilla.admin.v1.KeepShardResponse\x12t\n" +
 	"\x13CancelNamespaceMove\x12-.flotilla.admin.v1.CancelNamespaceMoveRequest\x1a..flotilla.admin.v1.CancelNamespaceMoveResponse\x12b\n" +
-	"\rSnapshotShard\x12'.flotilla.admin.v1.SnapshotShardRequest\x1a(.flotilla.admin.v1.SnapshotShardResponse\x12\\\n" +
+	"\rSnapshotShard\x12'.flotilla.admin.v1.SnapshotShardRequest\x1a(.flotilla.admin.v1.SnapshotShardResponse\x12a\n" +
+	"\vInspectNode\x12%.flotilla.admin.v1.InspectNodeRequest\x1a&.flotilla.admin.v1.InspectNodeResponse\"\x03\x90\x02\x01\x12\\\n" +
 	"\vBeginBackup\x12%.flotilla.admin.v1.BeginBackupRequest\x1a&.flotilla.admin.v1.BeginBackupResponse\x12Y\n" +
 	"\n" +
 	"ReadBackup\x12$.flotilla.admin.v1.ReadBackupRequest\x1a%.flotilla.admin.v1.ReadBackupResponse\x12V\n" +
@@ -3053,50 +3054,52 @@ var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(*KeepShardRequest)(nil),            // 73: flotilla.admin.v1.KeepShardRequest
 	(*CancelNamespaceMoveRequest)(nil),  // 74: flotilla.admin.v1.CancelNamespaceMoveRequest
 	(*SnapshotShardRequest)(nil),        // 75: flotilla.admin.v1.SnapshotShardRequest
-	(*BeginBackupRequest)(nil),          // 76: flotilla.admin.v1.BeginBackupRequest
-	(*ReadBackupRequest)(nil),           // 77: flotilla.admin.v1.ReadBackupRequest
-	(*EndBackupRequest)(nil),            // 78: flotilla.admin.v1.EndBackupRequest
-	(*BeginRestoreRequest)(nil),         // 79: flotilla.admin.v1.BeginRestoreRequest
-	(*WriteRestoreRequest)(nil),         // 80: flotilla.admin.v1.WriteRestoreRequest
-	(*CompleteRestoreRequest)(nil),      // 81: flotilla.admin.v1.CompleteRestoreRequest
-	(*AlignRestoreRequest)(nil),         // 82: flotilla.admin.v1.AlignRestoreRequest
-	(*EndRestoreRequest)(nil),           // 83: flotilla.admin.v1.EndRestoreRequest
-	(*ExportTenantRequest)(nil),         // 84: flotilla.admin.v1.ExportTenantRequest
-	(*BeginTenantRestoreRequest)(nil),   // 85: flotilla.admin.v1.BeginTenantRestoreRequest
-	(*EndTenantRestoreRequest)(nil),     // 86: flotilla.admin.v1.EndTenantRestoreRequest
-	(*ExportOperatorsRequest)(nil),      // 87: flotilla.admin.v1.ExportOperatorsRequest
-	(*RestoreOperatorsRequest)(nil),     // 88: flotilla.admin.v1.RestoreOperatorsRequest
-	(*ListRemovedTenantsResponse)(nil),  // 89: flotilla.admin.v1.ListRemovedTenantsResponse
-	(*GetPlacementResponse)(nil),        // 90: flotilla.admin.v1.GetPlacementResponse
-	(*PlanPlacementResponse)(nil),       // 91: flotilla.admin.v1.PlanPlacementResponse
-	(*ListPlacementStepsResponse)(nil),  // 92: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementResponse)(nil),      // 93: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementResponse)(nil),      // 94: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementResponse)(nil),     // 95: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeResponse)(nil),           // 96: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),         // 97: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaResponse)(nil),         // 98: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasResponse)(nil),    // 99: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderResponse)(nil),      // 100: flotilla.admin.v1.TransferLeaderResponse
-	(*MoveNamespaceResponse)(nil),       // 101: flotilla.admin.v1.MoveNamespaceResponse
-	(*AddShardsResponse)(nil),           // 102: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardResponse)(nil),         // 103: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardResponse)(nil),           // 104: flotilla.admin.v1.KeepShardResponse
-	(*CancelNamespaceMoveResponse)(nil), // 105: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*SnapshotShardResponse)(nil),       // 106: flotilla.admin.v1.SnapshotShardResponse
-	(*BeginBackupResponse)(nil),         // 107: flotilla.admin.v1.BeginBackupResponse
-	(*ReadBackupResponse)(nil),          // 108: flotilla.admin.v1.ReadBackupResponse
-	(*EndBackupResponse)(nil),           // 109: flotilla.admin.v1.EndBackupResponse
-	(*BeginRestoreResponse)(nil),        // 110: flotilla.admin.v1.BeginRestoreResponse
-	(*WriteRestoreResponse)(nil),        // 111: flotilla.admin.v1.WriteRestoreResponse
-	(*CompleteRestoreResponse)(nil),     // 112: flotilla.admin.v1.CompleteRestoreResponse
-	(*AlignRestoreResponse)(nil),        // 113: flotilla.admin.v1.AlignRestoreResponse
-	(*EndRestoreResponse)(nil),          // 114: flotilla.admin.v1.EndRestoreResponse
-	(*ExportTenantResponse)(nil),        // 115: flotilla.admin.v1.ExportTenantResponse
-	(*BeginTenantRestoreResponse)(nil),  // 116: flotilla.admin.v1.BeginTenantRestoreResponse
-	(*EndTenantRestoreResponse)(nil),    // 117: flotilla.admin.v1.EndTenantRestoreResponse
-	(*ExportOperatorsResponse)(nil),     // 118: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsResponse)(nil),    // 119: flotilla.admin.v1.RestoreOperatorsResponse
+	(*InspectNodeRequest)(nil),          // 76: flotilla.admin.v1.InspectNodeRequest
+	(*BeginBackupRequest)(nil),          // 77: flotilla.admin.v1.BeginBackupRequest
+	(*ReadBackupRequest)(nil),           // 78: flotilla.admin.v1.ReadBackupRequest
+	(*EndBackupRequest)(nil),            // 79: flotilla.admin.v1.EndBackupRequest
+	(*BeginRestoreRequest)(nil),         // 80: flotilla.admin.v1.BeginRestoreRequest
+	(*WriteRestoreRequest)(nil),         // 81: flotilla.admin.v1.WriteRestoreRequest
+	(*CompleteRestoreRequest)(nil),      // 82: flotilla.admin.v1.CompleteRestoreRequest
+	(*AlignRestoreRequest)(nil),         // 83: flotilla.admin.v1.AlignRestoreRequest
+	(*EndRestoreRequest)(nil),           // 84: flotilla.admin.v1.EndRestoreRequest
+	(*ExportTenantRequest)(nil),         // 85: flotilla.admin.v1.ExportTenantRequest
+	(*BeginTenantRestoreRequest)(nil),   // 86: flotilla.admin.v1.BeginTenantRestoreRequest
+	(*EndTenantRestoreRequest)(nil),     // 87: flotilla.admin.v1.EndTenantRestoreRequest
+	(*ExportOperatorsRequest)(nil),      // 88: flotilla.admin.v1.ExportOperatorsRequest
+	(*RestoreOperatorsRequest)(nil),     // 89: flotilla.admin.v1.RestoreOperatorsRequest
+	(*ListRemovedTenantsResponse)(nil),  // 90: flotilla.admin.v1.ListRemovedTenantsResponse
+	(*GetPlacementResponse)(nil),        // 91: flotilla.admin.v1.GetPlacementResponse
+	(*PlanPlacementResponse)(nil),       // 92: flotilla.admin.v1.PlanPlacementResponse
+	(*ListPlacementStepsResponse)(nil),  // 93: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementResponse)(nil),      // 94: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementResponse)(nil),      // 95: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementResponse)(nil),     // 96: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeResponse)(nil),           // 97: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),         // 98: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaResponse)(nil),         // 99: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasResponse)(nil),    // 100: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderResponse)(nil),      // 101: flotilla.admin.v1.TransferLeaderResponse
+	(*MoveNamespaceResponse)(nil),       // 102: flotilla.admin.v1.MoveNamespaceResponse
+	(*AddShardsResponse)(nil),           // 103: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardResponse)(nil),         // 104: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardResponse)(nil),           // 105: flotilla.admin.v1.KeepShardResponse
+	(*CancelNamespaceMoveResponse)(nil), // 106: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*SnapshotShardResponse)(nil),       // 107: flotilla.admin.v1.SnapshotShardResponse
+	(*InspectNodeResponse)(nil),         // 108: flotilla.admin.v1.InspectNodeResponse
+	(*BeginBackupResponse)(nil),         // 109: flotilla.admin.v1.BeginBackupResponse
+	(*ReadBackupResponse)(nil),          // 110: flotilla.admin.v1.ReadBackupResponse
+	(*EndBackupResponse)(nil),           // 111: flotilla.admin.v1.EndBackupResponse
+	(*BeginRestoreResponse)(nil),        // 112: flotilla.admin.v1.BeginRestoreResponse
+	(*WriteRestoreResponse)(nil),        // 113: flotilla.admin.v1.WriteRestoreResponse
+	(*CompleteRestoreResponse)(nil),     // 114: flotilla.admin.v1.CompleteRestoreResponse
+	(*AlignRestoreResponse)(nil),        // 115: flotilla.admin.v1.AlignRestoreResponse
+	(*EndRestoreResponse)(nil),          // 116: flotilla.admin.v1.EndRestoreResponse
+	(*ExportTenantResponse)(nil),        // 117: flotilla.admin.v1.ExportTenantResponse
+	(*BeginTenantRestoreResponse)(nil),  // 118: flotilla.admin.v1.BeginTenantRestoreResponse
+	(*EndTenantRestoreResponse)(nil),    // 119: flotilla.admin.v1.EndTenantRestoreResponse
+	(*ExportOperatorsResponse)(nil),     // 120: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsResponse)(nil),    // 121: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	47,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
@@ -3175,72 +3178,74 @@ var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	73,  // 73: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
 	74,  // 74: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
 	75,  // 75: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
-	76,  // 76: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
-	77,  // 77: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
-	78,  // 78: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
-	79,  // 79: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
-	80,  // 80: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
-	81,  // 81: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
-	82,  // 82: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
-	83,  // 83: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
-	84,  // 84: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
-	85,  // 85: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
-	86,  // 86: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
-	87,  // 87: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
-	88,  // 88: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
-	5,   // 89: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
-	8,   // 90: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
-	10,  // 91: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
-	12,  // 92: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
-	14,  // 93: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
-	16,  // 94: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
-	18,  // 95: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
-	20,  // 96: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
-	22,  // 97: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
-	24,  // 98: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
-	26,  // 99: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
-	28,  // 100: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
-	30,  // 101: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
-	32,  // 102: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
-	34,  // 103: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
-	89,  // 104: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
-	37,  // 105: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
-	40,  // 106: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
-	42,  // 107: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
-	44,  // 108: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
-	46,  // 109: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
-	90,  // 110: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
-	91,  // 111: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
-	92,  // 112: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
-	93,  // 113: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
-	94,  // 114: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
-	95,  // 115: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
-	96,  // 116: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
-	97,  // 117: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
-	98,  // 118: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
-	99,  // 119: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
-	100, // 120: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
-	101, // 121: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
-	102, // 122: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
-	103, // 123: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
-	104, // 124: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
-	105, // 125: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
-	106, // 126: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
-	107, // 127: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
-	108, // 128: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
-	109, // 129: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
-	110, // 130: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
-	111, // 131: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
-	112, // 132: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
-	113, // 133: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
-	114, // 134: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
-	115, // 135: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
-	116, // 136: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
-	117, // 137: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
-	118, // 138: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
-	119, // 139: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
-	89,  // [89:140] is the sub-list for method output_type
-	38,  // [38:89] is the sub-list for method input_type
+	76,  // 76: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
+	77,  // 77: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
+	78,  // 78: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
+	79,  // 79: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
+	80,  // 80: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
+	81,  // 81: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
+	82,  // 82: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
+	83,  // 83: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
+	84,  // 84: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
+	85,  // 85: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
+	86,  // 86: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
+	87,  // 87: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
+	88,  // 88: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
+	89,  // 89: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
+	5,   // 90: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
+	8,   // 91: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
+	10,  // 92: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
+	12,  // 93: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
+	14,  // 94: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
+	16,  // 95: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
+	18,  // 96: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
+	20,  // 97: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
+	22,  // 98: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
+	24,  // 99: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
+	26,  // 100: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
+	28,  // 101: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
+	30,  // 102: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
+	32,  // 103: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
+	34,  // 104: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
+	90,  // 105: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
+	37,  // 106: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
+	40,  // 107: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
+	42,  // 108: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
+	44,  // 109: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
+	46,  // 110: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
+	91,  // 111: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
+	92,  // 112: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
+	93,  // 113: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
+	94,  // 114: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
+	95,  // 115: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
+	96,  // 116: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
+	97,  // 117: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
+	98,  // 118: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
+	99,  // 119: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
+	100, // 120: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
+	101, // 121: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
+	102, // 122: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
+	103, // 123: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
+	104, // 124: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
+	105, // 125: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
+	106, // 126: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
+	107, // 127: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
+	108, // 128: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
+	109, // 129: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
+	110, // 130: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
+	111, // 131: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
+	112, // 132: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
+	113, // 133: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
+	114, // 134: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
+	115, // 135: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
+	116, // 136: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
+	117, // 137: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
+	118, // 138: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
+	119, // 139: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
+	120, // 140: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
+	121, // 141: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
+	90,  // [90:142] is the sub-list for method output_type
+	38,  // [38:90] is the sub-list for method input_type
 	38,  // [38:38] is the sub-list for extension type_name
 	38,  // [38:38] is the sub-list for extension extendee
 	0,   // [0:38] is the sub-list for field type_name
@@ -3252,6 +3257,7 @@ func file_flotilla_admin_v1_admin_proto_init() {
 		return
 	}
 	file_flotilla_admin_v1_backup_proto_init()
+	file_flotilla_admin_v1_inspect_proto_init()
 	file_flotilla_admin_v1_placement_proto_init()
 	file_flotilla_admin_v1_removed_proto_init()
 	file_flotilla_admin_v1_tenant_backup_proto_init()

@@ -26,6 +26,7 @@ const (
 	MembershipService_Gather_FullMethodName     = "/flotilla.internal.v1.MembershipService/Gather"
 	MembershipService_Load_FullMethodName       = "/flotilla.internal.v1.MembershipService/Load"
 	MembershipService_ShortenLog_FullMethodName = "/flotilla.internal.v1.MembershipService/ShortenLog"
+	MembershipService_Inspect_FullMethodName    = "/flotilla.internal.v1.MembershipService/Inspect"
 )
 
 // MembershipServiceClient is the client API for MembershipService service.
@@ -46,6 +47,8 @@ type MembershipServiceClient interface {
 	Load(ctx context.Context, in *internalv1.LoadRequest, opts ...grpc.CallOption) (*internalv1.LoadResponse, error)
 	// ShortenLog has the node's replica of a shard make its state durable, and shorten its log.
 	ShortenLog(ctx context.Context, in *internalv1.ShortenLogRequest, opts ...grpc.CallOption) (*internalv1.ShortenLogResponse, error)
+	// Inspect has the node tell of itself. A node of an earlier version does not know the call.
+	Inspect(ctx context.Context, in *internalv1.InspectRequest, opts ...grpc.CallOption) (*internalv1.InspectResponse, error)
 }
 
 type membershipServiceClient struct {
@@ -96,6 +99,16 @@ func (c *membershipServiceClient) ShortenLog(ctx context.Context, in *internalv1
 	return out, nil
 }
 
+func (c *membershipServiceClient) Inspect(ctx context.Context, in *internalv1.InspectRequest, opts ...grpc.CallOption) (*internalv1.InspectResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(internalv1.InspectResponse)
+	err := c.cc.Invoke(ctx, MembershipService_Inspect_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MembershipServiceServer is the server API for MembershipService service.
 // All implementations must embed UnimplementedMembershipServiceServer
 // for forward compatibility.
@@ -114,6 +127,8 @@ type MembershipServiceServer interface {
 	Load(context.Context, *internalv1.LoadRequest) (*internalv1.LoadResponse, error)
 	// ShortenLog has the node's replica of a shard make its state durable, and shorten its log.
 	ShortenLog(context.Context, *internalv1.ShortenLogRequest) (*internalv1.ShortenLogResponse, error)
+	// Inspect has the node tell of itself. A node of an earlier version does not know the call.
+	Inspect(context.Context, *internalv1.InspectRequest) (*internalv1.InspectResponse, error)
 	mustEmbedUnimplementedMembershipServiceServer()
 }
 
@@ -135,6 +150,9 @@ func (UnimplementedMembershipServiceServer) Load(context.Context, *internalv1.Lo
 }
 func (UnimplementedMembershipServiceServer) ShortenLog(context.Context, *internalv1.ShortenLogRequest) (*internalv1.ShortenLogResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ShortenLog not implemented")
+}
+func (UnimplementedMembershipServiceServer) Inspect(context.Context, *internalv1.InspectRequest) (*internalv1.InspectResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Inspect not implemented")
 }
 func (UnimplementedMembershipServiceServer) mustEmbedUnimplementedMembershipServiceServer() {}
 func (UnimplementedMembershipServiceServer) testEmbeddedByValue()                           {}
@@ -229,6 +247,24 @@ func _MembershipService_ShortenLog_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MembershipService_Inspect_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(internalv1.InspectRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembershipServiceServer).Inspect(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MembershipService_Inspect_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembershipServiceServer).Inspect(ctx, req.(*internalv1.InspectRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MembershipService_ServiceDesc is the grpc.ServiceDesc for MembershipService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -251,6 +287,10 @@ var MembershipService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ShortenLog",
 			Handler:    _MembershipService_ShortenLog_Handler,
+		},
+		{
+			MethodName: "Inspect",
+			Handler:    _MembershipService_Inspect_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

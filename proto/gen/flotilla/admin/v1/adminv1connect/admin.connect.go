@@ -140,6 +140,9 @@ const (
 	// AdminServiceSnapshotShardProcedure is the fully-qualified name of the AdminService's
 	// SnapshotShard RPC.
 	AdminServiceSnapshotShardProcedure = "/flotilla.admin.v1.AdminService/SnapshotShard"
+	// AdminServiceInspectNodeProcedure is the fully-qualified name of the AdminService's InspectNode
+	// RPC.
+	AdminServiceInspectNodeProcedure = "/flotilla.admin.v1.AdminService/InspectNode"
 	// AdminServiceBeginBackupProcedure is the fully-qualified name of the AdminService's BeginBackup
 	// RPC.
 	AdminServiceBeginBackupProcedure = "/flotilla.admin.v1.AdminService/BeginBackup"
@@ -271,6 +274,9 @@ type AdminServiceClient interface {
 	// SnapshotShard has all replicas of a shard make their state durable and shorten their logs now. They do
 	// by themselves when the logs have grown. Operator.
 	SnapshotShard(context.Context, *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error)
+	// InspectNode has a node tell its settings, state, last log lines and profiles, without secrets. It takes
+	// no quorum. Operator.
+	InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error)
 	// BeginBackup begins to back up a namespace while it is used. It does not move meanwhile. A backup that
 	// nobody reads for a minute is given up. Operator.
 	BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error)
@@ -560,6 +566,13 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(adminServiceMethods.ByName("SnapshotShard")),
 			connect.WithClientOptions(opts...),
 		),
+		inspectNode: connect.NewClient[v1.InspectNodeRequest, v1.InspectNodeResponse](
+			httpClient,
+			baseURL+AdminServiceInspectNodeProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("InspectNode")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 		beginBackup: connect.NewClient[v1.BeginBackupRequest, v1.BeginBackupResponse](
 			httpClient,
 			baseURL+AdminServiceBeginBackupProcedure,
@@ -681,6 +694,7 @@ type adminServiceClient struct {
 	keepShard           *connect.Client[v1.KeepShardRequest, v1.KeepShardResponse]
 	cancelNamespaceMove *connect.Client[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse]
 	snapshotShard       *connect.Client[v1.SnapshotShardRequest, v1.SnapshotShardResponse]
+	inspectNode         *connect.Client[v1.InspectNodeRequest, v1.InspectNodeResponse]
 	beginBackup         *connect.Client[v1.BeginBackupRequest, v1.BeginBackupResponse]
 	readBackup          *connect.Client[v1.ReadBackupRequest, v1.ReadBackupResponse]
 	endBackup           *connect.Client[v1.EndBackupRequest, v1.EndBackupResponse]
@@ -1038,6 +1052,15 @@ func (c *adminServiceClient) SnapshotShard(ctx context.Context, req *v1.Snapshot
 	return nil, err
 }
 
+// InspectNode calls flotilla.admin.v1.AdminService.InspectNode.
+func (c *adminServiceClient) InspectNode(ctx context.Context, req *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error) {
+	response, err := c.inspectNode.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // BeginBackup calls flotilla.admin.v1.AdminService.BeginBackup.
 func (c *adminServiceClient) BeginBackup(ctx context.Context, req *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error) {
 	response, err := c.beginBackup.CallUnary(ctx, connect.NewRequest(req))
@@ -1248,6 +1271,9 @@ type AdminServiceHandler interface {
 	// SnapshotShard has all replicas of a shard make their state durable and shorten their logs now. They do
 	// by themselves when the logs have grown. Operator.
 	SnapshotShard(context.Context, *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error)
+	// InspectNode has a node tell its settings, state, last log lines and profiles, without secrets. It takes
+	// no quorum. Operator.
+	InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error)
 	// BeginBackup begins to back up a namespace while it is used. It does not move meanwhile. A backup that
 	// nobody reads for a minute is given up. Operator.
 	BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error)
@@ -1533,6 +1559,13 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(adminServiceMethods.ByName("SnapshotShard")),
 		connect.WithHandlerOptions(opts...),
 	)
+	adminServiceInspectNodeHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceInspectNodeProcedure,
+		svc.InspectNode,
+		connect.WithSchema(adminServiceMethods.ByName("InspectNode")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	adminServiceBeginBackupHandler := connect.NewUnaryHandlerSimple(
 		AdminServiceBeginBackupProcedure,
 		svc.BeginBackup,
@@ -1689,6 +1722,8 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 			adminServiceCancelNamespaceMoveHandler.ServeHTTP(w, r)
 		case AdminServiceSnapshotShardProcedure:
 			adminServiceSnapshotShardHandler.ServeHTTP(w, r)
+		case AdminServiceInspectNodeProcedure:
+			adminServiceInspectNodeHandler.ServeHTTP(w, r)
 		case AdminServiceBeginBackupProcedure:
 			adminServiceBeginBackupHandler.ServeHTTP(w, r)
 		case AdminServiceReadBackupProcedure:
@@ -1874,6 +1909,10 @@ func (UnimplementedAdminServiceHandler) CancelNamespaceMove(context.Context, *v1
 
 func (UnimplementedAdminServiceHandler) SnapshotShard(context.Context, *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.SnapshotShard is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.InspectNode is not implemented"))
 }
 
 func (UnimplementedAdminServiceHandler) BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error) {

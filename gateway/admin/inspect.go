@@ -1,0 +1,16 @@
+package admin
+
+import (
+	"context"
+
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+)
+
+// InspectNode implements AdminService.
+func (h *operatorHandler) InspectNode(ctx context.Context, req *adminv1.InspectNodeRequest) (*adminv1.InspectNodeResponse, error) {
+	files, err := h.inspect(ctx, req.GetNodeId(), req.GetProfileSeconds())
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.InspectNodeResponse{Files: files}, nil
+}

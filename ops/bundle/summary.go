@@ -1,0 +1,91 @@
+package bundle
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/ops/version"
+	"github.com/flotillakv/flotilla/shards"
+)
+
+const (
+	certificateSoon = 30 * 24 * time.Hour
+	skewSecondsMax  = 2
+)
+
+// judgeNode notes what looks wrong in the files of a node.
+func (b *Bundle) judgeNode(name string, files map[string][]byte) {
+	if ready := strings.TrimSpace(string(files["ready.txt"])); ready != "" && ready != "ready" {
+		b.finds("%s is not ready: %s", name, ready)
+	}
+	if errors := bytes.Count(files["log.txt"], []byte(" level=ERROR ")); errors > 0 {
+		b.finds("%s has logged %d errors lately", name, errors)
+	}
+	var certificates []node.Certificate
+	_ = json.Unmarshal(files["certificates.json"], &certificates) // it may be missing
+	for _, c := range certificates {
+		if c.Ends.Sub(b.made) < certificateSoon {
+			b.finds("the certificate of %s (%s) ends at %s", name, c.Subject, c.Ends.UTC().Format(time.RFC3339))
+		}
+	}
+	var status node.Status
+	if json.Unmarshal(files["status.json"], &status) != nil {
+		return
+	}
+	var leaderless []shards.ShardID
+	for _, s := range status.Shards {
+		if s.Leader == 0 {
+			leaderless = append(leaderless, s.Shard)
+		}
+		if s.Verdict != shards.VerdictAgrees {
+			b.finds("the replica of shard %d on %s differs from others: %s", s.Shard, name, s.Verdict)
+		}
+	}
+	if len(leaderless) > 0 {
+		b.finds("%s knows no leader of the shards %v: they may have no quorum", name, leaderless)
+	}
+	for _, other := range status.Nodes {
+		if other.State != "active" {
+			b.finds("%s is %s", other.Name, other.State)
+		}
+		if first := status.Nodes[0]; other.Version != first.Version {
+			b.finds("%s runs version %s, and %s runs %s", first.Name, first.Version, other.Name, other.Version)
+		}
+		if other.ClockSkewSeconds != nil && math.Abs(*other.ClockSkewSeconds) > skewSecondsMax {
+			b.finds("the clock of %s is %+.0f s from that of %s", other.Name, *other.ClockSkewSeconds, name)
+		}
+	}
+}
+
+// summary is the first file of the archive.
+func (b *Bundle) summary() string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "Collected at %s by flotilla %s.\n", b.made.UTC().Format(time.RFC3339), version.String())
+	section := func(title string, lines []string) {
+		if fmt.Fprintf(&text, "\n%s\n", title); len(lines) == 0 {
+			text.WriteString("  nothing\n")
+		}
+		for _, line := range lines {
+			fmt.Fprintf(&text, "  - %s\n", line)
+		}
+	}
+	wrong, missing := b.Notes()
+	section("What looks wrong:", wrong)
+	section("What is missing:", missing)
+	text.WriteString(`
+What is where:
+  cluster/     nodes and shards; placement with the operations under way, its history and its plan
+  nodes/NAME/  version, settings, status, readiness, metrics, certificates, the last lines of the log,
+               goroutines, and profiles for 'go tool pprof'
+  data-dir/    the names of the files of a data directory, and its identity
+
+It has names of nodes, tenants, namespaces, queues and operators, addresses and paths. It has no
+credentials, private keys, environment or command lines, and no keys or values of tenants.
+`)
+	return text.String()
+}

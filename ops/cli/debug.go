@@ -1,0 +1,151 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/bundle"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
+)
+
+func newDebugCommand(env *Env) *cobra.Command {
+	return group("debug", "Collect what it takes to find out what is wrong", newBundleCommand(env))
+}
+
+type bundleOptions struct {
+	adminOptions
+	profile, timeout time.Duration
+}
+
+func newBundleCommand(env *Env) *cobra.Command {
+	o := &bundleOptions{}
+	cmd := &cobra.Command{
+		Use:   "bundle [FILE]",
+		Short: "Collect what a support case needs into one archive, without secrets",
+		Long: `Writes a .tar.gz with the version, settings, status, metrics, last log lines,
+profiles and certificate dates of every node, and the placement of the cluster.
+Its README.txt says what looks wrong, and what could not be collected.
+
+With an operator's credential one node asks all others, also without a quorum.
+Without one it gets everything of a node on this machine, and status and metrics
+of the others in --ops-url. --data-dir lists the files of a node that does not start.
+
+It holds no credentials, private keys, or keys and values of tenants. It does hold
+names of tenants, namespaces and queues, and addresses.`,
+		Example: `  $ flotilla debug bundle
+  $ flotilla debug bundle case.tar.gz --ops-url https://n1:7703,https://n2:7703
+  $ flotilla debug bundle --data-dir /var/lib/flotilla`,
+		Args: args(cobra.MaximumNArgs(1)),
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, env, strings.Join(args, "")) },
+	}
+	f := cmd.Flags()
+	o.bind(f)
+	f.Lookup("data-dir").Usage = "list the files of this data directory; only a dev node or --ops-url is asked beside"
+	f.Lookup("ops-url").Usage = "base URLs of the operators' ports of nodes, by comma " + opsURLUsual
+	f.DurationVar(&o.profile, "cpu-profile", 5*time.Second, "for how long nodes profile their use of the processors, 20s at most; 0 is not at all")
+	f.DurationVar(&o.timeout, "timeout", 2*time.Minute, "after how long to write what there is")
+	config.OnCommandLine(f, "cpu-profile", "timeout")
+	return cmd
+}
+
+func (o *bundleOptions) run(cmd *cobra.Command, env *Env, path string) error {
+	if o.profile < 0 || o.profile > node.ProfileSecondsMax*time.Second || o.timeout <= 0 {
+		return usageError{fmt.Errorf("--cpu-profile takes 0 to %ds, and --timeout more than 0", node.ProfileSecondsMax)}
+	}
+	b, dir := bundle.New(), o.dataDir
+	if info, err := os.Stat(dir); dir != "" && (err != nil || !info.IsDir()) {
+		return usageError{fmt.Errorf("--data-dir: %s is no directory", dir)}
+	}
+	source, err := o.source(cmd, env, b)
+	if err != nil {
+		return err
+	}
+	path = cmp.Or(path, b.Name()+".tar.gz")
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return usageError{err}
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), o.timeout)
+	defer cancel()
+	if dir != "" {
+		b.AddDirectory(ctx, dir)
+	}
+	if len(source.URLs) > 0 {
+		tellf(env.Err, "flotilla: asking %s\n", strings.Join(source.URLs, ", "))
+		b.Collect(ctx, source)
+	}
+	wrong, missing := b.Notes()
+	err = errors.Join(b.Write(file), file.Close())
+	switch {
+	case cmd.Context().Err() != nil:
+		err = errInterrupted
+	case err == nil && b.Empty():
+		err = connect.NewError(connect.CodeUnavailable, advisedError{
+			errors.New(strings.Join(wrong, "; ")), "Nothing was collected. Of a node that does not run: flotilla debug bundle --data-dir DIR",
+		})
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	if o.output.json() {
+		return printJSON(env.Out, object{{"file", path}, {"wrong?", wrong}, {"missing?", missing}})
+	}
+	for _, line := range wrong {
+		tell(env.Err, "looks wrong:", line)
+	}
+	for _, line := range missing {
+		tell(env.Err, "missing:", line)
+	}
+	return say(env.Out, path)
+}
+
+// source is the ports to ask; none if a data directory is all that is known.
+func (o *bundleOptions) source(cmd *cobra.Command, env *Env, b *bundle.Bundle) (s bundle.Source, err error) {
+	if o.dataDir != "" && (!devNodeRuns(o.dataDir) || !isOwnSecret(filepath.Join(o.dataDir, devFile))) {
+		o.dataDir, cmd.Flags().Lookup("data-dir").Changed = "", false // it names no node to ask
+		if o.opsURL == "" && o.context.name == "" {
+			b.Lacks("what nodes tell: none was asked, as there is no --ops-url")
+			return s, nil
+		}
+	}
+	token, err := o.credential(cmd, env)
+	if errors.Is(err, errNoOperator) {
+		b.Lacks("placement and its history: %v", err)
+		_, err = o.choose(cmd.Flags(), false)
+	}
+	if err != nil {
+		return s, err
+	}
+	trusted, err := tlsOf(o.caFile)
+	if err != nil {
+		return s, err
+	}
+	var telling sync.Mutex
+	client := newPortClient(trusted)
+	s = bundle.Source{HTTP: client, ProfileSeconds: uint32((o.profile + time.Second - 1) / time.Second), Progress: func(step string) {
+		telling.Lock()
+		defer telling.Unlock()
+		tell(env.Err, "flotilla:", step)
+	}}
+	for _, url := range strings.FieldsFunc(o.opsURL, func(r rune) bool { return r == ',' || r == ' ' }) {
+		s.URLs = append(s.URLs, strings.TrimRight(url, "/"))
+	}
+	if token != "" {
+		s.Admin = func(url string) adminClient {
+			return adminv1connect.NewAdminServiceClient(client, url, connect.WithInterceptors(bearerCredential(token)), connect.WithReadMaxBytes(node.InspectedBytesMax))
+		}
+	}
+	return s, nil
+}

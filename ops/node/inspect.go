@@ -1,0 +1,183 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"reflect"
+	"runtime"
+	"runtime/pprof"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/flotillakv/flotilla/ops/redact"
+	"github.com/flotillakv/flotilla/ops/version"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+const (
+	// ProfileSecondsMax keeps a profile within the deadline of an operator's call.
+	ProfileSecondsMax = 20
+	// InspectedBytesMax bounds all that a node tells of itself, and inspectedFileBytesMax one file of it.
+	InspectedBytesMax     = 32 << 20
+	inspectedFileBytesMax = 4 << 20
+)
+
+// A Certificate is the names and dates of the one that a port shows.
+type Certificate struct {
+	Port      string    `json:"port"`
+	Subject   string    `json:"subject"`
+	Issuer    string    `json:"issuer"`
+	Hosts     []string  `json:"hosts"`
+	NotBefore time.Time `json:"not_before"`
+	NotAfter  time.Time `json:"not_after"`
+	// Ends is NotAfter, or the end of the authority if that is earlier.
+	Ends time.Time `json:"ends"`
+}
+
+// Inspect implements gateway.Inspected. It needs nothing of other nodes, and works while the node starts. Profiles hold
+// the names of functions and counts, and no memory.
+func (n *Node) Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte {
+	ready := "ready"
+	if err := n.Ready(); err != nil {
+		ready = err.Error()
+	}
+	var settings strings.Builder
+	writeSettings(&settings, "", reflect.ValueOf(n.cfg))
+	var goroutines, heap, cpu bytes.Buffer
+	_ = pprof.Lookup("goroutine").WriteTo(&goroutines, 1) // a buffer takes everything; level 2 would have the arguments of calls
+	_ = pprof.Lookup("heap").WriteTo(&heap, 0)
+	texts := map[string]string{
+		"version.txt": fmt.Sprintf("flotilla %s %s %s/%s, %d processors\n", version.String(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU()),
+		"ready.txt":   ready + "\n", "settings.txt": settings.String(), "status.json": indented(n.Status()), "metrics.txt": n.metricsText(ctx),
+		"log.txt": n.recent.String(), "certificates.json": indented(n.certificates()), "goroutines.txt": goroutines.String(),
+	}
+	files := map[string][]byte{"heap.pprof": heap.Bytes()}
+	if profileSeconds > 0 {
+		if err := profile(ctx, &cpu, time.Duration(min(profileSeconds, ProfileSecondsMax))*time.Second); err != nil {
+			texts["cpu.txt"] = "There is no profile: " + err.Error() + "\n"
+		} else {
+			files["cpu.pprof"] = cpu.Bytes()
+		}
+	}
+	for name, text := range texts {
+		files[name] = []byte(redact.Text(redact.Variables(text, os.Environ())))
+	}
+	for name, content := range files {
+		if len(content) > inspectedFileBytesMax {
+			files[name] = append(content[:inspectedFileBytesMax], "\nThe rest is cut off.\n"...)
+		}
+	}
+	return files
+}
+
+func profile(ctx context.Context, to *bytes.Buffer, long time.Duration) error {
+	if err := pprof.StartCPUProfile(to); err != nil {
+		return err
+	}
+	defer pprof.StopCPUProfile()
+	select {
+	case <-time.After(long):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+func indented(value any) string {
+	text, err := json.MarshalIndent(value, "", "  ")
+	if err != nil {
+		return err.Error()
+	}
+	return string(text) + "\n"
+}
+
+// writeSettings writes the plain fields of a configuration, one a line. It follows no pointer, so no key that was loaded is among them.
+func writeSettings(to *strings.Builder, name string, v reflect.Value) {
+	switch {
+	case v.Kind() == reflect.Struct:
+		for field, value := range v.Fields() {
+			if field.IsExported() {
+				writeSettings(to, strings.TrimPrefix(name+"."+field.Name, "."), value)
+			}
+		}
+	case v.CanInt(), v.CanUint(), v.CanFloat(), v.Kind() == reflect.Bool, v.Kind() == reflect.String, v.Type() == reflect.TypeFor[[]string]():
+		fmt.Fprintf(to, "%s: %v\n", name, v.Interface())
+	}
+}
+
+func (n *Node) certificates() []Certificate {
+	list := []Certificate{}
+	for _, port := range []string{"api", "etcd", "ops", "cluster"} {
+		identity := n.tls.shown[port]
+		if identity == nil {
+			continue
+		}
+		leaf := identity.Leaf()
+		hosts := append([]string{}, leaf.DNSNames...)
+		for _, address := range leaf.IPAddresses {
+			hosts = append(hosts, address.String())
+		}
+		list = append(list, Certificate{port, leaf.Subject.String(), leaf.Issuer.String(), hosts, leaf.NotBefore, leaf.NotAfter, identity.Ends()})
+	}
+	return list
+}
+
+// metricsText is what /metrics answers.
+func (n *Node) metricsText(ctx context.Context) string {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "/metrics", http.NoBody)
+	if err != nil {
+		return err.Error()
+	}
+	var answer keptAnswer
+	promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(&answer, req)
+	return answer.String()
+}
+
+// keptAnswer is an http.ResponseWriter that keeps the body.
+type keptAnswer struct{ bytes.Buffer }
+
+// Header implements http.ResponseWriter.
+func (*keptAnswer) Header() http.Header { return http.Header{} }
+
+// WriteHeader implements http.ResponseWriter.
+func (*keptAnswer) WriteHeader(int) {}
+
+// Inspect implements internalv1grpc.MembershipServiceServer.
+func (m *membership) Inspect(ctx context.Context, req *internalv1.InspectRequest) (*internalv1.InspectResponse, error) {
+	if req.GetNodeId() != m.node.dir.Identity().NodeID {
+		return nil, status.Error(codes.NotFound, "another node has its address now")
+	}
+	return &internalv1.InspectResponse{Files: m.node.Inspect(ctx, req.GetProfileSeconds())}, nil
+}
+
+// inspectionOf has a node tell of itself.
+func (n *Node) inspectionOf(ctx context.Context, id string, profileSeconds uint32) (map[string][]byte, error) {
+	if id == n.dir.Identity().NodeID {
+		return n.Inspect(ctx, profileSeconds), nil
+	}
+	if n.directory.Node(id) == nil {
+		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the id of a node of the cluster"}
+	}
+	told, err := askMember(n, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.InspectResponse, error) {
+		return there.Inspect(ctx, &internalv1.InspectRequest{NodeId: id, ProfileSeconds: profileSeconds}, grpc.MaxCallRecvMsgSize(InspectedBytesMax))
+	})
+	if err != nil {
+		return nil, &refusal.Error{
+			Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
+			What: fmt.Sprintf("%s asked it at %s: %s", n.cfg.Name, n.peerAddress(id), status.Convert(err).Message()),
+		}
+	}
+	return told.GetFiles(), nil
+}
