@@ -50,7 +50,8 @@ func TestCallersSeeOneOrderOverCrashes(t *testing.T) {
 	w := &verify.Workload{
 		// More clients, because each has a budget of retries.
 		Ports: clients(t, node, 8), Seed: process.Seed(t), Callers: callers, Calls: calls(),
-		Patience: 30 * time.Millisecond, Start: time.Now(),
+		// Callers who are in no hurry outlast a start, also on a busy machine.
+		Patience: 30 * time.Millisecond, Timeout: recoverMax, Start: time.Now(),
 	}
 	var history []porcupine.Operation
 	var err error
