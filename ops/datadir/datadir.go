@@ -119,6 +119,18 @@ func (d *Dir) Raft() string { return filepath.Join(d.path, raftName) }
 // Identity is who the node is.
 func (d *Dir) Identity() Identity { return d.identity }
 
+// Discard deletes the node's data and its identity, so that the directory is new at the next Open.
+// Only Close may be called afterwards. The identity goes last: after a crash the directory
+// still opens, and can be discarded again.
+func (d *Dir) Discard() error {
+	for _, name := range []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, identityName} {
+		if err := errors.Join(os.RemoveAll(filepath.Join(d.path, name)), syncDir(d.path)); err != nil {
+			return fmt.Errorf("empty the data directory: %w", err)
+		}
+	}
+	return nil
+}
+
 // Close gives the directory back. It is called after everything that writes
 // into it has stopped.
 func (d *Dir) Close() error {

@@ -27,7 +27,44 @@ func (n *Node) Ready() error {
 	if n.host != nil && n.host.ReadOnly() {
 		return errors.New("read-only: the disk is nearly full")
 	}
+	if n.host != nil && !n.filled.Load() {
+		if shard, waits := awaitedBy(n.directory.Records(), n.dir.Identity().NodeID); waits {
+			return fmt.Errorf("shard %d lacks a replica, and the node is ready once it has been copied: do not stop another node before", shard)
+		}
+		n.filled.Store(true)
+	}
 	return nil
+}
+
+// awaitedBy finds the first shard that has too few voters, and could have its next one on a node. A node that
+// has lost its disk must not look ready until there is none: whoever waits for that goes on to the next node,
+// and the shard would lose its quorum.
+func awaitedBy(records *internalv1.Directory, node string) (first uint64, waits bool) {
+	takes := func(n *internalv1.NodeRecord) bool {
+		return n.GetHosts() && n.GetDrain() == nil && n.GetState() != internalv1.NodeState_NODE_STATE_REMOVED
+	}
+	if !takes(records.GetNodes()[node]) {
+		return 0, false
+	}
+	hosts := uint32(0)
+	for _, other := range records.GetNodes() {
+		if takes(other) {
+			hosts++
+		}
+	}
+	for id, placed := range records.GetPlacements() {
+		voters, here := uint32(0), false
+		for _, r := range placed.GetReplicas() {
+			if r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER && records.GetNodes()[r.GetNodeId()].GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
+				voters, here = voters+1, here || r.GetNodeId() == node
+			}
+		}
+		wanted := cmp.Or(placed.GetReplication(), records.GetCluster().GetReplication())
+		if !placed.GetRemoved() && !here && voters < wanted && wanted <= hosts && (!waits || id < first) {
+			first, waits = id, true
+		}
+	}
+	return first, waits
 }
 
 // settled reports whether the node knows its cluster, and its shards have leaders.

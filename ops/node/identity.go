@@ -57,11 +57,37 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	if err := n.checkOthers(ctx, known); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
+	if known && n.cfg.BootstrapExpect > 0 && isRetired(n.met, dir.Identity()) {
+		n.cfg.Log.Warn("the node was removed from the cluster and other nodes have all its replicas: it empties its data directory and joins as a new node",
+			"node", dir.Identity().NodeID, "data_dir", dir.Path())
+		if err := errors.Join(dir.Discard(), dir.Close()); err != nil {
+			return nil, err
+		}
+		n.dir = nil
+		return n.takeDirectory(ctx)
+	}
 	n.introduces = true
 	// A bootstrap that was cut short is gone on with. Not so if the node knows of
 	// a cluster: then its replicas were moved away.
 	n.bootstraps = n.bootstraps || (n.cfg.Bootstrap || dir.IsFounding()) && len(dir.Replicas()) == 0 && n.directory.ClusterID() == ""
 	return dir.Close, nil
+}
+
+// isRetired reports whether another node knows that this one was removed from their cluster, and that
+// no shard counts on it any more. Neither is ever undone, so its data is of no use to anybody.
+func isRetired(met []*internalv1.HelloResponse, id datadir.Identity) bool {
+	return slices.ContainsFunc(met, func(other *internalv1.HelloResponse) bool {
+		records := other.GetDirectory()
+		if other.GetClusterId() != id.ClusterID || records.GetNodes()[id.NodeID].GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
+			return false
+		}
+		for _, placed := range records.GetPlacements() {
+			if slices.ContainsFunc(placed.GetReplicas(), func(r *internalv1.ReplicaRecord) bool { return r.GetNodeId() == id.NodeID }) {
+				return false
+			}
+		}
+		return true
+	})
 }
 
 // findCluster asks those that are to be joined which cluster they are, until one

@@ -96,7 +96,9 @@ type Node struct {
 	// serving is whether all parts run: before and after, the operators' port
 	// tells of a node that starts or stops.
 	serving atomic.Bool
-	life    lifecycle
+	// filled is whether there was a time since the start when no shard waited for a replica here.
+	filled atomic.Bool
+	life   lifecycle
 }
 
 // Run runs a node until ctx ends or a part of it fails. ready is called once,
