@@ -1,0 +1,138 @@
+# The manual is docs/kubernetes.md.
+
+image:
+  # The image is not published: push it to a registry of yours, and name it here.
+  repository: ghcr.io/flotillakv/flotilla
+  # Default: the chart's appVersion.
+  tag: ""
+  # sha256:..., which is used instead of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The number of pods: 3 or more, or 1 for a trial. Change it with helm upgrade, never with kubectl scale.
+replicas: 3
+# How many pods hold each shard: 3, 5 or 7. It is read when the cluster is created.
+replication: 3
+
+persistence:
+  # Nodes cannot run without volumes, so false is refused.
+  enabled: true
+  size: 20Gi
+  # "" is the default class, and "-" is for volumes that have no class.
+  storageClass: ""
+  # Check at install that the class exists. That takes the permission to list StorageClasses.
+  checkClass: true
+  # What happens to the volumes of pods that are scaled away: Retain or Delete. An uninstall keeps all volumes.
+  whenScaled: Retain
+
+# A node takes a quarter of its memory limit as cache, and up to 1.5 GiB for callers that read slowly.
+# There is no CPU limit, because a throttled leader delays all its shards.
+resources:
+  requests:
+    cpu: "1"
+    memory: 3Gi
+  limits:
+    memory: 3Gi
+
+# How strictly the pods are kept apart: required or preferred.
+spread:
+  machines: required
+  # With required, pods only run on machines that have the label topology.kubernetes.io/zone.
+  zones: preferred
+
+tls:
+  # Where the certificate of all ports comes from: helm (made at install), certManager or secret.
+  source: helm
+  # More names and addresses under which clients reach the nodes, for helm and certManager.
+  extraNames: []
+  extraIPs: []
+  helm:
+    days: 1825
+    # Raise it to get a new certificate from the same authority.
+    generation: 1
+  certManager:
+    # An issuer that fills in ca.crt, as {name: ..., kind: ClusterIssuer}. Default: an authority for this release alone.
+    # Whoever can get a certificate from it for both server and client use can act as a node.
+    issuerRef: {}
+    duration: 2160h
+    # Nodes warn from 30 days before the end.
+    renewBefore: 1080h
+  # For the source secret: a Secret with tls.crt, tls.key and ca.crt.
+  existingSecret: ""
+
+operator:
+  # A Secret whose key "token" holds the first operator's credential. Default: one is made at install.
+  existingSecret: ""
+
+backup:
+  # s3://..., gs://..., azblob://..., or /backups with existingClaim. Default: no backups.
+  to: ""
+  every: 1h
+  # 0 keeps them for ever.
+  keepWithin: 30d
+  # Bytes a second, such as 20MB/s. Default: that of flotilla serve.
+  rate: ""
+  # Public keys of age.
+  encryptTo: []
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
+  # Without one, the cloud's identity of the service account is used.
+  existingSecret: ""
+  # For gs://, the key of that Secret that holds the credentials file.
+  googleCredentialsKey: ""
+  # A ReadWriteMany claim, which is mounted at /backups.
+  existingClaim: ""
+
+# The Jobs that drain and remove nodes when replicas changes.
+scaling:
+  # Turn them off for tools that only render the chart, and run flotilla node scale yourself.
+  hooks: true
+  # Scale down even if the pods that stay are in fewer zones.
+  fewerZones: false
+  # How long a Job waits while nothing changes.
+  giveUpAfter: 5m
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+serviceAccount:
+  create: true
+  # Default: the name of the StatefulSet.
+  name: ""
+  annotations: {}
+
+podDisruptionBudget:
+  enabled: true
+
+# For the Prometheus operator.
+podMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+logLevel: info
+logFormat: json
+# More flags of flotilla serve, as --name=value.
+extraArgs: []
+extraEnv: []
+
+fullnameOverride: ""
+clusterDomain: cluster.local
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+nodeAffinity: {}
+tolerations: []
+priorityClassName: ""
+
+# Where the platform chooses the user, set the three numbers to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault

@@ -1,0 +1,116 @@
+package kubernetes
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"helm.sh/helm/v4/pkg/action"
+	"helm.sh/helm/v4/pkg/chart/common"
+	chart "helm.sh/helm/v4/pkg/chart/v2"
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	"helm.sh/helm/v4/pkg/kube"
+	release "helm.sh/helm/v4/pkg/release/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/yaml"
+)
+
+const chartDir = "../../ops/deploy/helm/flotilla"
+
+// load reads the chart, and values in YAML.
+func load(t *testing.T, values string) (*chart.Chart, map[string]any) {
+	t.Helper()
+	c, err := loader.Load(chartDir)
+	require.NoError(t, err)
+	parsed, err := common.ReadValues([]byte(values))
+	require.NoError(t, err)
+	return c, parsed
+}
+
+// render does what helm template does.
+func render(t *testing.T, name, kubeVersion, values string) (*release.Release, error) {
+	t.Helper()
+	install := action.NewInstall(action.NewConfiguration())
+	install.ReleaseName, install.Namespace, install.DryRunStrategy = name, namespace, action.DryRunClient
+	var err error
+	install.KubeVersion, err = common.ParseKubeVersion(kubeVersion)
+	require.NoError(t, err)
+	rendered, err := install.Run(load(t, values))
+	if err != nil {
+		return nil, err
+	}
+	return rendered.(*release.Release), nil
+}
+
+// objectsOf are all manifests of a release, with its hooks.
+func objectsOf(t *testing.T, r *release.Release) (objects []*unstructured.Unstructured) {
+	t.Helper()
+	text := r.Manifest
+	for _, hook := range r.Hooks {
+		text += "\n---\n" + hook.Manifest
+	}
+	decoder := yaml.NewYAMLOrJSONDecoder(strings.NewReader(text), 4096)
+	for {
+		object := &unstructured.Unstructured{}
+		err := decoder.Decode(object)
+		if err == io.EOF { //nolint:errorlint // it is never wrapped
+			return objects
+		}
+		require.NoError(t, err)
+		if object.Object != nil {
+			objects = append(objects, object)
+		}
+	}
+}
+
+func (s *server) helm(t *testing.T) *action.Configuration {
+	t.Helper()
+	config := action.NewConfiguration()
+	require.NoError(t, config.Init(s.flags(), namespace, "secret"))
+	// Without Kubernetes' own build scripts, the server calls itself v0.0.0.
+	config.Capabilities = common.DefaultCapabilities.Copy()
+	config.Capabilities.KubeVersion = common.KubeVersion{Version: "v1.37.3", Major: "1", Minor: "37"}
+	return config
+}
+
+// The commands of Helm, for the release flotilla. They return what may run on another goroutine.
+
+func (s *server) install(t *testing.T, values string) func() error {
+	t.Helper()
+	install := action.NewInstall(s.helm(t))
+	install.ReleaseName, install.Namespace, install.WaitStrategy, install.Timeout = "flotilla", namespace, kube.HookOnlyStrategy, patience
+	c, parsed := load(t, values)
+	return func() error {
+		_, err := install.Run(c, parsed)
+		return err
+	}
+}
+
+func (s *server) upgrade(t *testing.T, values string) func() error {
+	t.Helper()
+	upgrade := action.NewUpgrade(s.helm(t))
+	upgrade.Namespace, upgrade.WaitStrategy, upgrade.Timeout, upgrade.ResetValues = namespace, kube.HookOnlyStrategy, patience, true
+	c, parsed := load(t, values)
+	return func() error {
+		_, err := upgrade.Run("flotilla", c, parsed)
+		return err
+	}
+}
+
+func (s *server) rollback(t *testing.T) func() error {
+	t.Helper()
+	rollback := action.NewRollback(s.helm(t))
+	rollback.WaitStrategy, rollback.Timeout, rollback.ServerSideApply = kube.HookOnlyStrategy, patience, "auto"
+	return func() error { return rollback.Run("flotilla") }
+}
+
+func (s *server) uninstall(t *testing.T) func() error {
+	t.Helper()
+	uninstall := action.NewUninstall(s.helm(t))
+	uninstall.WaitStrategy, uninstall.Timeout = kube.HookOnlyStrategy, patience
+	return func() error {
+		_, err := uninstall.Run("flotilla")
+		return err
+	}
+}

@@ -1,0 +1,168 @@
+package kubernetes
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"k8s.io/component-base/cli"
+	"k8s.io/kubernetes/cmd/kube-apiserver/app"
+)
+
+// patience bounds every wait. Nothing takes that long unless it is broken.
+const patience = 4 * time.Minute
+
+// The programs, and the directories of the modules that have custom resource definitions.
+var flotilla, apiServer, certManagerSource, prometheusSource string
+
+// asAPIServer is a variable that makes the tests' own program a kube-apiserver. So its build, which
+// takes minutes at first, does not count towards their time limit.
+const asAPIServer = "TEST_AS_KUBE_APISERVER"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asAPIServer) != "" {
+		os.Exit(cli.Run(app.NewAPIServerCommand()))
+	}
+	dir, err := os.MkdirTemp("", "flotilla-chart")
+	if err == nil {
+		defer os.RemoveAll(dir)
+		err = build(dir)
+	}
+	if err != nil {
+		panic(err)
+	}
+	m.Run()
+}
+
+func build(dir string) (err error) {
+	goCommand := func(in string, args ...string) string {
+		if err != nil {
+			return ""
+		}
+		cmd := exec.Command("go", args...)
+		cmd.Dir, cmd.Stderr = in, os.Stderr
+		out, failed := cmd.Output()
+		if failed != nil {
+			err = fmt.Errorf("go %s: %w: %s", strings.Join(args, " "), failed, out)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	// Only files of these two are read, so go.mod, which would bring in their requirements, does not name them.
+	source := func(module string) string {
+		var downloaded struct{ Dir string }
+		if text := goCommand(dir, "mod", "download", "-json", module); err == nil {
+			err = json.Unmarshal([]byte(text), &downloaded)
+		}
+		return downloaded.Dir
+	}
+	if apiServer, err = os.Executable(); err != nil {
+		return err
+	}
+	here, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	root, overlay := filepath.Join(here, "..", ".."), filepath.Join(dir, "overlay.json")
+	err = os.WriteFile(overlay, fmt.Appendf(nil, `{"Replace": {%q: %q}}`,
+		filepath.Join(root, "ops/cmd/flotilla/resolver.go"), filepath.Join(here, "testdata/resolver.go")), 0o600)
+	flotilla = filepath.Join(dir, "flotilla")
+	goCommand(root, "build", "-overlay", overlay, "-o", dir, "./ops/cmd/flotilla", "./ops/cmd/flotilla-buckets")
+	certManagerSource = source("github.com/cert-manager/cert-manager@v1.21.3")
+	prometheusSource = source("github.com/prometheus-operator/prometheus-operator@v0.91.0")
+	return err
+}
+
+// A process is a program that ends with its test.
+type process struct {
+	cmd   *exec.Cmd
+	ended chan struct{}
+
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func start(t *testing.T, name string, env []string, program string, args ...string) *process {
+	t.Helper()
+	p := &process{cmd: exec.Command(program, args...), ended: make(chan struct{})}
+	p.cmd.Dir = t.TempDir()
+	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append([]string{"HOME=" + p.cmd.Dir}, env...), p, p
+	require.NoError(t, p.cmd.Start())
+	go func() {
+		_ = p.cmd.Wait() // how it ended is in ProcessState
+		close(p.ended)
+	}()
+	t.Cleanup(func() {
+		p.end(t, syscall.SIGKILL)
+		if text := p.output(); t.Failed() {
+			t.Logf("%s printed:\n%s", name, text[max(0, len(text)-4000):])
+		}
+	})
+	return p
+}
+
+func (p *process) Write(b []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.text.Write(b)
+}
+
+func (p *process) output() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.text.String()
+}
+
+func (p *process) running() bool {
+	select {
+	case <-p.ended:
+		return false
+	default:
+		return true
+	}
+}
+
+// wait returns the exit code.
+func (p *process) wait(t *testing.T) int {
+	t.Helper()
+	until(t, "the process has ended", func() bool { return !p.running() })
+	return p.cmd.ProcessState.ExitCode()
+}
+
+func (p *process) end(t *testing.T, signal syscall.Signal) int {
+	t.Helper()
+	_ = p.cmd.Process.Signal(signal) // it may have ended
+	return p.wait(t)
+}
+
+// until waits for a condition, which runs on the test's goroutine and may fail the test.
+func until(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	tick := time.NewTicker(25 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(patience); !holds(); <-tick.C {
+		require.True(t, time.Now().Before(deadline), "waited in vain until %s", what)
+	}
+}
+
+// freePorts are ports that nothing listens on, all different.
+func freePorts(t *testing.T, count int) (ports []string) {
+	t.Helper()
+	for range count {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		require.NoError(t, err)
+		defer listener.Close()
+		ports = append(ports, strconv.Itoa(listener.Addr().(*net.TCPAddr).Port))
+	}
+	return ports
+}
