@@ -108,6 +108,9 @@ func (n *Node) register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := n.checkName(records.Directory.GetNodes()); err != nil {
+		return final(err) // the other node may have joined while this one was away
+	}
 	if err := n.settleWith(records.Directory.GetNodes()[n.dir.Identity().NodeID], found); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/datadir"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/fault"
 )
 
 // openDirectory takes the data directory, which says who the node is, and finds
@@ -22,6 +23,9 @@ func (n *Node) openDirectory(ctx context.Context) (func() error, error) {
 
 func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	recorded, known, err := datadir.Recorded(n.cfg.DataDir)
+	if err == nil && !known {
+		err = refuseEtcdData(n.cfg.DataDir)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -66,6 +70,9 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 		n.dir = nil
 		return n.takeDirectory(ctx)
 	}
+	n.tellOfRenaming()
+	// Later than the last start, also if the clock has been set back since.
+	n.bootTimeMs = max(uint64(fault.Now().UnixMilli()), n.directory.Node(dir.Identity().NodeID).GetBootTimeMs()+1)
 	n.introduces = true
 	// A bootstrap that was cut short is gone on with. Not so if the node knows of
 	// a cluster: then its replicas were moved away.
@@ -129,7 +136,10 @@ func (n *Node) checkOthers(ctx context.Context, known bool) error {
 			return err
 		}
 	}
-	return n.refuseClone(ctx)
+	if err := n.refuseClone(ctx); err != nil {
+		return err
+	}
+	return n.checkName(n.directory.Nodes())
 }
 
 // checkCluster refuses to start a node among those of another cluster. If nobody
@@ -218,8 +228,12 @@ func (n *Node) refuseClone(ctx context.Context) error {
 		}
 	}
 	note(n.directory.Records())
+	asked := fault.Now()
 	found, _ := n.meet(ctx, n.others())
 	n.met = found
+	for _, other := range found {
+		n.noteClock(other, asked)
+	}
 	if err := n.checkGivenUp(found); err != nil {
 		return err
 	}

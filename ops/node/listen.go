@@ -39,7 +39,7 @@ func (n *Node) listen(ctx context.Context) (func() error, error) {
 			if inUse := datadir.CheckFree(n.cfg.DataDir); inUse != nil {
 				return nil, errors.Join(inUse, l.close()) // the node runs already, and has its ports
 			}
-			return nil, errors.Join(fmt.Errorf("--listen-%s: %w: choose another address, or end the process that has it", p.name, err), l.close())
+			return nil, errors.Join(fmt.Errorf("--listen-%s: %w: %s", p.name, err, adviceOfListening(err)), l.close())
 		}
 		target := targets[p.name]
 		*target.listener = listener

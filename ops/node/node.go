@@ -91,6 +91,8 @@ type Node struct {
 	admin   atomic.Pointer[http.Handler]
 	server  *gateway.Server
 	started time.Time
+	// bootTimeMs tells other nodes which of two processes of this one is the later.
+	bootTimeMs uint64
 	// registered is closed once the catalog knows this process as the node.
 	registered chan struct{}
 	// serving is whether all parts run: before and after, the operators' port
@@ -127,7 +129,8 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 	return n.life.run(ctx, []part{
 		{"the certificates", n.loadTLS}, // what is wrong with one is told first
 		{"the first operator's credential", n.loadFirstOperator},
-		{"the ports", n.listen},                 // a taken port is told before anything is written
+		{"the ports", n.listen}, // a taken port is told before anything is written
+		{"the names", n.checkNames},
 		{"the data directory", n.openDirectory}, // it says who the node is, and whether it may touch the data
 		{"the operators' port", n.serveOps},
 		{"the wait for room on the disk", n.awaitRoom},

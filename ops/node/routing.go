@@ -69,7 +69,7 @@ func (n *Node) startMeter(ctx context.Context) (func() error, error) {
 // record is what the node says of itself.
 func (n *Node) record() *internalv1.NodeRecord {
 	record := &internalv1.NodeRecord{
-		Name: n.cfg.Name, Zone: n.cfg.Zone, BootId: n.bootID, BootTimeMs: uint64(n.started.UnixMilli()),
+		Name: n.cfg.Name, Zone: n.cfg.Zone, BootId: n.bootID, BootTimeMs: n.bootTimeMs,
 		Version: version.String(), Level: machine.Level, Hosts: n.hosts(),
 		PeerAddress: n.ports.advertised.peer, RaftAddress: n.ports.advertised.raft,
 	}

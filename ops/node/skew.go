@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -46,12 +47,20 @@ func (n *Node) watchClocks(ctx context.Context) error {
 	return nil
 }
 
-// compareClocks asks a node how late it is. The answer was given at some moment
-// of the round trip, so half of that is the error.
+// compareClocks asks a node how late it is.
 func (n *Node) compareClocks(ctx context.Context, address string) time.Duration {
 	sent := fault.Now()
 	there, err := n.hello(ctx, address)
-	if err != nil || there.GetBootId() == n.bootID || there.GetClusterId() != n.dir.Identity().ClusterID {
+	if err != nil {
+		return 0
+	}
+	return n.noteClock(there, sent)
+}
+
+// noteClock takes the time of a node that has just answered. The answer was given at some moment
+// since the question was sent, so half of that time is the error.
+func (n *Node) noteClock(there *internalv1.HelloResponse, sent time.Time) time.Duration {
+	if there.GetBootId() == n.bootID || there.GetClusterId() != n.dir.Identity().ClusterID {
 		return 0
 	}
 	trip := time.Since(sent)
@@ -61,7 +70,8 @@ func (n *Node) compareClocks(ctx context.Context, address string) time.Duration 
 	}
 	if n.skews.note(there.GetNodeId(), skew, n.directory.Nodes()) {
 		n.cfg.Log.Warn("the clocks of two nodes are far apart: check that both are set by NTP",
-			"node", n.directory.Node(there.GetNodeId()).GetName(), "ahead", skew, "allowed", skewMax)
+			"node", cmp.Or(there.GetNode().GetName(), n.directory.Node(there.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", skewMax,
+			"affected", "schedules, delays of messages, the ends of tokens, and how long history is kept")
 	}
 	return skew
 }

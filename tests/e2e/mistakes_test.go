@@ -1,0 +1,80 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+// TestNodeOnAnothersData does not take the other's place, which would remove that one from the cluster.
+func TestNodeOnAnothersData(t *testing.T) {
+	t.Parallel()
+	c := process.NewCluster(t, 3, "--data-shards", "1")
+	c.WaitReplicated(t, 0, 3, time.Minute)
+	c.Nodes[1].Stop(t)
+	c.Nodes[2].Stop(t)
+	said := c.Refused(t, "--node-name", "n2", "--data-dir", c.Nodes[2].DataDir, "--join", c.PeerAddress(0))
+	require.Contains(t, said, "is that of node n3, and n2 is another node")
+	require.Contains(t, said, "--node-name n3")
+
+	c.Nodes[1].Start(t)
+	c.Nodes[2].Start(t, "--node-name", "n4")
+	require.Eventually(t, func() bool {
+		status := c.Status(0)
+		return status != nil && status.NodeState("n4") != "" && len(status.Nodes) == 3 && strings.Contains(c.Nodes[2].Output(), "was=n3 is=n4")
+	}, time.Minute, 10*time.Millisecond, "under a name that is free it is renamed, and says so")
+
+	etcd := t.TempDir()
+	require.NoError(t, os.MkdirAll(filepath.Join(etcd, "member", "snap"), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(etcd, "member", "snap", "db"), nil, 0o600))
+	require.Contains(t, c.Refused(t, "--data-dir", etcd, "--bootstrap"), "has the data of an etcd")
+	require.NoFileExists(t, filepath.Join(etcd, "identity.json"))
+}
+
+// TestClockAnHourAhead is told before the node serves. Once it is set back, the nodes still find each other under new addresses.
+func TestClockAnHourAhead(t *testing.T) {
+	t.Parallel()
+	c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Flags: []string{"--data-shards", "1"}, Faults: true})
+	for node := 1; node < 3; node++ {
+		c.SetFaults(t, node, process.Faults{ClockStepSeconds: 3600})
+		p := c.Add(t)
+		require.Eventually(t, func() bool { return strings.Contains(p.Output(), "far apart") }, time.Minute, 10*time.Millisecond) // its two outputs have no order
+		require.Regexp(t, `check that both are set by NTP.* node=n1 ahead=-(59m5|1h0m)`, p.Output())
+	}
+	c.WaitReplicated(t, 0, 3, time.Minute)
+	for node, p := range c.Nodes {
+		p.Stop(t)
+		c.SetFaults(t, node, process.Faults{})
+	}
+	c.Move(t)
+	for _, p := range c.Nodes {
+		p.Launch(t)
+	}
+	for _, p := range c.Nodes {
+		p.WaitReady(t)
+	}
+	c.WaitReplicated(t, 0, 3, time.Minute)
+	_, err := c.Client(t, 1).Namespace("default").KV.Put(t.Context(), "still", []byte("here"), nil)
+	require.NoError(t, err)
+}
+
+// TestNamesThatResolveToNothing are told with their flags. The name has an empty part, so that no server is asked for it.
+func TestNamesThatResolveToNothing(t *testing.T) {
+	t.Parallel()
+	const nowhere = "n1..example"
+	c := process.NewCluster(t, 1, "--data-shards", "1")
+	empty := func() string { return filepath.Join(t.TempDir(), "data") }
+	require.Contains(t, c.Refused(t, "--data-dir", empty(), "--bootstrap", "--insecure", "--listen-api", nowhere+":0"), "an address that this machine has")
+
+	p := c.Add(t, "--insecure", "--join", nowhere+":7701", "--advertise-raft", nowhere+":0")
+	for _, told := range []string{"flag=--join name=" + nowhere + ` advice="correct it`, "flag=--advertise-raft name=" + nowhere + ` advice="other nodes may not find`} {
+		require.Eventually(t, func() bool { return strings.Contains(p.Output(), told) }, time.Minute, 10*time.Millisecond, told)
+	}
+	require.NotContains(t, p.Output(), "--advertise-peer")
+}
