@@ -24,7 +24,8 @@ plugins:
   - local: ["go", "tool", "-modfile=ops/tools/go.mod", "protoc-gen-go"]
     out: proto/gen
     opt: module=github.com/flotillakv/flotilla/proto/gen
-  - local: ["go", "tool", "-modfile=ops/tools/go.mod", "protoc-gen-connect-go"]
+  # It is protoc-gen-connect-go, with clients that are a fifth as large.
+  - local: ["go", "run", "-modfile=ops/tools/go.mod", "./proto/unary/generate"]
     out: proto/gen
     # Served by grpc-go.
     exclude_types:

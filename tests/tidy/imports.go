@@ -9,7 +9,7 @@ import (
 
 // rooms in the order of the law: a room may import those before it.
 func rooms() []string {
-	return []string{"proto/gen", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
+	return []string{"proto/unary", "proto/gen", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
 }
 
 const (

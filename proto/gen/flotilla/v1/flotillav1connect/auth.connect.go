@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -59,7 +60,8 @@ func NewAuthServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 	baseURL = strings.TrimRight(baseURL, "/")
 	authServiceMethods := v1.File_flotilla_v1_auth_proto.Services().ByName("AuthService").Methods()
 	return &authServiceClient{
-		exchangeToken: connect.NewClient[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse](
+		exchangeToken: unary.NewClient(
+			(*v1.ExchangeTokenResponse)(nil),
 			httpClient,
 			baseURL+AuthServiceExchangeTokenProcedure,
 			connect.WithSchema(authServiceMethods.ByName("ExchangeToken")),
@@ -70,16 +72,12 @@ func NewAuthServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 
 // authServiceClient implements AuthServiceClient.
 type authServiceClient struct {
-	exchangeToken *connect.Client[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse]
+	exchangeToken *unary.Client
 }
 
 // ExchangeToken calls flotilla.v1.AuthService.ExchangeToken.
 func (c *authServiceClient) ExchangeToken(ctx context.Context, req *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
-	response, err := c.exchangeToken.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ExchangeTokenResponse](ctx, c.exchangeToken, req)
 }
 
 // AuthServiceHandler is an implementation of the flotilla.v1.AuthService service.

@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -107,20 +108,23 @@ func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 	baseURL = strings.TrimRight(baseURL, "/")
 	configServiceMethods := v1.File_flotilla_v1_config_proto.Services().ByName("ConfigService").Methods()
 	return &configServiceClient{
-		publishConfig: connect.NewClient[v1.PublishConfigRequest, v1.PublishConfigResponse](
+		publishConfig: unary.NewClient(
+			(*v1.PublishConfigResponse)(nil),
 			httpClient,
 			baseURL+ConfigServicePublishConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("PublishConfig")),
 			connect.WithClientOptions(opts...),
 		),
-		getConfig: connect.NewClient[v1.GetConfigRequest, v1.GetConfigResponse](
+		getConfig: unary.NewClient(
+			(*v1.GetConfigResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceGetConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("GetConfig")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		fetchConfigs: connect.NewClient[v1.FetchConfigsRequest, v1.FetchConfigsResponse](
+		fetchConfigs: unary.NewClient(
+			(*v1.FetchConfigsResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceFetchConfigsProcedure,
 			connect.WithSchema(configServiceMethods.ByName("FetchConfigs")),
@@ -133,46 +137,53 @@ func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(configServiceMethods.ByName("ObserveConfigs")),
 			connect.WithClientOptions(opts...),
 		),
-		listConfigs: connect.NewClient[v1.ListConfigsRequest, v1.ListConfigsResponse](
+		listConfigs: unary.NewClient(
+			(*v1.ListConfigsResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceListConfigsProcedure,
 			connect.WithSchema(configServiceMethods.ByName("ListConfigs")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listConfigVersions: connect.NewClient[v1.ListConfigVersionsRequest, v1.ListConfigVersionsResponse](
+		listConfigVersions: unary.NewClient(
+			(*v1.ListConfigVersionsResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceListConfigVersionsProcedure,
 			connect.WithSchema(configServiceMethods.ByName("ListConfigVersions")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		diffConfig: connect.NewClient[v1.DiffConfigRequest, v1.DiffConfigResponse](
+		diffConfig: unary.NewClient(
+			(*v1.DiffConfigResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceDiffConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("DiffConfig")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		rollbackConfig: connect.NewClient[v1.RollbackConfigRequest, v1.RollbackConfigResponse](
+		rollbackConfig: unary.NewClient(
+			(*v1.RollbackConfigResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceRollbackConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("RollbackConfig")),
 			connect.WithClientOptions(opts...),
 		),
-		setRollout: connect.NewClient[v1.SetRolloutRequest, v1.SetRolloutResponse](
+		setRollout: unary.NewClient(
+			(*v1.SetRolloutResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceSetRolloutProcedure,
 			connect.WithSchema(configServiceMethods.ByName("SetRollout")),
 			connect.WithClientOptions(opts...),
 		),
-		endRollout: connect.NewClient[v1.EndRolloutRequest, v1.EndRolloutResponse](
+		endRollout: unary.NewClient(
+			(*v1.EndRolloutResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceEndRolloutProcedure,
 			connect.WithSchema(configServiceMethods.ByName("EndRollout")),
 			connect.WithClientOptions(opts...),
 		),
-		deleteConfig: connect.NewClient[v1.DeleteConfigRequest, v1.DeleteConfigResponse](
+		deleteConfig: unary.NewClient(
+			(*v1.DeleteConfigResponse)(nil),
 			httpClient,
 			baseURL+ConfigServiceDeleteConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("DeleteConfig")),
@@ -183,44 +194,32 @@ func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // configServiceClient implements ConfigServiceClient.
 type configServiceClient struct {
-	publishConfig      *connect.Client[v1.PublishConfigRequest, v1.PublishConfigResponse]
-	getConfig          *connect.Client[v1.GetConfigRequest, v1.GetConfigResponse]
-	fetchConfigs       *connect.Client[v1.FetchConfigsRequest, v1.FetchConfigsResponse]
+	publishConfig      *unary.Client
+	getConfig          *unary.Client
+	fetchConfigs       *unary.Client
 	observeConfigs     *connect.Client[v1.ObserveConfigsRequest, v1.ObserveConfigsResponse]
-	listConfigs        *connect.Client[v1.ListConfigsRequest, v1.ListConfigsResponse]
-	listConfigVersions *connect.Client[v1.ListConfigVersionsRequest, v1.ListConfigVersionsResponse]
-	diffConfig         *connect.Client[v1.DiffConfigRequest, v1.DiffConfigResponse]
-	rollbackConfig     *connect.Client[v1.RollbackConfigRequest, v1.RollbackConfigResponse]
-	setRollout         *connect.Client[v1.SetRolloutRequest, v1.SetRolloutResponse]
-	endRollout         *connect.Client[v1.EndRolloutRequest, v1.EndRolloutResponse]
-	deleteConfig       *connect.Client[v1.DeleteConfigRequest, v1.DeleteConfigResponse]
+	listConfigs        *unary.Client
+	listConfigVersions *unary.Client
+	diffConfig         *unary.Client
+	rollbackConfig     *unary.Client
+	setRollout         *unary.Client
+	endRollout         *unary.Client
+	deleteConfig       *unary.Client
 }
 
 // PublishConfig calls flotilla.v1.ConfigService.PublishConfig.
 func (c *configServiceClient) PublishConfig(ctx context.Context, req *v1.PublishConfigRequest) (*v1.PublishConfigResponse, error) {
-	response, err := c.publishConfig.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PublishConfigResponse](ctx, c.publishConfig, req)
 }
 
 // GetConfig calls flotilla.v1.ConfigService.GetConfig.
 func (c *configServiceClient) GetConfig(ctx context.Context, req *v1.GetConfigRequest) (*v1.GetConfigResponse, error) {
-	response, err := c.getConfig.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetConfigResponse](ctx, c.getConfig, req)
 }
 
 // FetchConfigs calls flotilla.v1.ConfigService.FetchConfigs.
 func (c *configServiceClient) FetchConfigs(ctx context.Context, req *v1.FetchConfigsRequest) (*v1.FetchConfigsResponse, error) {
-	response, err := c.fetchConfigs.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.FetchConfigsResponse](ctx, c.fetchConfigs, req)
 }
 
 // ObserveConfigs calls flotilla.v1.ConfigService.ObserveConfigs.
@@ -230,65 +229,37 @@ func (c *configServiceClient) ObserveConfigs(ctx context.Context, req *v1.Observ
 
 // ListConfigs calls flotilla.v1.ConfigService.ListConfigs.
 func (c *configServiceClient) ListConfigs(ctx context.Context, req *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error) {
-	response, err := c.listConfigs.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListConfigsResponse](ctx, c.listConfigs, req)
 }
 
 // ListConfigVersions calls flotilla.v1.ConfigService.ListConfigVersions.
 func (c *configServiceClient) ListConfigVersions(ctx context.Context, req *v1.ListConfigVersionsRequest) (*v1.ListConfigVersionsResponse, error) {
-	response, err := c.listConfigVersions.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListConfigVersionsResponse](ctx, c.listConfigVersions, req)
 }
 
 // DiffConfig calls flotilla.v1.ConfigService.DiffConfig.
 func (c *configServiceClient) DiffConfig(ctx context.Context, req *v1.DiffConfigRequest) (*v1.DiffConfigResponse, error) {
-	response, err := c.diffConfig.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DiffConfigResponse](ctx, c.diffConfig, req)
 }
 
 // RollbackConfig calls flotilla.v1.ConfigService.RollbackConfig.
 func (c *configServiceClient) RollbackConfig(ctx context.Context, req *v1.RollbackConfigRequest) (*v1.RollbackConfigResponse, error) {
-	response, err := c.rollbackConfig.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RollbackConfigResponse](ctx, c.rollbackConfig, req)
 }
 
 // SetRollout calls flotilla.v1.ConfigService.SetRollout.
 func (c *configServiceClient) SetRollout(ctx context.Context, req *v1.SetRolloutRequest) (*v1.SetRolloutResponse, error) {
-	response, err := c.setRollout.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetRolloutResponse](ctx, c.setRollout, req)
 }
 
 // EndRollout calls flotilla.v1.ConfigService.EndRollout.
 func (c *configServiceClient) EndRollout(ctx context.Context, req *v1.EndRolloutRequest) (*v1.EndRolloutResponse, error) {
-	response, err := c.endRollout.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.EndRolloutResponse](ctx, c.endRollout, req)
 }
 
 // DeleteConfig calls flotilla.v1.ConfigService.DeleteConfig.
 func (c *configServiceClient) DeleteConfig(ctx context.Context, req *v1.DeleteConfigRequest) (*v1.DeleteConfigResponse, error) {
-	response, err := c.deleteConfig.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteConfigResponse](ctx, c.deleteConfig, req)
 }
 
 // ConfigServiceHandler is an implementation of the flotilla.v1.ConfigService service.

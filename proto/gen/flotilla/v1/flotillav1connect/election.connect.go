@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -80,32 +81,37 @@ func NewElectionServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 	baseURL = strings.TrimRight(baseURL, "/")
 	electionServiceMethods := v1.File_flotilla_v1_election_proto.Services().ByName("ElectionService").Methods()
 	return &electionServiceClient{
-		campaign: connect.NewClient[v1.CampaignRequest, v1.CampaignResponse](
+		campaign: unary.NewClient(
+			(*v1.CampaignResponse)(nil),
 			httpClient,
 			baseURL+ElectionServiceCampaignProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Campaign")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitLeadership: connect.NewClient[v1.AwaitLeadershipRequest, v1.AwaitLeadershipResponse](
+		awaitLeadership: unary.NewClient(
+			(*v1.AwaitLeadershipResponse)(nil),
 			httpClient,
 			baseURL+ElectionServiceAwaitLeadershipProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("AwaitLeadership")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		proclaim: connect.NewClient[v1.ProclaimRequest, v1.ProclaimResponse](
+		proclaim: unary.NewClient(
+			(*v1.ProclaimResponse)(nil),
 			httpClient,
 			baseURL+ElectionServiceProclaimProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Proclaim")),
 			connect.WithClientOptions(opts...),
 		),
-		resign: connect.NewClient[v1.ResignRequest, v1.ResignResponse](
+		resign: unary.NewClient(
+			(*v1.ResignResponse)(nil),
 			httpClient,
 			baseURL+ElectionServiceResignProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Resign")),
 			connect.WithClientOptions(opts...),
 		),
-		leader: connect.NewClient[v1.LeaderRequest, v1.LeaderResponse](
+		leader: unary.NewClient(
+			(*v1.LeaderResponse)(nil),
 			httpClient,
 			baseURL+ElectionServiceLeaderProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Leader")),
@@ -123,57 +129,37 @@ func NewElectionServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // electionServiceClient implements ElectionServiceClient.
 type electionServiceClient struct {
-	campaign        *connect.Client[v1.CampaignRequest, v1.CampaignResponse]
-	awaitLeadership *connect.Client[v1.AwaitLeadershipRequest, v1.AwaitLeadershipResponse]
-	proclaim        *connect.Client[v1.ProclaimRequest, v1.ProclaimResponse]
-	resign          *connect.Client[v1.ResignRequest, v1.ResignResponse]
-	leader          *connect.Client[v1.LeaderRequest, v1.LeaderResponse]
+	campaign        *unary.Client
+	awaitLeadership *unary.Client
+	proclaim        *unary.Client
+	resign          *unary.Client
+	leader          *unary.Client
 	observe         *connect.Client[v1.ObserveRequest, v1.ObserveResponse]
 }
 
 // Campaign calls flotilla.v1.ElectionService.Campaign.
 func (c *electionServiceClient) Campaign(ctx context.Context, req *v1.CampaignRequest) (*v1.CampaignResponse, error) {
-	response, err := c.campaign.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CampaignResponse](ctx, c.campaign, req)
 }
 
 // AwaitLeadership calls flotilla.v1.ElectionService.AwaitLeadership.
 func (c *electionServiceClient) AwaitLeadership(ctx context.Context, req *v1.AwaitLeadershipRequest) (*v1.AwaitLeadershipResponse, error) {
-	response, err := c.awaitLeadership.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AwaitLeadershipResponse](ctx, c.awaitLeadership, req)
 }
 
 // Proclaim calls flotilla.v1.ElectionService.Proclaim.
 func (c *electionServiceClient) Proclaim(ctx context.Context, req *v1.ProclaimRequest) (*v1.ProclaimResponse, error) {
-	response, err := c.proclaim.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ProclaimResponse](ctx, c.proclaim, req)
 }
 
 // Resign calls flotilla.v1.ElectionService.Resign.
 func (c *electionServiceClient) Resign(ctx context.Context, req *v1.ResignRequest) (*v1.ResignResponse, error) {
-	response, err := c.resign.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ResignResponse](ctx, c.resign, req)
 }
 
 // Leader calls flotilla.v1.ElectionService.Leader.
 func (c *electionServiceClient) Leader(ctx context.Context, req *v1.LeaderRequest) (*v1.LeaderResponse, error) {
-	response, err := c.leader.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.LeaderResponse](ctx, c.leader, req)
 }
 
 // Observe calls flotilla.v1.ElectionService.Observe.

@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -104,32 +105,37 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 	baseURL = strings.TrimRight(baseURL, "/")
 	kVServiceMethods := v1.File_flotilla_v1_kv_proto.Services().ByName("KVService").Methods()
 	return &kVServiceClient{
-		get: connect.NewClient[v1.GetRequest, v1.GetResponse](
+		get: unary.NewClient(
+			(*v1.GetResponse)(nil),
 			httpClient,
 			baseURL+KVServiceGetProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Get")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		put: connect.NewClient[v1.PutRequest, v1.PutResponse](
+		put: unary.NewClient(
+			(*v1.PutResponse)(nil),
 			httpClient,
 			baseURL+KVServicePutProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Put")),
 			connect.WithClientOptions(opts...),
 		),
-		add: connect.NewClient[v1.AddRequest, v1.AddResponse](
+		add: unary.NewClient(
+			(*v1.AddResponse)(nil),
 			httpClient,
 			baseURL+KVServiceAddProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Add")),
 			connect.WithClientOptions(opts...),
 		),
-		delete: connect.NewClient[v1.DeleteRequest, v1.DeleteResponse](
+		delete: unary.NewClient(
+			(*v1.DeleteResponse)(nil),
 			httpClient,
 			baseURL+KVServiceDeleteProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Delete")),
 			connect.WithClientOptions(opts...),
 		),
-		_range: connect.NewClient[v1.RangeRequest, v1.RangeResponse](
+		_range: unary.NewClient(
+			(*v1.RangeResponse)(nil),
 			httpClient,
 			baseURL+KVServiceRangeProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Range")),
@@ -142,19 +148,22 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 			connect.WithSchema(kVServiceMethods.ByName("RangeStream")),
 			connect.WithClientOptions(opts...),
 		),
-		txn: connect.NewClient[v1.TxnRequest, v1.TxnResponse](
+		txn: unary.NewClient(
+			(*v1.TxnResponse)(nil),
 			httpClient,
 			baseURL+KVServiceTxnProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Txn")),
 			connect.WithClientOptions(opts...),
 		),
-		compact: connect.NewClient[v1.CompactRequest, v1.CompactResponse](
+		compact: unary.NewClient(
+			(*v1.CompactResponse)(nil),
 			httpClient,
 			baseURL+KVServiceCompactProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Compact")),
 			connect.WithClientOptions(opts...),
 		),
-		batch: connect.NewClient[v1.BatchRequest, v1.BatchResponse](
+		batch: unary.NewClient(
+			(*v1.BatchResponse)(nil),
 			httpClient,
 			baseURL+KVServiceBatchProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Batch")),
@@ -171,61 +180,41 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 
 // kVServiceClient implements KVServiceClient.
 type kVServiceClient struct {
-	get         *connect.Client[v1.GetRequest, v1.GetResponse]
-	put         *connect.Client[v1.PutRequest, v1.PutResponse]
-	add         *connect.Client[v1.AddRequest, v1.AddResponse]
-	delete      *connect.Client[v1.DeleteRequest, v1.DeleteResponse]
-	_range      *connect.Client[v1.RangeRequest, v1.RangeResponse]
+	get         *unary.Client
+	put         *unary.Client
+	add         *unary.Client
+	delete      *unary.Client
+	_range      *unary.Client
 	rangeStream *connect.Client[v1.RangeStreamRequest, v1.RangeStreamResponse]
-	txn         *connect.Client[v1.TxnRequest, v1.TxnResponse]
-	compact     *connect.Client[v1.CompactRequest, v1.CompactResponse]
-	batch       *connect.Client[v1.BatchRequest, v1.BatchResponse]
+	txn         *unary.Client
+	compact     *unary.Client
+	batch       *unary.Client
 	pipeline    *connect.Client[v1.PipelineRequest, v1.PipelineResponse]
 }
 
 // Get calls flotilla.v1.KVService.Get.
 func (c *kVServiceClient) Get(ctx context.Context, req *v1.GetRequest) (*v1.GetResponse, error) {
-	response, err := c.get.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetResponse](ctx, c.get, req)
 }
 
 // Put calls flotilla.v1.KVService.Put.
 func (c *kVServiceClient) Put(ctx context.Context, req *v1.PutRequest) (*v1.PutResponse, error) {
-	response, err := c.put.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PutResponse](ctx, c.put, req)
 }
 
 // Add calls flotilla.v1.KVService.Add.
 func (c *kVServiceClient) Add(ctx context.Context, req *v1.AddRequest) (*v1.AddResponse, error) {
-	response, err := c.add.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AddResponse](ctx, c.add, req)
 }
 
 // Delete calls flotilla.v1.KVService.Delete.
 func (c *kVServiceClient) Delete(ctx context.Context, req *v1.DeleteRequest) (*v1.DeleteResponse, error) {
-	response, err := c.delete.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteResponse](ctx, c.delete, req)
 }
 
 // Range calls flotilla.v1.KVService.Range.
 func (c *kVServiceClient) Range(ctx context.Context, req *v1.RangeRequest) (*v1.RangeResponse, error) {
-	response, err := c._range.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RangeResponse](ctx, c._range, req)
 }
 
 // RangeStream calls flotilla.v1.KVService.RangeStream.
@@ -235,29 +224,17 @@ func (c *kVServiceClient) RangeStream(ctx context.Context, req *v1.RangeStreamRe
 
 // Txn calls flotilla.v1.KVService.Txn.
 func (c *kVServiceClient) Txn(ctx context.Context, req *v1.TxnRequest) (*v1.TxnResponse, error) {
-	response, err := c.txn.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.TxnResponse](ctx, c.txn, req)
 }
 
 // Compact calls flotilla.v1.KVService.Compact.
 func (c *kVServiceClient) Compact(ctx context.Context, req *v1.CompactRequest) (*v1.CompactResponse, error) {
-	response, err := c.compact.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CompactResponse](ctx, c.compact, req)
 }
 
 // Batch calls flotilla.v1.KVService.Batch.
 func (c *kVServiceClient) Batch(ctx context.Context, req *v1.BatchRequest) (*v1.BatchResponse, error) {
-	response, err := c.batch.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.BatchResponse](ctx, c.batch, req)
 }
 
 // Pipeline calls flotilla.v1.KVService.Pipeline.

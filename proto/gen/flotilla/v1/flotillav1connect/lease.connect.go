@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -77,13 +78,15 @@ func NewLeaseServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 	baseURL = strings.TrimRight(baseURL, "/")
 	leaseServiceMethods := v1.File_flotilla_v1_lease_proto.Services().ByName("LeaseService").Methods()
 	return &leaseServiceClient{
-		grantLease: connect.NewClient[v1.GrantLeaseRequest, v1.GrantLeaseResponse](
+		grantLease: unary.NewClient(
+			(*v1.GrantLeaseResponse)(nil),
 			httpClient,
 			baseURL+LeaseServiceGrantLeaseProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("GrantLease")),
 			connect.WithClientOptions(opts...),
 		),
-		keepAlive: connect.NewClient[v1.KeepAliveRequest, v1.KeepAliveResponse](
+		keepAlive: unary.NewClient(
+			(*v1.KeepAliveResponse)(nil),
 			httpClient,
 			baseURL+LeaseServiceKeepAliveProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("KeepAlive")),
@@ -95,20 +98,23 @@ func NewLeaseServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(leaseServiceMethods.ByName("KeepAliveStream")),
 			connect.WithClientOptions(opts...),
 		),
-		revokeLease: connect.NewClient[v1.RevokeLeaseRequest, v1.RevokeLeaseResponse](
+		revokeLease: unary.NewClient(
+			(*v1.RevokeLeaseResponse)(nil),
 			httpClient,
 			baseURL+LeaseServiceRevokeLeaseProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("RevokeLease")),
 			connect.WithClientOptions(opts...),
 		),
-		getLease: connect.NewClient[v1.GetLeaseRequest, v1.GetLeaseResponse](
+		getLease: unary.NewClient(
+			(*v1.GetLeaseResponse)(nil),
 			httpClient,
 			baseURL+LeaseServiceGetLeaseProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("GetLease")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listLeases: connect.NewClient[v1.ListLeasesRequest, v1.ListLeasesResponse](
+		listLeases: unary.NewClient(
+			(*v1.ListLeasesResponse)(nil),
 			httpClient,
 			baseURL+LeaseServiceListLeasesProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("ListLeases")),
@@ -120,30 +126,22 @@ func NewLeaseServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // leaseServiceClient implements LeaseServiceClient.
 type leaseServiceClient struct {
-	grantLease      *connect.Client[v1.GrantLeaseRequest, v1.GrantLeaseResponse]
-	keepAlive       *connect.Client[v1.KeepAliveRequest, v1.KeepAliveResponse]
+	grantLease      *unary.Client
+	keepAlive       *unary.Client
 	keepAliveStream *connect.Client[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse]
-	revokeLease     *connect.Client[v1.RevokeLeaseRequest, v1.RevokeLeaseResponse]
-	getLease        *connect.Client[v1.GetLeaseRequest, v1.GetLeaseResponse]
-	listLeases      *connect.Client[v1.ListLeasesRequest, v1.ListLeasesResponse]
+	revokeLease     *unary.Client
+	getLease        *unary.Client
+	listLeases      *unary.Client
 }
 
 // GrantLease calls flotilla.v1.LeaseService.GrantLease.
 func (c *leaseServiceClient) GrantLease(ctx context.Context, req *v1.GrantLeaseRequest) (*v1.GrantLeaseResponse, error) {
-	response, err := c.grantLease.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GrantLeaseResponse](ctx, c.grantLease, req)
 }
 
 // KeepAlive calls flotilla.v1.LeaseService.KeepAlive.
 func (c *leaseServiceClient) KeepAlive(ctx context.Context, req *v1.KeepAliveRequest) (*v1.KeepAliveResponse, error) {
-	response, err := c.keepAlive.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.KeepAliveResponse](ctx, c.keepAlive, req)
 }
 
 // KeepAliveStream calls flotilla.v1.LeaseService.KeepAliveStream.
@@ -153,29 +151,17 @@ func (c *leaseServiceClient) KeepAliveStream(ctx context.Context) (*connect.Bidi
 
 // RevokeLease calls flotilla.v1.LeaseService.RevokeLease.
 func (c *leaseServiceClient) RevokeLease(ctx context.Context, req *v1.RevokeLeaseRequest) (*v1.RevokeLeaseResponse, error) {
-	response, err := c.revokeLease.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RevokeLeaseResponse](ctx, c.revokeLease, req)
 }
 
 // GetLease calls flotilla.v1.LeaseService.GetLease.
 func (c *leaseServiceClient) GetLease(ctx context.Context, req *v1.GetLeaseRequest) (*v1.GetLeaseResponse, error) {
-	response, err := c.getLease.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetLeaseResponse](ctx, c.getLease, req)
 }
 
 // ListLeases calls flotilla.v1.LeaseService.ListLeases.
 func (c *leaseServiceClient) ListLeases(ctx context.Context, req *v1.ListLeasesRequest) (*v1.ListLeasesResponse, error) {
-	response, err := c.listLeases.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListLeasesResponse](ctx, c.listLeases, req)
 }
 
 // LeaseServiceHandler is an implementation of the flotilla.v1.LeaseService service.

@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -80,40 +81,46 @@ func NewLockServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 	baseURL = strings.TrimRight(baseURL, "/")
 	lockServiceMethods := v1.File_flotilla_v1_lock_proto.Services().ByName("LockService").Methods()
 	return &lockServiceClient{
-		acquireLock: connect.NewClient[v1.AcquireLockRequest, v1.AcquireLockResponse](
+		acquireLock: unary.NewClient(
+			(*v1.AcquireLockResponse)(nil),
 			httpClient,
 			baseURL+LockServiceAcquireLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("AcquireLock")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitLock: connect.NewClient[v1.AwaitLockRequest, v1.AwaitLockResponse](
+		awaitLock: unary.NewClient(
+			(*v1.AwaitLockResponse)(nil),
 			httpClient,
 			baseURL+LockServiceAwaitLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("AwaitLock")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		releaseLock: connect.NewClient[v1.ReleaseLockRequest, v1.ReleaseLockResponse](
+		releaseLock: unary.NewClient(
+			(*v1.ReleaseLockResponse)(nil),
 			httpClient,
 			baseURL+LockServiceReleaseLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("ReleaseLock")),
 			connect.WithClientOptions(opts...),
 		),
-		getLock: connect.NewClient[v1.GetLockRequest, v1.GetLockResponse](
+		getLock: unary.NewClient(
+			(*v1.GetLockResponse)(nil),
 			httpClient,
 			baseURL+LockServiceGetLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("GetLock")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listLocks: connect.NewClient[v1.ListLocksRequest, v1.ListLocksResponse](
+		listLocks: unary.NewClient(
+			(*v1.ListLocksResponse)(nil),
 			httpClient,
 			baseURL+LockServiceListLocksProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("ListLocks")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		forceReleaseLock: connect.NewClient[v1.ForceReleaseLockRequest, v1.ForceReleaseLockResponse](
+		forceReleaseLock: unary.NewClient(
+			(*v1.ForceReleaseLockResponse)(nil),
 			httpClient,
 			baseURL+LockServiceForceReleaseLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("ForceReleaseLock")),
@@ -124,66 +131,42 @@ func NewLockServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 
 // lockServiceClient implements LockServiceClient.
 type lockServiceClient struct {
-	acquireLock      *connect.Client[v1.AcquireLockRequest, v1.AcquireLockResponse]
-	awaitLock        *connect.Client[v1.AwaitLockRequest, v1.AwaitLockResponse]
-	releaseLock      *connect.Client[v1.ReleaseLockRequest, v1.ReleaseLockResponse]
-	getLock          *connect.Client[v1.GetLockRequest, v1.GetLockResponse]
-	listLocks        *connect.Client[v1.ListLocksRequest, v1.ListLocksResponse]
-	forceReleaseLock *connect.Client[v1.ForceReleaseLockRequest, v1.ForceReleaseLockResponse]
+	acquireLock      *unary.Client
+	awaitLock        *unary.Client
+	releaseLock      *unary.Client
+	getLock          *unary.Client
+	listLocks        *unary.Client
+	forceReleaseLock *unary.Client
 }
 
 // AcquireLock calls flotilla.v1.LockService.AcquireLock.
 func (c *lockServiceClient) AcquireLock(ctx context.Context, req *v1.AcquireLockRequest) (*v1.AcquireLockResponse, error) {
-	response, err := c.acquireLock.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AcquireLockResponse](ctx, c.acquireLock, req)
 }
 
 // AwaitLock calls flotilla.v1.LockService.AwaitLock.
 func (c *lockServiceClient) AwaitLock(ctx context.Context, req *v1.AwaitLockRequest) (*v1.AwaitLockResponse, error) {
-	response, err := c.awaitLock.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AwaitLockResponse](ctx, c.awaitLock, req)
 }
 
 // ReleaseLock calls flotilla.v1.LockService.ReleaseLock.
 func (c *lockServiceClient) ReleaseLock(ctx context.Context, req *v1.ReleaseLockRequest) (*v1.ReleaseLockResponse, error) {
-	response, err := c.releaseLock.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ReleaseLockResponse](ctx, c.releaseLock, req)
 }
 
 // GetLock calls flotilla.v1.LockService.GetLock.
 func (c *lockServiceClient) GetLock(ctx context.Context, req *v1.GetLockRequest) (*v1.GetLockResponse, error) {
-	response, err := c.getLock.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetLockResponse](ctx, c.getLock, req)
 }
 
 // ListLocks calls flotilla.v1.LockService.ListLocks.
 func (c *lockServiceClient) ListLocks(ctx context.Context, req *v1.ListLocksRequest) (*v1.ListLocksResponse, error) {
-	response, err := c.listLocks.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListLocksResponse](ctx, c.listLocks, req)
 }
 
 // ForceReleaseLock calls flotilla.v1.LockService.ForceReleaseLock.
 func (c *lockServiceClient) ForceReleaseLock(ctx context.Context, req *v1.ForceReleaseLockRequest) (*v1.ForceReleaseLockResponse, error) {
-	response, err := c.forceReleaseLock.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ForceReleaseLockResponse](ctx, c.forceReleaseLock, req)
 }
 
 // LockServiceHandler is an implementation of the flotilla.v1.LockService service.

@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -135,108 +136,125 @@ func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 	baseURL = strings.TrimRight(baseURL, "/")
 	queueServiceMethods := v1.File_flotilla_v1_queue_proto.Services().ByName("QueueService").Methods()
 	return &queueServiceClient{
-		sendMessages: connect.NewClient[v1.SendMessagesRequest, v1.SendMessagesResponse](
+		sendMessages: unary.NewClient(
+			(*v1.SendMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceSendMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("SendMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		receiveMessages: connect.NewClient[v1.ReceiveMessagesRequest, v1.ReceiveMessagesResponse](
+		receiveMessages: unary.NewClient(
+			(*v1.ReceiveMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceReceiveMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ReceiveMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitMessages: connect.NewClient[v1.AwaitMessagesRequest, v1.AwaitMessagesResponse](
+		awaitMessages: unary.NewClient(
+			(*v1.AwaitMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceAwaitMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("AwaitMessages")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		ackMessages: connect.NewClient[v1.AckMessagesRequest, v1.AckMessagesResponse](
+		ackMessages: unary.NewClient(
+			(*v1.AckMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceAckMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("AckMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		nackMessages: connect.NewClient[v1.NackMessagesRequest, v1.NackMessagesResponse](
+		nackMessages: unary.NewClient(
+			(*v1.NackMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceNackMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("NackMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		extendMessages: connect.NewClient[v1.ExtendMessagesRequest, v1.ExtendMessagesResponse](
+		extendMessages: unary.NewClient(
+			(*v1.ExtendMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceExtendMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ExtendMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		setQueue: connect.NewClient[v1.SetQueueRequest, v1.SetQueueResponse](
+		setQueue: unary.NewClient(
+			(*v1.SetQueueResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceSetQueueProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("SetQueue")),
 			connect.WithClientOptions(opts...),
 		),
-		getQueue: connect.NewClient[v1.GetQueueRequest, v1.GetQueueResponse](
+		getQueue: unary.NewClient(
+			(*v1.GetQueueResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceGetQueueProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("GetQueue")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listQueues: connect.NewClient[v1.ListQueuesRequest, v1.ListQueuesResponse](
+		listQueues: unary.NewClient(
+			(*v1.ListQueuesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceListQueuesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ListQueues")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		peekMessages: connect.NewClient[v1.PeekMessagesRequest, v1.PeekMessagesResponse](
+		peekMessages: unary.NewClient(
+			(*v1.PeekMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServicePeekMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("PeekMessages")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		purgeQueue: connect.NewClient[v1.PurgeQueueRequest, v1.PurgeQueueResponse](
+		purgeQueue: unary.NewClient(
+			(*v1.PurgeQueueResponse)(nil),
 			httpClient,
 			baseURL+QueueServicePurgeQueueProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("PurgeQueue")),
 			connect.WithClientOptions(opts...),
 		),
-		redriveMessages: connect.NewClient[v1.RedriveMessagesRequest, v1.RedriveMessagesResponse](
+		redriveMessages: unary.NewClient(
+			(*v1.RedriveMessagesResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceRedriveMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("RedriveMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		resumeGroup: connect.NewClient[v1.ResumeGroupRequest, v1.ResumeGroupResponse](
+		resumeGroup: unary.NewClient(
+			(*v1.ResumeGroupResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceResumeGroupProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ResumeGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		getMessage: connect.NewClient[v1.GetMessageRequest, v1.GetMessageResponse](
+		getMessage: unary.NewClient(
+			(*v1.GetMessageResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceGetMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("GetMessage")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		cancelMessage: connect.NewClient[v1.CancelMessageRequest, v1.CancelMessageResponse](
+		cancelMessage: unary.NewClient(
+			(*v1.CancelMessageResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceCancelMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("CancelMessage")),
 			connect.WithClientOptions(opts...),
 		),
-		rescheduleMessage: connect.NewClient[v1.RescheduleMessageRequest, v1.RescheduleMessageResponse](
+		rescheduleMessage: unary.NewClient(
+			(*v1.RescheduleMessageResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceRescheduleMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("RescheduleMessage")),
 			connect.WithClientOptions(opts...),
 		),
-		redriveMessage: connect.NewClient[v1.RedriveMessageRequest, v1.RedriveMessageResponse](
+		redriveMessage: unary.NewClient(
+			(*v1.RedriveMessageResponse)(nil),
 			httpClient,
 			baseURL+QueueServiceRedriveMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("RedriveMessage")),
@@ -247,176 +265,108 @@ func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // queueServiceClient implements QueueServiceClient.
 type queueServiceClient struct {
-	sendMessages      *connect.Client[v1.SendMessagesRequest, v1.SendMessagesResponse]
-	receiveMessages   *connect.Client[v1.ReceiveMessagesRequest, v1.ReceiveMessagesResponse]
-	awaitMessages     *connect.Client[v1.AwaitMessagesRequest, v1.AwaitMessagesResponse]
-	ackMessages       *connect.Client[v1.AckMessagesRequest, v1.AckMessagesResponse]
-	nackMessages      *connect.Client[v1.NackMessagesRequest, v1.NackMessagesResponse]
-	extendMessages    *connect.Client[v1.ExtendMessagesRequest, v1.ExtendMessagesResponse]
-	setQueue          *connect.Client[v1.SetQueueRequest, v1.SetQueueResponse]
-	getQueue          *connect.Client[v1.GetQueueRequest, v1.GetQueueResponse]
-	listQueues        *connect.Client[v1.ListQueuesRequest, v1.ListQueuesResponse]
-	peekMessages      *connect.Client[v1.PeekMessagesRequest, v1.PeekMessagesResponse]
-	purgeQueue        *connect.Client[v1.PurgeQueueRequest, v1.PurgeQueueResponse]
-	redriveMessages   *connect.Client[v1.RedriveMessagesRequest, v1.RedriveMessagesResponse]
-	resumeGroup       *connect.Client[v1.ResumeGroupRequest, v1.ResumeGroupResponse]
-	getMessage        *connect.Client[v1.GetMessageRequest, v1.GetMessageResponse]
-	cancelMessage     *connect.Client[v1.CancelMessageRequest, v1.CancelMessageResponse]
-	rescheduleMessage *connect.Client[v1.RescheduleMessageRequest, v1.RescheduleMessageResponse]
-	redriveMessage    *connect.Client[v1.RedriveMessageRequest, v1.RedriveMessageResponse]
+	sendMessages      *unary.Client
+	receiveMessages   *unary.Client
+	awaitMessages     *unary.Client
+	ackMessages       *unary.Client
+	nackMessages      *unary.Client
+	extendMessages    *unary.Client
+	setQueue          *unary.Client
+	getQueue          *unary.Client
+	listQueues        *unary.Client
+	peekMessages      *unary.Client
+	purgeQueue        *unary.Client
+	redriveMessages   *unary.Client
+	resumeGroup       *unary.Client
+	getMessage        *unary.Client
+	cancelMessage     *unary.Client
+	rescheduleMessage *unary.Client
+	redriveMessage    *unary.Client
 }
 
 // SendMessages calls flotilla.v1.QueueService.SendMessages.
 func (c *queueServiceClient) SendMessages(ctx context.Context, req *v1.SendMessagesRequest) (*v1.SendMessagesResponse, error) {
-	response, err := c.sendMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SendMessagesResponse](ctx, c.sendMessages, req)
 }
 
 // ReceiveMessages calls flotilla.v1.QueueService.ReceiveMessages.
 func (c *queueServiceClient) ReceiveMessages(ctx context.Context, req *v1.ReceiveMessagesRequest) (*v1.ReceiveMessagesResponse, error) {
-	response, err := c.receiveMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ReceiveMessagesResponse](ctx, c.receiveMessages, req)
 }
 
 // AwaitMessages calls flotilla.v1.QueueService.AwaitMessages.
 func (c *queueServiceClient) AwaitMessages(ctx context.Context, req *v1.AwaitMessagesRequest) (*v1.AwaitMessagesResponse, error) {
-	response, err := c.awaitMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AwaitMessagesResponse](ctx, c.awaitMessages, req)
 }
 
 // AckMessages calls flotilla.v1.QueueService.AckMessages.
 func (c *queueServiceClient) AckMessages(ctx context.Context, req *v1.AckMessagesRequest) (*v1.AckMessagesResponse, error) {
-	response, err := c.ackMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AckMessagesResponse](ctx, c.ackMessages, req)
 }
 
 // NackMessages calls flotilla.v1.QueueService.NackMessages.
 func (c *queueServiceClient) NackMessages(ctx context.Context, req *v1.NackMessagesRequest) (*v1.NackMessagesResponse, error) {
-	response, err := c.nackMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.NackMessagesResponse](ctx, c.nackMessages, req)
 }
 
 // ExtendMessages calls flotilla.v1.QueueService.ExtendMessages.
 func (c *queueServiceClient) ExtendMessages(ctx context.Context, req *v1.ExtendMessagesRequest) (*v1.ExtendMessagesResponse, error) {
-	response, err := c.extendMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ExtendMessagesResponse](ctx, c.extendMessages, req)
 }
 
 // SetQueue calls flotilla.v1.QueueService.SetQueue.
 func (c *queueServiceClient) SetQueue(ctx context.Context, req *v1.SetQueueRequest) (*v1.SetQueueResponse, error) {
-	response, err := c.setQueue.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetQueueResponse](ctx, c.setQueue, req)
 }
 
 // GetQueue calls flotilla.v1.QueueService.GetQueue.
 func (c *queueServiceClient) GetQueue(ctx context.Context, req *v1.GetQueueRequest) (*v1.GetQueueResponse, error) {
-	response, err := c.getQueue.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetQueueResponse](ctx, c.getQueue, req)
 }
 
 // ListQueues calls flotilla.v1.QueueService.ListQueues.
 func (c *queueServiceClient) ListQueues(ctx context.Context, req *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error) {
-	response, err := c.listQueues.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListQueuesResponse](ctx, c.listQueues, req)
 }
 
 // PeekMessages calls flotilla.v1.QueueService.PeekMessages.
 func (c *queueServiceClient) PeekMessages(ctx context.Context, req *v1.PeekMessagesRequest) (*v1.PeekMessagesResponse, error) {
-	response, err := c.peekMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PeekMessagesResponse](ctx, c.peekMessages, req)
 }
 
 // PurgeQueue calls flotilla.v1.QueueService.PurgeQueue.
 func (c *queueServiceClient) PurgeQueue(ctx context.Context, req *v1.PurgeQueueRequest) (*v1.PurgeQueueResponse, error) {
-	response, err := c.purgeQueue.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PurgeQueueResponse](ctx, c.purgeQueue, req)
 }
 
 // RedriveMessages calls flotilla.v1.QueueService.RedriveMessages.
 func (c *queueServiceClient) RedriveMessages(ctx context.Context, req *v1.RedriveMessagesRequest) (*v1.RedriveMessagesResponse, error) {
-	response, err := c.redriveMessages.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RedriveMessagesResponse](ctx, c.redriveMessages, req)
 }
 
 // ResumeGroup calls flotilla.v1.QueueService.ResumeGroup.
 func (c *queueServiceClient) ResumeGroup(ctx context.Context, req *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error) {
-	response, err := c.resumeGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ResumeGroupResponse](ctx, c.resumeGroup, req)
 }
 
 // GetMessage calls flotilla.v1.QueueService.GetMessage.
 func (c *queueServiceClient) GetMessage(ctx context.Context, req *v1.GetMessageRequest) (*v1.GetMessageResponse, error) {
-	response, err := c.getMessage.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetMessageResponse](ctx, c.getMessage, req)
 }
 
 // CancelMessage calls flotilla.v1.QueueService.CancelMessage.
 func (c *queueServiceClient) CancelMessage(ctx context.Context, req *v1.CancelMessageRequest) (*v1.CancelMessageResponse, error) {
-	response, err := c.cancelMessage.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CancelMessageResponse](ctx, c.cancelMessage, req)
 }
 
 // RescheduleMessage calls flotilla.v1.QueueService.RescheduleMessage.
 func (c *queueServiceClient) RescheduleMessage(ctx context.Context, req *v1.RescheduleMessageRequest) (*v1.RescheduleMessageResponse, error) {
-	response, err := c.rescheduleMessage.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RescheduleMessageResponse](ctx, c.rescheduleMessage, req)
 }
 
 // RedriveMessage calls flotilla.v1.QueueService.RedriveMessage.
 func (c *queueServiceClient) RedriveMessage(ctx context.Context, req *v1.RedriveMessageRequest) (*v1.RedriveMessageResponse, error) {
-	response, err := c.redriveMessage.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RedriveMessageResponse](ctx, c.redriveMessage, req)
 }
 
 // QueueServiceHandler is an implementation of the flotilla.v1.QueueService service.

@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -92,32 +93,37 @@ func NewRegistryServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 	baseURL = strings.TrimRight(baseURL, "/")
 	registryServiceMethods := v1.File_flotilla_v1_registry_proto.Services().ByName("RegistryService").Methods()
 	return &registryServiceClient{
-		registerInstance: connect.NewClient[v1.RegisterInstanceRequest, v1.RegisterInstanceResponse](
+		registerInstance: unary.NewClient(
+			(*v1.RegisterInstanceResponse)(nil),
 			httpClient,
 			baseURL+RegistryServiceRegisterInstanceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("RegisterInstance")),
 			connect.WithClientOptions(opts...),
 		),
-		setHealth: connect.NewClient[v1.SetHealthRequest, v1.SetHealthResponse](
+		setHealth: unary.NewClient(
+			(*v1.SetHealthResponse)(nil),
 			httpClient,
 			baseURL+RegistryServiceSetHealthProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("SetHealth")),
 			connect.WithClientOptions(opts...),
 		),
-		deregisterInstance: connect.NewClient[v1.DeregisterInstanceRequest, v1.DeregisterInstanceResponse](
+		deregisterInstance: unary.NewClient(
+			(*v1.DeregisterInstanceResponse)(nil),
 			httpClient,
 			baseURL+RegistryServiceDeregisterInstanceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("DeregisterInstance")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitInstance: connect.NewClient[v1.AwaitInstanceRequest, v1.AwaitInstanceResponse](
+		awaitInstance: unary.NewClient(
+			(*v1.AwaitInstanceResponse)(nil),
 			httpClient,
 			baseURL+RegistryServiceAwaitInstanceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("AwaitInstance")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		resolveService: connect.NewClient[v1.ResolveServiceRequest, v1.ResolveServiceResponse](
+		resolveService: unary.NewClient(
+			(*v1.ResolveServiceResponse)(nil),
 			httpClient,
 			baseURL+RegistryServiceResolveServiceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("ResolveService")),
@@ -130,14 +136,16 @@ func NewRegistryServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(registryServiceMethods.ByName("ObserveService")),
 			connect.WithClientOptions(opts...),
 		),
-		listServices: connect.NewClient[v1.ListServicesRequest, v1.ListServicesResponse](
+		listServices: unary.NewClient(
+			(*v1.ListServicesResponse)(nil),
 			httpClient,
 			baseURL+RegistryServiceListServicesProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("ListServices")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		setService: connect.NewClient[v1.SetServiceRequest, v1.SetServiceResponse](
+		setService: unary.NewClient(
+			(*v1.SetServiceResponse)(nil),
 			httpClient,
 			baseURL+RegistryServiceSetServiceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("SetService")),
@@ -148,59 +156,39 @@ func NewRegistryServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // registryServiceClient implements RegistryServiceClient.
 type registryServiceClient struct {
-	registerInstance   *connect.Client[v1.RegisterInstanceRequest, v1.RegisterInstanceResponse]
-	setHealth          *connect.Client[v1.SetHealthRequest, v1.SetHealthResponse]
-	deregisterInstance *connect.Client[v1.DeregisterInstanceRequest, v1.DeregisterInstanceResponse]
-	awaitInstance      *connect.Client[v1.AwaitInstanceRequest, v1.AwaitInstanceResponse]
-	resolveService     *connect.Client[v1.ResolveServiceRequest, v1.ResolveServiceResponse]
+	registerInstance   *unary.Client
+	setHealth          *unary.Client
+	deregisterInstance *unary.Client
+	awaitInstance      *unary.Client
+	resolveService     *unary.Client
 	observeService     *connect.Client[v1.ObserveServiceRequest, v1.ObserveServiceResponse]
-	listServices       *connect.Client[v1.ListServicesRequest, v1.ListServicesResponse]
-	setService         *connect.Client[v1.SetServiceRequest, v1.SetServiceResponse]
+	listServices       *unary.Client
+	setService         *unary.Client
 }
 
 // RegisterInstance calls flotilla.v1.RegistryService.RegisterInstance.
 func (c *registryServiceClient) RegisterInstance(ctx context.Context, req *v1.RegisterInstanceRequest) (*v1.RegisterInstanceResponse, error) {
-	response, err := c.registerInstance.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RegisterInstanceResponse](ctx, c.registerInstance, req)
 }
 
 // SetHealth calls flotilla.v1.RegistryService.SetHealth.
 func (c *registryServiceClient) SetHealth(ctx context.Context, req *v1.SetHealthRequest) (*v1.SetHealthResponse, error) {
-	response, err := c.setHealth.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetHealthResponse](ctx, c.setHealth, req)
 }
 
 // DeregisterInstance calls flotilla.v1.RegistryService.DeregisterInstance.
 func (c *registryServiceClient) DeregisterInstance(ctx context.Context, req *v1.DeregisterInstanceRequest) (*v1.DeregisterInstanceResponse, error) {
-	response, err := c.deregisterInstance.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeregisterInstanceResponse](ctx, c.deregisterInstance, req)
 }
 
 // AwaitInstance calls flotilla.v1.RegistryService.AwaitInstance.
 func (c *registryServiceClient) AwaitInstance(ctx context.Context, req *v1.AwaitInstanceRequest) (*v1.AwaitInstanceResponse, error) {
-	response, err := c.awaitInstance.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AwaitInstanceResponse](ctx, c.awaitInstance, req)
 }
 
 // ResolveService calls flotilla.v1.RegistryService.ResolveService.
 func (c *registryServiceClient) ResolveService(ctx context.Context, req *v1.ResolveServiceRequest) (*v1.ResolveServiceResponse, error) {
-	response, err := c.resolveService.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ResolveServiceResponse](ctx, c.resolveService, req)
 }
 
 // ObserveService calls flotilla.v1.RegistryService.ObserveService.
@@ -210,20 +198,12 @@ func (c *registryServiceClient) ObserveService(ctx context.Context, req *v1.Obse
 
 // ListServices calls flotilla.v1.RegistryService.ListServices.
 func (c *registryServiceClient) ListServices(ctx context.Context, req *v1.ListServicesRequest) (*v1.ListServicesResponse, error) {
-	response, err := c.listServices.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListServicesResponse](ctx, c.listServices, req)
 }
 
 // SetService calls flotilla.v1.RegistryService.SetService.
 func (c *registryServiceClient) SetService(ctx context.Context, req *v1.SetServiceRequest) (*v1.SetServiceResponse, error) {
-	response, err := c.setService.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetServiceResponse](ctx, c.setService, req)
 }
 
 // RegistryServiceHandler is an implementation of the flotilla.v1.RegistryService service.

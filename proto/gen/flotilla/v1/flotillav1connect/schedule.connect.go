@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -88,46 +89,53 @@ func NewScheduleServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 	baseURL = strings.TrimRight(baseURL, "/")
 	scheduleServiceMethods := v1.File_flotilla_v1_schedule_proto.Services().ByName("ScheduleService").Methods()
 	return &scheduleServiceClient{
-		putSchedule: connect.NewClient[v1.PutScheduleRequest, v1.PutScheduleResponse](
+		putSchedule: unary.NewClient(
+			(*v1.PutScheduleResponse)(nil),
 			httpClient,
 			baseURL+ScheduleServicePutScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("PutSchedule")),
 			connect.WithClientOptions(opts...),
 		),
-		getSchedule: connect.NewClient[v1.GetScheduleRequest, v1.GetScheduleResponse](
+		getSchedule: unary.NewClient(
+			(*v1.GetScheduleResponse)(nil),
 			httpClient,
 			baseURL+ScheduleServiceGetScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("GetSchedule")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listSchedules: connect.NewClient[v1.ListSchedulesRequest, v1.ListSchedulesResponse](
+		listSchedules: unary.NewClient(
+			(*v1.ListSchedulesResponse)(nil),
 			httpClient,
 			baseURL+ScheduleServiceListSchedulesProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("ListSchedules")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listRuns: connect.NewClient[v1.ListRunsRequest, v1.ListRunsResponse](
+		listRuns: unary.NewClient(
+			(*v1.ListRunsResponse)(nil),
 			httpClient,
 			baseURL+ScheduleServiceListRunsProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("ListRuns")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		pauseSchedule: connect.NewClient[v1.PauseScheduleRequest, v1.PauseScheduleResponse](
+		pauseSchedule: unary.NewClient(
+			(*v1.PauseScheduleResponse)(nil),
 			httpClient,
 			baseURL+ScheduleServicePauseScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("PauseSchedule")),
 			connect.WithClientOptions(opts...),
 		),
-		runSchedule: connect.NewClient[v1.RunScheduleRequest, v1.RunScheduleResponse](
+		runSchedule: unary.NewClient(
+			(*v1.RunScheduleResponse)(nil),
 			httpClient,
 			baseURL+ScheduleServiceRunScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("RunSchedule")),
 			connect.WithClientOptions(opts...),
 		),
-		deleteSchedule: connect.NewClient[v1.DeleteScheduleRequest, v1.DeleteScheduleResponse](
+		deleteSchedule: unary.NewClient(
+			(*v1.DeleteScheduleResponse)(nil),
 			httpClient,
 			baseURL+ScheduleServiceDeleteScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("DeleteSchedule")),
@@ -138,76 +146,48 @@ func NewScheduleServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // scheduleServiceClient implements ScheduleServiceClient.
 type scheduleServiceClient struct {
-	putSchedule    *connect.Client[v1.PutScheduleRequest, v1.PutScheduleResponse]
-	getSchedule    *connect.Client[v1.GetScheduleRequest, v1.GetScheduleResponse]
-	listSchedules  *connect.Client[v1.ListSchedulesRequest, v1.ListSchedulesResponse]
-	listRuns       *connect.Client[v1.ListRunsRequest, v1.ListRunsResponse]
-	pauseSchedule  *connect.Client[v1.PauseScheduleRequest, v1.PauseScheduleResponse]
-	runSchedule    *connect.Client[v1.RunScheduleRequest, v1.RunScheduleResponse]
-	deleteSchedule *connect.Client[v1.DeleteScheduleRequest, v1.DeleteScheduleResponse]
+	putSchedule    *unary.Client
+	getSchedule    *unary.Client
+	listSchedules  *unary.Client
+	listRuns       *unary.Client
+	pauseSchedule  *unary.Client
+	runSchedule    *unary.Client
+	deleteSchedule *unary.Client
 }
 
 // PutSchedule calls flotilla.v1.ScheduleService.PutSchedule.
 func (c *scheduleServiceClient) PutSchedule(ctx context.Context, req *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error) {
-	response, err := c.putSchedule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PutScheduleResponse](ctx, c.putSchedule, req)
 }
 
 // GetSchedule calls flotilla.v1.ScheduleService.GetSchedule.
 func (c *scheduleServiceClient) GetSchedule(ctx context.Context, req *v1.GetScheduleRequest) (*v1.GetScheduleResponse, error) {
-	response, err := c.getSchedule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetScheduleResponse](ctx, c.getSchedule, req)
 }
 
 // ListSchedules calls flotilla.v1.ScheduleService.ListSchedules.
 func (c *scheduleServiceClient) ListSchedules(ctx context.Context, req *v1.ListSchedulesRequest) (*v1.ListSchedulesResponse, error) {
-	response, err := c.listSchedules.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListSchedulesResponse](ctx, c.listSchedules, req)
 }
 
 // ListRuns calls flotilla.v1.ScheduleService.ListRuns.
 func (c *scheduleServiceClient) ListRuns(ctx context.Context, req *v1.ListRunsRequest) (*v1.ListRunsResponse, error) {
-	response, err := c.listRuns.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListRunsResponse](ctx, c.listRuns, req)
 }
 
 // PauseSchedule calls flotilla.v1.ScheduleService.PauseSchedule.
 func (c *scheduleServiceClient) PauseSchedule(ctx context.Context, req *v1.PauseScheduleRequest) (*v1.PauseScheduleResponse, error) {
-	response, err := c.pauseSchedule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PauseScheduleResponse](ctx, c.pauseSchedule, req)
 }
 
 // RunSchedule calls flotilla.v1.ScheduleService.RunSchedule.
 func (c *scheduleServiceClient) RunSchedule(ctx context.Context, req *v1.RunScheduleRequest) (*v1.RunScheduleResponse, error) {
-	response, err := c.runSchedule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RunScheduleResponse](ctx, c.runSchedule, req)
 }
 
 // DeleteSchedule calls flotilla.v1.ScheduleService.DeleteSchedule.
 func (c *scheduleServiceClient) DeleteSchedule(ctx context.Context, req *v1.DeleteScheduleRequest) (*v1.DeleteScheduleResponse, error) {
-	response, err := c.deleteSchedule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteScheduleResponse](ctx, c.deleteSchedule, req)
 }
 
 // ScheduleServiceHandler is an implementation of the flotilla.v1.ScheduleService service.

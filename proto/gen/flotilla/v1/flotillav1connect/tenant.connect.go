@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -124,90 +125,104 @@ func NewTenantServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 	baseURL = strings.TrimRight(baseURL, "/")
 	tenantServiceMethods := v1.File_flotilla_v1_tenant_proto.Services().ByName("TenantService").Methods()
 	return &tenantServiceClient{
-		getLimits: connect.NewClient[v1.GetLimitsRequest, v1.GetLimitsResponse](
+		getLimits: unary.NewClient(
+			(*v1.GetLimitsResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceGetLimitsProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("GetLimits")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		getUsage: connect.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
+		getUsage: unary.NewClient(
+			(*v1.GetUsageResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceGetUsageProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("GetUsage")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		createNamespaces: connect.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
+		createNamespaces: unary.NewClient(
+			(*v1.CreateNamespacesResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceCreateNamespacesProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("CreateNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		listNamespaces: connect.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
+		listNamespaces: unary.NewClient(
+			(*v1.ListNamespacesResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceListNamespacesProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListNamespaces")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteNamespaces: connect.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
+		deleteNamespaces: unary.NewClient(
+			(*v1.DeleteNamespacesResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceDeleteNamespacesProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("DeleteNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		createAPIKey: connect.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
+		createAPIKey: unary.NewClient(
+			(*v1.CreateAPIKeyResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceCreateAPIKeyProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("CreateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		listAPIKeys: connect.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
+		listAPIKeys: unary.NewClient(
+			(*v1.ListAPIKeysResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceListAPIKeysProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListAPIKeys")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		rotateAPIKey: connect.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
+		rotateAPIKey: unary.NewClient(
+			(*v1.RotateAPIKeyResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceRotateAPIKeyProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("RotateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		revokeAPIKey: connect.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
+		revokeAPIKey: unary.NewClient(
+			(*v1.RevokeAPIKeyResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceRevokeAPIKeyProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("RevokeAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		setIssuer: connect.NewClient[v1.SetIssuerRequest, v1.SetIssuerResponse](
+		setIssuer: unary.NewClient(
+			(*v1.SetIssuerResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceSetIssuerProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("SetIssuer")),
 			connect.WithClientOptions(opts...),
 		),
-		listIssuers: connect.NewClient[v1.ListIssuersRequest, v1.ListIssuersResponse](
+		listIssuers: unary.NewClient(
+			(*v1.ListIssuersResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceListIssuersProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListIssuers")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteIssuer: connect.NewClient[v1.DeleteIssuerRequest, v1.DeleteIssuerResponse](
+		deleteIssuer: unary.NewClient(
+			(*v1.DeleteIssuerResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceDeleteIssuerProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("DeleteIssuer")),
 			connect.WithClientOptions(opts...),
 		),
-		setOrigins: connect.NewClient[v1.SetOriginsRequest, v1.SetOriginsResponse](
+		setOrigins: unary.NewClient(
+			(*v1.SetOriginsResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceSetOriginsProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("SetOrigins")),
 			connect.WithClientOptions(opts...),
 		),
-		listOrigins: connect.NewClient[v1.ListOriginsRequest, v1.ListOriginsResponse](
+		listOrigins: unary.NewClient(
+			(*v1.ListOriginsResponse)(nil),
 			httpClient,
 			baseURL+TenantServiceListOriginsProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListOrigins")),
@@ -219,146 +234,90 @@ func NewTenantServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // tenantServiceClient implements TenantServiceClient.
 type tenantServiceClient struct {
-	getLimits        *connect.Client[v1.GetLimitsRequest, v1.GetLimitsResponse]
-	getUsage         *connect.Client[v1.GetUsageRequest, v1.GetUsageResponse]
-	createNamespaces *connect.Client[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse]
-	listNamespaces   *connect.Client[v1.ListNamespacesRequest, v1.ListNamespacesResponse]
-	deleteNamespaces *connect.Client[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse]
-	createAPIKey     *connect.Client[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse]
-	listAPIKeys      *connect.Client[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse]
-	rotateAPIKey     *connect.Client[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse]
-	revokeAPIKey     *connect.Client[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse]
-	setIssuer        *connect.Client[v1.SetIssuerRequest, v1.SetIssuerResponse]
-	listIssuers      *connect.Client[v1.ListIssuersRequest, v1.ListIssuersResponse]
-	deleteIssuer     *connect.Client[v1.DeleteIssuerRequest, v1.DeleteIssuerResponse]
-	setOrigins       *connect.Client[v1.SetOriginsRequest, v1.SetOriginsResponse]
-	listOrigins      *connect.Client[v1.ListOriginsRequest, v1.ListOriginsResponse]
+	getLimits        *unary.Client
+	getUsage         *unary.Client
+	createNamespaces *unary.Client
+	listNamespaces   *unary.Client
+	deleteNamespaces *unary.Client
+	createAPIKey     *unary.Client
+	listAPIKeys      *unary.Client
+	rotateAPIKey     *unary.Client
+	revokeAPIKey     *unary.Client
+	setIssuer        *unary.Client
+	listIssuers      *unary.Client
+	deleteIssuer     *unary.Client
+	setOrigins       *unary.Client
+	listOrigins      *unary.Client
 }
 
 // GetLimits calls flotilla.v1.TenantService.GetLimits.
 func (c *tenantServiceClient) GetLimits(ctx context.Context, req *v1.GetLimitsRequest) (*v1.GetLimitsResponse, error) {
-	response, err := c.getLimits.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetLimitsResponse](ctx, c.getLimits, req)
 }
 
 // GetUsage calls flotilla.v1.TenantService.GetUsage.
 func (c *tenantServiceClient) GetUsage(ctx context.Context, req *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
-	response, err := c.getUsage.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetUsageResponse](ctx, c.getUsage, req)
 }
 
 // CreateNamespaces calls flotilla.v1.TenantService.CreateNamespaces.
 func (c *tenantServiceClient) CreateNamespaces(ctx context.Context, req *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error) {
-	response, err := c.createNamespaces.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CreateNamespacesResponse](ctx, c.createNamespaces, req)
 }
 
 // ListNamespaces calls flotilla.v1.TenantService.ListNamespaces.
 func (c *tenantServiceClient) ListNamespaces(ctx context.Context, req *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error) {
-	response, err := c.listNamespaces.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListNamespacesResponse](ctx, c.listNamespaces, req)
 }
 
 // DeleteNamespaces calls flotilla.v1.TenantService.DeleteNamespaces.
 func (c *tenantServiceClient) DeleteNamespaces(ctx context.Context, req *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error) {
-	response, err := c.deleteNamespaces.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteNamespacesResponse](ctx, c.deleteNamespaces, req)
 }
 
 // CreateAPIKey calls flotilla.v1.TenantService.CreateAPIKey.
 func (c *tenantServiceClient) CreateAPIKey(ctx context.Context, req *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error) {
-	response, err := c.createAPIKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CreateAPIKeyResponse](ctx, c.createAPIKey, req)
 }
 
 // ListAPIKeys calls flotilla.v1.TenantService.ListAPIKeys.
 func (c *tenantServiceClient) ListAPIKeys(ctx context.Context, req *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error) {
-	response, err := c.listAPIKeys.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListAPIKeysResponse](ctx, c.listAPIKeys, req)
 }
 
 // RotateAPIKey calls flotilla.v1.TenantService.RotateAPIKey.
 func (c *tenantServiceClient) RotateAPIKey(ctx context.Context, req *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error) {
-	response, err := c.rotateAPIKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RotateAPIKeyResponse](ctx, c.rotateAPIKey, req)
 }
 
 // RevokeAPIKey calls flotilla.v1.TenantService.RevokeAPIKey.
 func (c *tenantServiceClient) RevokeAPIKey(ctx context.Context, req *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error) {
-	response, err := c.revokeAPIKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RevokeAPIKeyResponse](ctx, c.revokeAPIKey, req)
 }
 
 // SetIssuer calls flotilla.v1.TenantService.SetIssuer.
 func (c *tenantServiceClient) SetIssuer(ctx context.Context, req *v1.SetIssuerRequest) (*v1.SetIssuerResponse, error) {
-	response, err := c.setIssuer.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetIssuerResponse](ctx, c.setIssuer, req)
 }
 
 // ListIssuers calls flotilla.v1.TenantService.ListIssuers.
 func (c *tenantServiceClient) ListIssuers(ctx context.Context, req *v1.ListIssuersRequest) (*v1.ListIssuersResponse, error) {
-	response, err := c.listIssuers.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListIssuersResponse](ctx, c.listIssuers, req)
 }
 
 // DeleteIssuer calls flotilla.v1.TenantService.DeleteIssuer.
 func (c *tenantServiceClient) DeleteIssuer(ctx context.Context, req *v1.DeleteIssuerRequest) (*v1.DeleteIssuerResponse, error) {
-	response, err := c.deleteIssuer.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteIssuerResponse](ctx, c.deleteIssuer, req)
 }
 
 // SetOrigins calls flotilla.v1.TenantService.SetOrigins.
 func (c *tenantServiceClient) SetOrigins(ctx context.Context, req *v1.SetOriginsRequest) (*v1.SetOriginsResponse, error) {
-	response, err := c.setOrigins.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetOriginsResponse](ctx, c.setOrigins, req)
 }
 
 // ListOrigins calls flotilla.v1.TenantService.ListOrigins.
 func (c *tenantServiceClient) ListOrigins(ctx context.Context, req *v1.ListOriginsRequest) (*v1.ListOriginsResponse, error) {
-	response, err := c.listOrigins.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListOriginsResponse](ctx, c.listOrigins, req)
 }
 
 // TenantServiceHandler is an implementation of the flotilla.v1.TenantService service.

@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -101,19 +102,22 @@ func NewWorkGroupServiceClient(httpClient connect.HTTPClient, baseURL string, op
 	baseURL = strings.TrimRight(baseURL, "/")
 	workGroupServiceMethods := v1.File_flotilla_v1_workgroup_proto.Services().ByName("WorkGroupService").Methods()
 	return &workGroupServiceClient{
-		setWorkGroup: connect.NewClient[v1.SetWorkGroupRequest, v1.SetWorkGroupResponse](
+		setWorkGroup: unary.NewClient(
+			(*v1.SetWorkGroupResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceSetWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("SetWorkGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		joinWorkGroup: connect.NewClient[v1.JoinWorkGroupRequest, v1.JoinWorkGroupResponse](
+		joinWorkGroup: unary.NewClient(
+			(*v1.JoinWorkGroupResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceJoinWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("JoinWorkGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitAssignment: connect.NewClient[v1.AwaitAssignmentRequest, v1.AwaitAssignmentResponse](
+		awaitAssignment: unary.NewClient(
+			(*v1.AwaitAssignmentResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceAwaitAssignmentProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("AwaitAssignment")),
@@ -126,39 +130,45 @@ func NewWorkGroupServiceClient(httpClient connect.HTTPClient, baseURL string, op
 			connect.WithSchema(workGroupServiceMethods.ByName("ObserveAssignment")),
 			connect.WithClientOptions(opts...),
 		),
-		releasePartitions: connect.NewClient[v1.ReleasePartitionsRequest, v1.ReleasePartitionsResponse](
+		releasePartitions: unary.NewClient(
+			(*v1.ReleasePartitionsResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceReleasePartitionsProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("ReleasePartitions")),
 			connect.WithClientOptions(opts...),
 		),
-		reportProgress: connect.NewClient[v1.ReportProgressRequest, v1.ReportProgressResponse](
+		reportProgress: unary.NewClient(
+			(*v1.ReportProgressResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceReportProgressProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("ReportProgress")),
 			connect.WithClientOptions(opts...),
 		),
-		leaveWorkGroup: connect.NewClient[v1.LeaveWorkGroupRequest, v1.LeaveWorkGroupResponse](
+		leaveWorkGroup: unary.NewClient(
+			(*v1.LeaveWorkGroupResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceLeaveWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("LeaveWorkGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		getWorkGroup: connect.NewClient[v1.GetWorkGroupRequest, v1.GetWorkGroupResponse](
+		getWorkGroup: unary.NewClient(
+			(*v1.GetWorkGroupResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceGetWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("GetWorkGroup")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listWorkGroups: connect.NewClient[v1.ListWorkGroupsRequest, v1.ListWorkGroupsResponse](
+		listWorkGroups: unary.NewClient(
+			(*v1.ListWorkGroupsResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceListWorkGroupsProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("ListWorkGroups")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteWorkGroup: connect.NewClient[v1.DeleteWorkGroupRequest, v1.DeleteWorkGroupResponse](
+		deleteWorkGroup: unary.NewClient(
+			(*v1.DeleteWorkGroupResponse)(nil),
 			httpClient,
 			baseURL+WorkGroupServiceDeleteWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("DeleteWorkGroup")),
@@ -169,43 +179,31 @@ func NewWorkGroupServiceClient(httpClient connect.HTTPClient, baseURL string, op
 
 // workGroupServiceClient implements WorkGroupServiceClient.
 type workGroupServiceClient struct {
-	setWorkGroup      *connect.Client[v1.SetWorkGroupRequest, v1.SetWorkGroupResponse]
-	joinWorkGroup     *connect.Client[v1.JoinWorkGroupRequest, v1.JoinWorkGroupResponse]
-	awaitAssignment   *connect.Client[v1.AwaitAssignmentRequest, v1.AwaitAssignmentResponse]
+	setWorkGroup      *unary.Client
+	joinWorkGroup     *unary.Client
+	awaitAssignment   *unary.Client
 	observeAssignment *connect.Client[v1.ObserveAssignmentRequest, v1.ObserveAssignmentResponse]
-	releasePartitions *connect.Client[v1.ReleasePartitionsRequest, v1.ReleasePartitionsResponse]
-	reportProgress    *connect.Client[v1.ReportProgressRequest, v1.ReportProgressResponse]
-	leaveWorkGroup    *connect.Client[v1.LeaveWorkGroupRequest, v1.LeaveWorkGroupResponse]
-	getWorkGroup      *connect.Client[v1.GetWorkGroupRequest, v1.GetWorkGroupResponse]
-	listWorkGroups    *connect.Client[v1.ListWorkGroupsRequest, v1.ListWorkGroupsResponse]
-	deleteWorkGroup   *connect.Client[v1.DeleteWorkGroupRequest, v1.DeleteWorkGroupResponse]
+	releasePartitions *unary.Client
+	reportProgress    *unary.Client
+	leaveWorkGroup    *unary.Client
+	getWorkGroup      *unary.Client
+	listWorkGroups    *unary.Client
+	deleteWorkGroup   *unary.Client
 }
 
 // SetWorkGroup calls flotilla.v1.WorkGroupService.SetWorkGroup.
 func (c *workGroupServiceClient) SetWorkGroup(ctx context.Context, req *v1.SetWorkGroupRequest) (*v1.SetWorkGroupResponse, error) {
-	response, err := c.setWorkGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetWorkGroupResponse](ctx, c.setWorkGroup, req)
 }
 
 // JoinWorkGroup calls flotilla.v1.WorkGroupService.JoinWorkGroup.
 func (c *workGroupServiceClient) JoinWorkGroup(ctx context.Context, req *v1.JoinWorkGroupRequest) (*v1.JoinWorkGroupResponse, error) {
-	response, err := c.joinWorkGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.JoinWorkGroupResponse](ctx, c.joinWorkGroup, req)
 }
 
 // AwaitAssignment calls flotilla.v1.WorkGroupService.AwaitAssignment.
 func (c *workGroupServiceClient) AwaitAssignment(ctx context.Context, req *v1.AwaitAssignmentRequest) (*v1.AwaitAssignmentResponse, error) {
-	response, err := c.awaitAssignment.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AwaitAssignmentResponse](ctx, c.awaitAssignment, req)
 }
 
 // ObserveAssignment calls flotilla.v1.WorkGroupService.ObserveAssignment.
@@ -215,56 +213,32 @@ func (c *workGroupServiceClient) ObserveAssignment(ctx context.Context, req *v1.
 
 // ReleasePartitions calls flotilla.v1.WorkGroupService.ReleasePartitions.
 func (c *workGroupServiceClient) ReleasePartitions(ctx context.Context, req *v1.ReleasePartitionsRequest) (*v1.ReleasePartitionsResponse, error) {
-	response, err := c.releasePartitions.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ReleasePartitionsResponse](ctx, c.releasePartitions, req)
 }
 
 // ReportProgress calls flotilla.v1.WorkGroupService.ReportProgress.
 func (c *workGroupServiceClient) ReportProgress(ctx context.Context, req *v1.ReportProgressRequest) (*v1.ReportProgressResponse, error) {
-	response, err := c.reportProgress.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ReportProgressResponse](ctx, c.reportProgress, req)
 }
 
 // LeaveWorkGroup calls flotilla.v1.WorkGroupService.LeaveWorkGroup.
 func (c *workGroupServiceClient) LeaveWorkGroup(ctx context.Context, req *v1.LeaveWorkGroupRequest) (*v1.LeaveWorkGroupResponse, error) {
-	response, err := c.leaveWorkGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.LeaveWorkGroupResponse](ctx, c.leaveWorkGroup, req)
 }
 
 // GetWorkGroup calls flotilla.v1.WorkGroupService.GetWorkGroup.
 func (c *workGroupServiceClient) GetWorkGroup(ctx context.Context, req *v1.GetWorkGroupRequest) (*v1.GetWorkGroupResponse, error) {
-	response, err := c.getWorkGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetWorkGroupResponse](ctx, c.getWorkGroup, req)
 }
 
 // ListWorkGroups calls flotilla.v1.WorkGroupService.ListWorkGroups.
 func (c *workGroupServiceClient) ListWorkGroups(ctx context.Context, req *v1.ListWorkGroupsRequest) (*v1.ListWorkGroupsResponse, error) {
-	response, err := c.listWorkGroups.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListWorkGroupsResponse](ctx, c.listWorkGroups, req)
 }
 
 // DeleteWorkGroup calls flotilla.v1.WorkGroupService.DeleteWorkGroup.
 func (c *workGroupServiceClient) DeleteWorkGroup(ctx context.Context, req *v1.DeleteWorkGroupRequest) (*v1.DeleteWorkGroupResponse, error) {
-	response, err := c.deleteWorkGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteWorkGroupResponse](ctx, c.deleteWorkGroup, req)
 }
 
 // WorkGroupServiceHandler is an implementation of the flotilla.v1.WorkGroupService service.

@@ -9,6 +9,7 @@ import (
 	context "context"
 	errors "errors"
 	v1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	unary "github.com/flotillakv/flotilla/proto/unary"
 	http "net/http"
 	strings "strings"
 )
@@ -327,325 +328,377 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 	baseURL = strings.TrimRight(baseURL, "/")
 	adminServiceMethods := v1.File_flotilla_admin_v1_admin_proto.Services().ByName("AdminService").Methods()
 	return &adminServiceClient{
-		createTenants: connect.NewClient[v1.CreateTenantsRequest, v1.CreateTenantsResponse](
+		createTenants: unary.NewClient(
+			(*v1.CreateTenantsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceCreateTenantsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateTenants")),
 			connect.WithClientOptions(opts...),
 		),
-		listTenants: connect.NewClient[v1.ListTenantsRequest, v1.ListTenantsResponse](
+		listTenants: unary.NewClient(
+			(*v1.ListTenantsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceListTenantsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListTenants")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		getTenant: connect.NewClient[v1.GetTenantRequest, v1.GetTenantResponse](
+		getTenant: unary.NewClient(
+			(*v1.GetTenantResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceGetTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("GetTenant")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		setTenantLimits: connect.NewClient[v1.SetTenantLimitsRequest, v1.SetTenantLimitsResponse](
+		setTenantLimits: unary.NewClient(
+			(*v1.SetTenantLimitsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceSetTenantLimitsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SetTenantLimits")),
 			connect.WithClientOptions(opts...),
 		),
-		suspendTenant: connect.NewClient[v1.SuspendTenantRequest, v1.SuspendTenantResponse](
+		suspendTenant: unary.NewClient(
+			(*v1.SuspendTenantResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceSuspendTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SuspendTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		resumeTenant: connect.NewClient[v1.ResumeTenantRequest, v1.ResumeTenantResponse](
+		resumeTenant: unary.NewClient(
+			(*v1.ResumeTenantResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceResumeTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ResumeTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		deleteTenant: connect.NewClient[v1.DeleteTenantRequest, v1.DeleteTenantResponse](
+		deleteTenant: unary.NewClient(
+			(*v1.DeleteTenantResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceDeleteTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		createNamespaces: connect.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
+		createNamespaces: unary.NewClient(
+			(*v1.CreateNamespacesResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceCreateNamespacesProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		listNamespaces: connect.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
+		listNamespaces: unary.NewClient(
+			(*v1.ListNamespacesResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceListNamespacesProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListNamespaces")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteNamespaces: connect.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
+		deleteNamespaces: unary.NewClient(
+			(*v1.DeleteNamespacesResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceDeleteNamespacesProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		createAPIKey: connect.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
+		createAPIKey: unary.NewClient(
+			(*v1.CreateAPIKeyResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceCreateAPIKeyProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		listAPIKeys: connect.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
+		listAPIKeys: unary.NewClient(
+			(*v1.ListAPIKeysResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceListAPIKeysProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListAPIKeys")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		rotateAPIKey: connect.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
+		rotateAPIKey: unary.NewClient(
+			(*v1.RotateAPIKeyResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceRotateAPIKeyProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RotateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		revokeAPIKey: connect.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
+		revokeAPIKey: unary.NewClient(
+			(*v1.RevokeAPIKeyResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceRevokeAPIKeyProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RevokeAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		getUsage: connect.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
+		getUsage: unary.NewClient(
+			(*v1.GetUsageResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceGetUsageProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("GetUsage")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listRemovedTenants: connect.NewClient[v1.ListRemovedTenantsRequest, v1.ListRemovedTenantsResponse](
+		listRemovedTenants: unary.NewClient(
+			(*v1.ListRemovedTenantsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceListRemovedTenantsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListRemovedTenants")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listAudit: connect.NewClient[v1.ListAuditRequest, v1.ListAuditResponse](
+		listAudit: unary.NewClient(
+			(*v1.ListAuditResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceListAuditProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListAudit")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		createOperator: connect.NewClient[v1.CreateOperatorRequest, v1.CreateOperatorResponse](
+		createOperator: unary.NewClient(
+			(*v1.CreateOperatorResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceCreateOperatorProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateOperator")),
 			connect.WithClientOptions(opts...),
 		),
-		listOperators: connect.NewClient[v1.ListOperatorsRequest, v1.ListOperatorsResponse](
+		listOperators: unary.NewClient(
+			(*v1.ListOperatorsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceListOperatorsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListOperators")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteOperator: connect.NewClient[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse](
+		deleteOperator: unary.NewClient(
+			(*v1.DeleteOperatorResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceDeleteOperatorProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteOperator")),
 			connect.WithClientOptions(opts...),
 		),
-		removeNode: connect.NewClient[v1.RemoveNodeRequest, v1.RemoveNodeResponse](
+		removeNode: unary.NewClient(
+			(*v1.RemoveNodeResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceRemoveNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RemoveNode")),
 			connect.WithClientOptions(opts...),
 		),
-		getPlacement: connect.NewClient[v1.GetPlacementRequest, v1.GetPlacementResponse](
+		getPlacement: unary.NewClient(
+			(*v1.GetPlacementResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceGetPlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("GetPlacement")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		planPlacement: connect.NewClient[v1.PlanPlacementRequest, v1.PlanPlacementResponse](
+		planPlacement: unary.NewClient(
+			(*v1.PlanPlacementResponse)(nil),
 			httpClient,
 			baseURL+AdminServicePlanPlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("PlanPlacement")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listPlacementSteps: connect.NewClient[v1.ListPlacementStepsRequest, v1.ListPlacementStepsResponse](
+		listPlacementSteps: unary.NewClient(
+			(*v1.ListPlacementStepsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceListPlacementStepsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListPlacementSteps")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		pausePlacement: connect.NewClient[v1.PausePlacementRequest, v1.PausePlacementResponse](
+		pausePlacement: unary.NewClient(
+			(*v1.PausePlacementResponse)(nil),
 			httpClient,
 			baseURL+AdminServicePausePlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("PausePlacement")),
 			connect.WithClientOptions(opts...),
 		),
-		applyPlacement: connect.NewClient[v1.ApplyPlacementRequest, v1.ApplyPlacementResponse](
+		applyPlacement: unary.NewClient(
+			(*v1.ApplyPlacementResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceApplyPlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ApplyPlacement")),
 			connect.WithClientOptions(opts...),
 		),
-		resumePlacement: connect.NewClient[v1.ResumePlacementRequest, v1.ResumePlacementResponse](
+		resumePlacement: unary.NewClient(
+			(*v1.ResumePlacementResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceResumePlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ResumePlacement")),
 			connect.WithClientOptions(opts...),
 		),
-		drainNode: connect.NewClient[v1.DrainNodeRequest, v1.DrainNodeResponse](
+		drainNode: unary.NewClient(
+			(*v1.DrainNodeResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceDrainNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DrainNode")),
 			connect.WithClientOptions(opts...),
 		),
-		undrainNode: connect.NewClient[v1.UndrainNodeRequest, v1.UndrainNodeResponse](
+		undrainNode: unary.NewClient(
+			(*v1.UndrainNodeResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceUndrainNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("UndrainNode")),
 			connect.WithClientOptions(opts...),
 		),
-		moveReplica: connect.NewClient[v1.MoveReplicaRequest, v1.MoveReplicaResponse](
+		moveReplica: unary.NewClient(
+			(*v1.MoveReplicaResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceMoveReplicaProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("MoveReplica")),
 			connect.WithClientOptions(opts...),
 		),
-		setShardReplicas: connect.NewClient[v1.SetShardReplicasRequest, v1.SetShardReplicasResponse](
+		setShardReplicas: unary.NewClient(
+			(*v1.SetShardReplicasResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceSetShardReplicasProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SetShardReplicas")),
 			connect.WithClientOptions(opts...),
 		),
-		transferLeader: connect.NewClient[v1.TransferLeaderRequest, v1.TransferLeaderResponse](
+		transferLeader: unary.NewClient(
+			(*v1.TransferLeaderResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceTransferLeaderProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("TransferLeader")),
 			connect.WithClientOptions(opts...),
 		),
-		moveNamespace: connect.NewClient[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse](
+		moveNamespace: unary.NewClient(
+			(*v1.MoveNamespaceResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceMoveNamespaceProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("MoveNamespace")),
 			connect.WithClientOptions(opts...),
 		),
-		addShards: connect.NewClient[v1.AddShardsRequest, v1.AddShardsResponse](
+		addShards: unary.NewClient(
+			(*v1.AddShardsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceAddShardsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("AddShards")),
 			connect.WithClientOptions(opts...),
 		),
-		removeShard: connect.NewClient[v1.RemoveShardRequest, v1.RemoveShardResponse](
+		removeShard: unary.NewClient(
+			(*v1.RemoveShardResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceRemoveShardProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RemoveShard")),
 			connect.WithClientOptions(opts...),
 		),
-		keepShard: connect.NewClient[v1.KeepShardRequest, v1.KeepShardResponse](
+		keepShard: unary.NewClient(
+			(*v1.KeepShardResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceKeepShardProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("KeepShard")),
 			connect.WithClientOptions(opts...),
 		),
-		cancelNamespaceMove: connect.NewClient[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse](
+		cancelNamespaceMove: unary.NewClient(
+			(*v1.CancelNamespaceMoveResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceCancelNamespaceMoveProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CancelNamespaceMove")),
 			connect.WithClientOptions(opts...),
 		),
-		snapshotShard: connect.NewClient[v1.SnapshotShardRequest, v1.SnapshotShardResponse](
+		snapshotShard: unary.NewClient(
+			(*v1.SnapshotShardResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceSnapshotShardProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SnapshotShard")),
 			connect.WithClientOptions(opts...),
 		),
-		inspectNode: connect.NewClient[v1.InspectNodeRequest, v1.InspectNodeResponse](
+		inspectNode: unary.NewClient(
+			(*v1.InspectNodeResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceInspectNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("InspectNode")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		beginBackup: connect.NewClient[v1.BeginBackupRequest, v1.BeginBackupResponse](
+		beginBackup: unary.NewClient(
+			(*v1.BeginBackupResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceBeginBackupProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("BeginBackup")),
 			connect.WithClientOptions(opts...),
 		),
-		readBackup: connect.NewClient[v1.ReadBackupRequest, v1.ReadBackupResponse](
+		readBackup: unary.NewClient(
+			(*v1.ReadBackupResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceReadBackupProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ReadBackup")),
 			connect.WithClientOptions(opts...),
 		),
-		endBackup: connect.NewClient[v1.EndBackupRequest, v1.EndBackupResponse](
+		endBackup: unary.NewClient(
+			(*v1.EndBackupResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceEndBackupProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("EndBackup")),
 			connect.WithClientOptions(opts...),
 		),
-		beginRestore: connect.NewClient[v1.BeginRestoreRequest, v1.BeginRestoreResponse](
+		beginRestore: unary.NewClient(
+			(*v1.BeginRestoreResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceBeginRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("BeginRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		writeRestore: connect.NewClient[v1.WriteRestoreRequest, v1.WriteRestoreResponse](
+		writeRestore: unary.NewClient(
+			(*v1.WriteRestoreResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceWriteRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("WriteRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		completeRestore: connect.NewClient[v1.CompleteRestoreRequest, v1.CompleteRestoreResponse](
+		completeRestore: unary.NewClient(
+			(*v1.CompleteRestoreResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceCompleteRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CompleteRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		alignRestore: connect.NewClient[v1.AlignRestoreRequest, v1.AlignRestoreResponse](
+		alignRestore: unary.NewClient(
+			(*v1.AlignRestoreResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceAlignRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("AlignRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		endRestore: connect.NewClient[v1.EndRestoreRequest, v1.EndRestoreResponse](
+		endRestore: unary.NewClient(
+			(*v1.EndRestoreResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceEndRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("EndRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		exportTenant: connect.NewClient[v1.ExportTenantRequest, v1.ExportTenantResponse](
+		exportTenant: unary.NewClient(
+			(*v1.ExportTenantResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceExportTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ExportTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		beginTenantRestore: connect.NewClient[v1.BeginTenantRestoreRequest, v1.BeginTenantRestoreResponse](
+		beginTenantRestore: unary.NewClient(
+			(*v1.BeginTenantRestoreResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceBeginTenantRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("BeginTenantRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		endTenantRestore: connect.NewClient[v1.EndTenantRestoreRequest, v1.EndTenantRestoreResponse](
+		endTenantRestore: unary.NewClient(
+			(*v1.EndTenantRestoreResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceEndTenantRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("EndTenantRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		exportOperators: connect.NewClient[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse](
+		exportOperators: unary.NewClient(
+			(*v1.ExportOperatorsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceExportOperatorsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ExportOperators")),
 			connect.WithClientOptions(opts...),
 		),
-		restoreOperators: connect.NewClient[v1.RestoreOperatorsRequest, v1.RestoreOperatorsResponse](
+		restoreOperators: unary.NewClient(
+			(*v1.RestoreOperatorsResponse)(nil),
 			httpClient,
 			baseURL+AdminServiceRestoreOperatorsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RestoreOperators")),
@@ -656,526 +709,318 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // adminServiceClient implements AdminServiceClient.
 type adminServiceClient struct {
-	createTenants       *connect.Client[v1.CreateTenantsRequest, v1.CreateTenantsResponse]
-	listTenants         *connect.Client[v1.ListTenantsRequest, v1.ListTenantsResponse]
-	getTenant           *connect.Client[v1.GetTenantRequest, v1.GetTenantResponse]
-	setTenantLimits     *connect.Client[v1.SetTenantLimitsRequest, v1.SetTenantLimitsResponse]
-	suspendTenant       *connect.Client[v1.SuspendTenantRequest, v1.SuspendTenantResponse]
-	resumeTenant        *connect.Client[v1.ResumeTenantRequest, v1.ResumeTenantResponse]
-	deleteTenant        *connect.Client[v1.DeleteTenantRequest, v1.DeleteTenantResponse]
-	createNamespaces    *connect.Client[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse]
-	listNamespaces      *connect.Client[v1.ListNamespacesRequest, v1.ListNamespacesResponse]
-	deleteNamespaces    *connect.Client[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse]
-	createAPIKey        *connect.Client[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse]
-	listAPIKeys         *connect.Client[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse]
-	rotateAPIKey        *connect.Client[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse]
-	revokeAPIKey        *connect.Client[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse]
-	getUsage            *connect.Client[v1.GetUsageRequest, v1.GetUsageResponse]
-	listRemovedTenants  *connect.Client[v1.ListRemovedTenantsRequest, v1.ListRemovedTenantsResponse]
-	listAudit           *connect.Client[v1.ListAuditRequest, v1.ListAuditResponse]
-	createOperator      *connect.Client[v1.CreateOperatorRequest, v1.CreateOperatorResponse]
-	listOperators       *connect.Client[v1.ListOperatorsRequest, v1.ListOperatorsResponse]
-	deleteOperator      *connect.Client[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse]
-	removeNode          *connect.Client[v1.RemoveNodeRequest, v1.RemoveNodeResponse]
-	getPlacement        *connect.Client[v1.GetPlacementRequest, v1.GetPlacementResponse]
-	planPlacement       *connect.Client[v1.PlanPlacementRequest, v1.PlanPlacementResponse]
-	listPlacementSteps  *connect.Client[v1.ListPlacementStepsRequest, v1.ListPlacementStepsResponse]
-	pausePlacement      *connect.Client[v1.PausePlacementRequest, v1.PausePlacementResponse]
-	applyPlacement      *connect.Client[v1.ApplyPlacementRequest, v1.ApplyPlacementResponse]
-	resumePlacement     *connect.Client[v1.ResumePlacementRequest, v1.ResumePlacementResponse]
-	drainNode           *connect.Client[v1.DrainNodeRequest, v1.DrainNodeResponse]
-	undrainNode         *connect.Client[v1.UndrainNodeRequest, v1.UndrainNodeResponse]
-	moveReplica         *connect.Client[v1.MoveReplicaRequest, v1.MoveReplicaResponse]
-	setShardReplicas    *connect.Client[v1.SetShardReplicasRequest, v1.SetShardReplicasResponse]
-	transferLeader      *connect.Client[v1.TransferLeaderRequest, v1.TransferLeaderResponse]
-	moveNamespace       *connect.Client[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse]
-	addShards           *connect.Client[v1.AddShardsRequest, v1.AddShardsResponse]
-	removeShard         *connect.Client[v1.RemoveShardRequest, v1.RemoveShardResponse]
-	keepShard           *connect.Client[v1.KeepShardRequest, v1.KeepShardResponse]
-	cancelNamespaceMove *connect.Client[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse]
-	snapshotShard       *connect.Client[v1.SnapshotShardRequest, v1.SnapshotShardResponse]
-	inspectNode         *connect.Client[v1.InspectNodeRequest, v1.InspectNodeResponse]
-	beginBackup         *connect.Client[v1.BeginBackupRequest, v1.BeginBackupResponse]
-	readBackup          *connect.Client[v1.ReadBackupRequest, v1.ReadBackupResponse]
-	endBackup           *connect.Client[v1.EndBackupRequest, v1.EndBackupResponse]
-	beginRestore        *connect.Client[v1.BeginRestoreRequest, v1.BeginRestoreResponse]
-	writeRestore        *connect.Client[v1.WriteRestoreRequest, v1.WriteRestoreResponse]
-	completeRestore     *connect.Client[v1.CompleteRestoreRequest, v1.CompleteRestoreResponse]
-	alignRestore        *connect.Client[v1.AlignRestoreRequest, v1.AlignRestoreResponse]
-	endRestore          *connect.Client[v1.EndRestoreRequest, v1.EndRestoreResponse]
-	exportTenant        *connect.Client[v1.ExportTenantRequest, v1.ExportTenantResponse]
-	beginTenantRestore  *connect.Client[v1.BeginTenantRestoreRequest, v1.BeginTenantRestoreResponse]
-	endTenantRestore    *connect.Client[v1.EndTenantRestoreRequest, v1.EndTenantRestoreResponse]
-	exportOperators     *connect.Client[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse]
-	restoreOperators    *connect.Client[v1.RestoreOperatorsRequest, v1.RestoreOperatorsResponse]
+	createTenants       *unary.Client
+	listTenants         *unary.Client
+	getTenant           *unary.Client
+	setTenantLimits     *unary.Client
+	suspendTenant       *unary.Client
+	resumeTenant        *unary.Client
+	deleteTenant        *unary.Client
+	createNamespaces    *unary.Client
+	listNamespaces      *unary.Client
+	deleteNamespaces    *unary.Client
+	createAPIKey        *unary.Client
+	listAPIKeys         *unary.Client
+	rotateAPIKey        *unary.Client
+	revokeAPIKey        *unary.Client
+	getUsage            *unary.Client
+	listRemovedTenants  *unary.Client
+	listAudit           *unary.Client
+	createOperator      *unary.Client
+	listOperators       *unary.Client
+	deleteOperator      *unary.Client
+	removeNode          *unary.Client
+	getPlacement        *unary.Client
+	planPlacement       *unary.Client
+	listPlacementSteps  *unary.Client
+	pausePlacement      *unary.Client
+	applyPlacement      *unary.Client
+	resumePlacement     *unary.Client
+	drainNode           *unary.Client
+	undrainNode         *unary.Client
+	moveReplica         *unary.Client
+	setShardReplicas    *unary.Client
+	transferLeader      *unary.Client
+	moveNamespace       *unary.Client
+	addShards           *unary.Client
+	removeShard         *unary.Client
+	keepShard           *unary.Client
+	cancelNamespaceMove *unary.Client
+	snapshotShard       *unary.Client
+	inspectNode         *unary.Client
+	beginBackup         *unary.Client
+	readBackup          *unary.Client
+	endBackup           *unary.Client
+	beginRestore        *unary.Client
+	writeRestore        *unary.Client
+	completeRestore     *unary.Client
+	alignRestore        *unary.Client
+	endRestore          *unary.Client
+	exportTenant        *unary.Client
+	beginTenantRestore  *unary.Client
+	endTenantRestore    *unary.Client
+	exportOperators     *unary.Client
+	restoreOperators    *unary.Client
 }
 
 // CreateTenants calls flotilla.admin.v1.AdminService.CreateTenants.
 func (c *adminServiceClient) CreateTenants(ctx context.Context, req *v1.CreateTenantsRequest) (*v1.CreateTenantsResponse, error) {
-	response, err := c.createTenants.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CreateTenantsResponse](ctx, c.createTenants, req)
 }
 
 // ListTenants calls flotilla.admin.v1.AdminService.ListTenants.
 func (c *adminServiceClient) ListTenants(ctx context.Context, req *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error) {
-	response, err := c.listTenants.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListTenantsResponse](ctx, c.listTenants, req)
 }
 
 // GetTenant calls flotilla.admin.v1.AdminService.GetTenant.
 func (c *adminServiceClient) GetTenant(ctx context.Context, req *v1.GetTenantRequest) (*v1.GetTenantResponse, error) {
-	response, err := c.getTenant.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetTenantResponse](ctx, c.getTenant, req)
 }
 
 // SetTenantLimits calls flotilla.admin.v1.AdminService.SetTenantLimits.
 func (c *adminServiceClient) SetTenantLimits(ctx context.Context, req *v1.SetTenantLimitsRequest) (*v1.SetTenantLimitsResponse, error) {
-	response, err := c.setTenantLimits.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetTenantLimitsResponse](ctx, c.setTenantLimits, req)
 }
 
 // SuspendTenant calls flotilla.admin.v1.AdminService.SuspendTenant.
 func (c *adminServiceClient) SuspendTenant(ctx context.Context, req *v1.SuspendTenantRequest) (*v1.SuspendTenantResponse, error) {
-	response, err := c.suspendTenant.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SuspendTenantResponse](ctx, c.suspendTenant, req)
 }
 
 // ResumeTenant calls flotilla.admin.v1.AdminService.ResumeTenant.
 func (c *adminServiceClient) ResumeTenant(ctx context.Context, req *v1.ResumeTenantRequest) (*v1.ResumeTenantResponse, error) {
-	response, err := c.resumeTenant.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ResumeTenantResponse](ctx, c.resumeTenant, req)
 }
 
 // DeleteTenant calls flotilla.admin.v1.AdminService.DeleteTenant.
 func (c *adminServiceClient) DeleteTenant(ctx context.Context, req *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error) {
-	response, err := c.deleteTenant.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteTenantResponse](ctx, c.deleteTenant, req)
 }
 
 // CreateNamespaces calls flotilla.admin.v1.AdminService.CreateNamespaces.
 func (c *adminServiceClient) CreateNamespaces(ctx context.Context, req *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error) {
-	response, err := c.createNamespaces.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CreateNamespacesResponse](ctx, c.createNamespaces, req)
 }
 
 // ListNamespaces calls flotilla.admin.v1.AdminService.ListNamespaces.
 func (c *adminServiceClient) ListNamespaces(ctx context.Context, req *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error) {
-	response, err := c.listNamespaces.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListNamespacesResponse](ctx, c.listNamespaces, req)
 }
 
 // DeleteNamespaces calls flotilla.admin.v1.AdminService.DeleteNamespaces.
 func (c *adminServiceClient) DeleteNamespaces(ctx context.Context, req *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error) {
-	response, err := c.deleteNamespaces.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteNamespacesResponse](ctx, c.deleteNamespaces, req)
 }
 
 // CreateAPIKey calls flotilla.admin.v1.AdminService.CreateAPIKey.
 func (c *adminServiceClient) CreateAPIKey(ctx context.Context, req *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error) {
-	response, err := c.createAPIKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CreateAPIKeyResponse](ctx, c.createAPIKey, req)
 }
 
 // ListAPIKeys calls flotilla.admin.v1.AdminService.ListAPIKeys.
 func (c *adminServiceClient) ListAPIKeys(ctx context.Context, req *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error) {
-	response, err := c.listAPIKeys.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListAPIKeysResponse](ctx, c.listAPIKeys, req)
 }
 
 // RotateAPIKey calls flotilla.admin.v1.AdminService.RotateAPIKey.
 func (c *adminServiceClient) RotateAPIKey(ctx context.Context, req *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error) {
-	response, err := c.rotateAPIKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RotateAPIKeyResponse](ctx, c.rotateAPIKey, req)
 }
 
 // RevokeAPIKey calls flotilla.admin.v1.AdminService.RevokeAPIKey.
 func (c *adminServiceClient) RevokeAPIKey(ctx context.Context, req *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error) {
-	response, err := c.revokeAPIKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RevokeAPIKeyResponse](ctx, c.revokeAPIKey, req)
 }
 
 // GetUsage calls flotilla.admin.v1.AdminService.GetUsage.
 func (c *adminServiceClient) GetUsage(ctx context.Context, req *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
-	response, err := c.getUsage.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetUsageResponse](ctx, c.getUsage, req)
 }
 
 // ListRemovedTenants calls flotilla.admin.v1.AdminService.ListRemovedTenants.
 func (c *adminServiceClient) ListRemovedTenants(ctx context.Context, req *v1.ListRemovedTenantsRequest) (*v1.ListRemovedTenantsResponse, error) {
-	response, err := c.listRemovedTenants.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListRemovedTenantsResponse](ctx, c.listRemovedTenants, req)
 }
 
 // ListAudit calls flotilla.admin.v1.AdminService.ListAudit.
 func (c *adminServiceClient) ListAudit(ctx context.Context, req *v1.ListAuditRequest) (*v1.ListAuditResponse, error) {
-	response, err := c.listAudit.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListAuditResponse](ctx, c.listAudit, req)
 }
 
 // CreateOperator calls flotilla.admin.v1.AdminService.CreateOperator.
 func (c *adminServiceClient) CreateOperator(ctx context.Context, req *v1.CreateOperatorRequest) (*v1.CreateOperatorResponse, error) {
-	response, err := c.createOperator.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CreateOperatorResponse](ctx, c.createOperator, req)
 }
 
 // ListOperators calls flotilla.admin.v1.AdminService.ListOperators.
 func (c *adminServiceClient) ListOperators(ctx context.Context, req *v1.ListOperatorsRequest) (*v1.ListOperatorsResponse, error) {
-	response, err := c.listOperators.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListOperatorsResponse](ctx, c.listOperators, req)
 }
 
 // DeleteOperator calls flotilla.admin.v1.AdminService.DeleteOperator.
 func (c *adminServiceClient) DeleteOperator(ctx context.Context, req *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error) {
-	response, err := c.deleteOperator.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DeleteOperatorResponse](ctx, c.deleteOperator, req)
 }
 
 // RemoveNode calls flotilla.admin.v1.AdminService.RemoveNode.
 func (c *adminServiceClient) RemoveNode(ctx context.Context, req *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
-	response, err := c.removeNode.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RemoveNodeResponse](ctx, c.removeNode, req)
 }
 
 // GetPlacement calls flotilla.admin.v1.AdminService.GetPlacement.
 func (c *adminServiceClient) GetPlacement(ctx context.Context, req *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error) {
-	response, err := c.getPlacement.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.GetPlacementResponse](ctx, c.getPlacement, req)
 }
 
 // PlanPlacement calls flotilla.admin.v1.AdminService.PlanPlacement.
 func (c *adminServiceClient) PlanPlacement(ctx context.Context, req *v1.PlanPlacementRequest) (*v1.PlanPlacementResponse, error) {
-	response, err := c.planPlacement.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PlanPlacementResponse](ctx, c.planPlacement, req)
 }
 
 // ListPlacementSteps calls flotilla.admin.v1.AdminService.ListPlacementSteps.
 func (c *adminServiceClient) ListPlacementSteps(ctx context.Context, req *v1.ListPlacementStepsRequest) (*v1.ListPlacementStepsResponse, error) {
-	response, err := c.listPlacementSteps.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ListPlacementStepsResponse](ctx, c.listPlacementSteps, req)
 }
 
 // PausePlacement calls flotilla.admin.v1.AdminService.PausePlacement.
 func (c *adminServiceClient) PausePlacement(ctx context.Context, req *v1.PausePlacementRequest) (*v1.PausePlacementResponse, error) {
-	response, err := c.pausePlacement.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.PausePlacementResponse](ctx, c.pausePlacement, req)
 }
 
 // ApplyPlacement calls flotilla.admin.v1.AdminService.ApplyPlacement.
 func (c *adminServiceClient) ApplyPlacement(ctx context.Context, req *v1.ApplyPlacementRequest) (*v1.ApplyPlacementResponse, error) {
-	response, err := c.applyPlacement.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ApplyPlacementResponse](ctx, c.applyPlacement, req)
 }
 
 // ResumePlacement calls flotilla.admin.v1.AdminService.ResumePlacement.
 func (c *adminServiceClient) ResumePlacement(ctx context.Context, req *v1.ResumePlacementRequest) (*v1.ResumePlacementResponse, error) {
-	response, err := c.resumePlacement.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ResumePlacementResponse](ctx, c.resumePlacement, req)
 }
 
 // DrainNode calls flotilla.admin.v1.AdminService.DrainNode.
 func (c *adminServiceClient) DrainNode(ctx context.Context, req *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error) {
-	response, err := c.drainNode.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.DrainNodeResponse](ctx, c.drainNode, req)
 }
 
 // UndrainNode calls flotilla.admin.v1.AdminService.UndrainNode.
 func (c *adminServiceClient) UndrainNode(ctx context.Context, req *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error) {
-	response, err := c.undrainNode.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.UndrainNodeResponse](ctx, c.undrainNode, req)
 }
 
 // MoveReplica calls flotilla.admin.v1.AdminService.MoveReplica.
 func (c *adminServiceClient) MoveReplica(ctx context.Context, req *v1.MoveReplicaRequest) (*v1.MoveReplicaResponse, error) {
-	response, err := c.moveReplica.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.MoveReplicaResponse](ctx, c.moveReplica, req)
 }
 
 // SetShardReplicas calls flotilla.admin.v1.AdminService.SetShardReplicas.
 func (c *adminServiceClient) SetShardReplicas(ctx context.Context, req *v1.SetShardReplicasRequest) (*v1.SetShardReplicasResponse, error) {
-	response, err := c.setShardReplicas.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SetShardReplicasResponse](ctx, c.setShardReplicas, req)
 }
 
 // TransferLeader calls flotilla.admin.v1.AdminService.TransferLeader.
 func (c *adminServiceClient) TransferLeader(ctx context.Context, req *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
-	response, err := c.transferLeader.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.TransferLeaderResponse](ctx, c.transferLeader, req)
 }
 
 // MoveNamespace calls flotilla.admin.v1.AdminService.MoveNamespace.
 func (c *adminServiceClient) MoveNamespace(ctx context.Context, req *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error) {
-	response, err := c.moveNamespace.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.MoveNamespaceResponse](ctx, c.moveNamespace, req)
 }
 
 // AddShards calls flotilla.admin.v1.AdminService.AddShards.
 func (c *adminServiceClient) AddShards(ctx context.Context, req *v1.AddShardsRequest) (*v1.AddShardsResponse, error) {
-	response, err := c.addShards.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AddShardsResponse](ctx, c.addShards, req)
 }
 
 // RemoveShard calls flotilla.admin.v1.AdminService.RemoveShard.
 func (c *adminServiceClient) RemoveShard(ctx context.Context, req *v1.RemoveShardRequest) (*v1.RemoveShardResponse, error) {
-	response, err := c.removeShard.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RemoveShardResponse](ctx, c.removeShard, req)
 }
 
 // KeepShard calls flotilla.admin.v1.AdminService.KeepShard.
 func (c *adminServiceClient) KeepShard(ctx context.Context, req *v1.KeepShardRequest) (*v1.KeepShardResponse, error) {
-	response, err := c.keepShard.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.KeepShardResponse](ctx, c.keepShard, req)
 }
 
 // CancelNamespaceMove calls flotilla.admin.v1.AdminService.CancelNamespaceMove.
 func (c *adminServiceClient) CancelNamespaceMove(ctx context.Context, req *v1.CancelNamespaceMoveRequest) (*v1.CancelNamespaceMoveResponse, error) {
-	response, err := c.cancelNamespaceMove.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CancelNamespaceMoveResponse](ctx, c.cancelNamespaceMove, req)
 }
 
 // SnapshotShard calls flotilla.admin.v1.AdminService.SnapshotShard.
 func (c *adminServiceClient) SnapshotShard(ctx context.Context, req *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error) {
-	response, err := c.snapshotShard.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.SnapshotShardResponse](ctx, c.snapshotShard, req)
 }
 
 // InspectNode calls flotilla.admin.v1.AdminService.InspectNode.
 func (c *adminServiceClient) InspectNode(ctx context.Context, req *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error) {
-	response, err := c.inspectNode.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.InspectNodeResponse](ctx, c.inspectNode, req)
 }
 
 // BeginBackup calls flotilla.admin.v1.AdminService.BeginBackup.
 func (c *adminServiceClient) BeginBackup(ctx context.Context, req *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error) {
-	response, err := c.beginBackup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.BeginBackupResponse](ctx, c.beginBackup, req)
 }
 
 // ReadBackup calls flotilla.admin.v1.AdminService.ReadBackup.
 func (c *adminServiceClient) ReadBackup(ctx context.Context, req *v1.ReadBackupRequest) (*v1.ReadBackupResponse, error) {
-	response, err := c.readBackup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ReadBackupResponse](ctx, c.readBackup, req)
 }
 
 // EndBackup calls flotilla.admin.v1.AdminService.EndBackup.
 func (c *adminServiceClient) EndBackup(ctx context.Context, req *v1.EndBackupRequest) (*v1.EndBackupResponse, error) {
-	response, err := c.endBackup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.EndBackupResponse](ctx, c.endBackup, req)
 }
 
 // BeginRestore calls flotilla.admin.v1.AdminService.BeginRestore.
 func (c *adminServiceClient) BeginRestore(ctx context.Context, req *v1.BeginRestoreRequest) (*v1.BeginRestoreResponse, error) {
-	response, err := c.beginRestore.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.BeginRestoreResponse](ctx, c.beginRestore, req)
 }
 
 // WriteRestore calls flotilla.admin.v1.AdminService.WriteRestore.
 func (c *adminServiceClient) WriteRestore(ctx context.Context, req *v1.WriteRestoreRequest) (*v1.WriteRestoreResponse, error) {
-	response, err := c.writeRestore.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.WriteRestoreResponse](ctx, c.writeRestore, req)
 }
 
 // CompleteRestore calls flotilla.admin.v1.AdminService.CompleteRestore.
 func (c *adminServiceClient) CompleteRestore(ctx context.Context, req *v1.CompleteRestoreRequest) (*v1.CompleteRestoreResponse, error) {
-	response, err := c.completeRestore.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.CompleteRestoreResponse](ctx, c.completeRestore, req)
 }
 
 // AlignRestore calls flotilla.admin.v1.AdminService.AlignRestore.
 func (c *adminServiceClient) AlignRestore(ctx context.Context, req *v1.AlignRestoreRequest) (*v1.AlignRestoreResponse, error) {
-	response, err := c.alignRestore.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.AlignRestoreResponse](ctx, c.alignRestore, req)
 }
 
 // EndRestore calls flotilla.admin.v1.AdminService.EndRestore.
 func (c *adminServiceClient) EndRestore(ctx context.Context, req *v1.EndRestoreRequest) (*v1.EndRestoreResponse, error) {
-	response, err := c.endRestore.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.EndRestoreResponse](ctx, c.endRestore, req)
 }
 
 // ExportTenant calls flotilla.admin.v1.AdminService.ExportTenant.
 func (c *adminServiceClient) ExportTenant(ctx context.Context, req *v1.ExportTenantRequest) (*v1.ExportTenantResponse, error) {
-	response, err := c.exportTenant.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ExportTenantResponse](ctx, c.exportTenant, req)
 }
 
 // BeginTenantRestore calls flotilla.admin.v1.AdminService.BeginTenantRestore.
 func (c *adminServiceClient) BeginTenantRestore(ctx context.Context, req *v1.BeginTenantRestoreRequest) (*v1.BeginTenantRestoreResponse, error) {
-	response, err := c.beginTenantRestore.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.BeginTenantRestoreResponse](ctx, c.beginTenantRestore, req)
 }
 
 // EndTenantRestore calls flotilla.admin.v1.AdminService.EndTenantRestore.
 func (c *adminServiceClient) EndTenantRestore(ctx context.Context, req *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error) {
-	response, err := c.endTenantRestore.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.EndTenantRestoreResponse](ctx, c.endTenantRestore, req)
 }
 
 // ExportOperators calls flotilla.admin.v1.AdminService.ExportOperators.
 func (c *adminServiceClient) ExportOperators(ctx context.Context, req *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error) {
-	response, err := c.exportOperators.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.ExportOperatorsResponse](ctx, c.exportOperators, req)
 }
 
 // RestoreOperators calls flotilla.admin.v1.AdminService.RestoreOperators.
 func (c *adminServiceClient) RestoreOperators(ctx context.Context, req *v1.RestoreOperatorsRequest) (*v1.RestoreOperatorsResponse, error) {
-	response, err := c.restoreOperators.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+	return unary.Call[v1.RestoreOperatorsResponse](ctx, c.restoreOperators, req)
 }
 
 // AdminServiceHandler is an implementation of the flotilla.admin.v1.AdminService service.
