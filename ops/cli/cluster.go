@@ -22,7 +22,7 @@ import (
 )
 
 func newNodeCommand(env *Env) *cobra.Command {
-	return group("node", "See the nodes of a cluster, and remove those that are gone", newNodeListCommand(env), newNodeRemoveCommand(env), newNodeScaleCommand(env))
+	return group("node", "See the nodes of a cluster, and remove those that are gone", newNodeListCommand(env), newNodeReadyCommand(env), newNodeRemoveCommand(env), newNodeScaleCommand(env))
 }
 
 func newShardCommand(env *Env) *cobra.Command {

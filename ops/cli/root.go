@@ -8,7 +8,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"runtime"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/buckets"
 	"github.com/flotillakv/flotilla/ops/config"
-	"github.com/flotillakv/flotilla/ops/version"
 )
 
 // Env is what a command sees of the world, so that a test can show it another.
@@ -79,8 +77,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
 	root.SetOut(env.Out)
 	root.SetErr(env.Err)
 	root.SetFlagErrorFunc(wrongFlag)
-	root.Version = version.String() + " " + runtime.Version()
-	root.SetVersionTemplate("flotilla {{.Version}}\n")
+	addVersionFlag(env, root)
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.AddCommand(newDevCommand(env), newServeCommand(env), newKVCommand(env), newLeaseCommand(env), newLockCommand(env), newElectionCommand(env), newQueueCommand(env), newScheduleCommand(env), newServiceCommand(env), newConfigCommand(env), newWorkGroupCommand(env), newNamespaceCommand(env), newKeyCommand(env),
 		newTenantCommand(env), newContextCommand(env), newOperatorCommand(env), newOriginCommand(env), newAuditCommand(env), newNodeCommand(env), newShardCommand(env), newPlacementCommand(env), newBackupCommand(env), newEtcdCommand(env), newCertCommand(env), newRecoverCommand(env), newVerifyCommand(env), newBenchCommand(env), newDebugCommand(env), newVersionCommand(env), newGuardCommand())

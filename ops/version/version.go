@@ -3,11 +3,27 @@ package version
 
 import "runtime/debug"
 
-// String is the program's version as its build recorded it: a tag, a commit's
-// pseudo-version, or "(devel)".
+// Number is the version that these sources are released as. The npm package, the chart and the changelog have the same.
+const Number = "0.2.0"
+
+// released is the commit of a release, which `make release` has the linker put here.
+var released string //nolint:gochecknoglobals // the linker can set nothing else
+
+// String is the program's version: Number+COMMIT for a release. For what was built from sources it is the tag or the
+// pseudo-version that Go has recorded, or Number-dev if there is none.
 func String() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
+	info, _ := debug.ReadBuildInfo()
+	return of(released, info)
+}
+
+func of(released string, info *debug.BuildInfo) string {
+	const commitDigits = 8
+	switch {
+	case released != "":
+		return "v" + Number + "+" + released[:min(len(released), commitDigits)]
+	case info == nil || info.Main.Version == "" || info.Main.Version == "(devel)":
+		return "v" + Number + "-dev"
+	default:
 		return info.Main.Version
 	}
-	return "unknown"
 }

@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"bytes"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestNodeReadySaysWhyNotAndWaits(t *testing.T) {
+	t.Parallel()
+	var refusals atomic.Int32
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path != "/readyz":
+			http.NotFound(w, r)
+		case refusals.Add(-1) >= 0:
+			http.Error(w, "shard 3 has no leader", http.StatusServiceUnavailable)
+		}
+	}))
+	defer node.Close()
+	ready := func(url string, flags ...string) (code int, told string) {
+		var out, said bytes.Buffer
+		env := &Env{In: strings.NewReader(""), Out: &out, Err: &said, LookupEnv: func(string) (string, bool) { return "", false }}
+		return Main(t.Context(), env, append([]string{"node", "ready", "--ops-url", url}, flags...)), said.String()
+	}
+	refusals.Store(4)
+	code, told := ready(node.URL)
+	require.Equal(t, exitTryAgain, code)
+	require.Equal(t, "flotilla: the node is not ready: shard 3 has no leader\n", told)
+	code, told = ready(node.URL, "--wait", "1h")
+	require.Equal(t, exitDone, code)
+	require.Equal(t, 1, strings.Count(told, "waiting: the node is not ready: shard 3 has no leader"), told)
+
+	code, _ = ready(node.URL+"/other", "--wait", "1h")
+	require.Equal(t, exitUsage, code, "no wait makes it the operators' port")
+	node.Close()
+	code, told = ready(node.URL, "--wait", "1ms")
+	require.Equal(t, exitTryAgain, code)
+	require.Contains(t, told, "the node does not answer")
+}
