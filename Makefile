@@ -5,8 +5,13 @@ GO ?= go
 TOOL := $(GO) tool -modfile=ops/tools/go.mod
 BUF := ops/tools/node_modules/.bin/buf
 # Modules of their own keep heavy requirements, such as etcd's server, out of
-# the product's go.mod.
-NESTED := $(patsubst %/go.mod,%,$(wildcard tests/*/go.mod))
+# the product's go.mod. That of Kubernetes takes too long to build for `make test`.
+NESTED := ops/release $(filter-out tests/kubernetes,$(patsubst %/go.mod,%,$(wildcard tests/*/go.mod)))
+# The Go that releases are built with: another one makes other bytes. Go downloads it if it is not the one that is installed.
+RELEASE_GO := go1.26.8
+# What `make release` builds for, and where it puts it.
+PLATFORMS ?= linux/amd64,linux/arm64,darwin/amd64,darwin/arm64
+RELEASE_DIR ?= bin/release
 # The TypeScript SDK.
 TS := sdk/ts
 # How long `make fuzz` stays with each fuzz test.
@@ -21,11 +26,15 @@ VET ?= all
 # Tests of clusters mostly wait for something: one package more than there are processors keeps these busy.
 PACKAGES := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 
+# $(call need,PROGRAM,PACKAGE) installs a package of Debian's that tests need, unless its program is there.
+need = command -v $(1) >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
+	{ echo "install $(2), which the tests need"; exit 1; }
+
 .DEFAULT_GOAL := help
 
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 $(BUF): ops/tools/package-lock.json
 	npm ci --prefix ops/tools --no-audit --no-fund
@@ -54,9 +63,11 @@ lint: $(BUF) ## Lint Go and proto files; builds the linter at first, about two m
 	$(BUF) format --diff --exit-code
 	$(TOOL) golangci-lint run
 	cd tests/bench && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
+	cd ops/release && $(GO) tool -modfile=../tools/go.mod golangci-lint run
 
 .PHONY: test
 test: $(BUF) ## Vet and test everything; continuous integration runs this
+	@$(call need,promtool,prometheus)
 	@set -e; for module in $(NESTED); do \
 		echo "$(GO) test ./... in $$module"; \
 		(cd "$$module" && $(GO) test -vet=all -timeout $(TEST_TIMEOUT) ./...); \
@@ -66,8 +77,7 @@ test: $(BUF) ## Vet and test everything; continuous integration runs this
 
 .PHONY: test-ts
 test-ts: $(BUF) ## Check and test the TypeScript SDK, also in a browser
-	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium >/dev/null; } || \
-		{ echo "install chromium, which the tests need"; exit 1; }
+	@command -v google-chrome >/dev/null || $(call need,chromium,chromium)
 	cd $(TS) && npm ci --no-audit --no-fund && npm run check
 	@set -e; fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; $(BUF) generate --template $(TS)/buf.gen.yaml -o "$$fresh"; \
 		diff -r "$$fresh/$(TS)/src/gen" $(TS)/src/gen || { echo "run make generate"; exit 1; }
@@ -99,6 +109,23 @@ test-upgrade: ## Replace the nodes of each release by this tree's, one by one an
 		(cd "$$before/$$released" && $(GO) build -o flotilla ./ops/cmd/flotilla); \
 		FLOTILLA_BEFORE="$$before/$$released/flotilla" $(GO) test -count 1 -v -run TestUpgrade ./tests/chaos; \
 	done
+
+.PHONY: release
+release: ## Make archives, packages, images and checksums of the last commit, in bin/release
+	cd ops/release && GOTOOLCHAIN=$(RELEASE_GO) $(GO) run . -platforms $(PLATFORMS) $(abspath $(RELEASE_DIR))
+
+.PHONY: test-release
+test-release: ## Make a release for this machine twice, and install and run all of it; as root on Debian
+	@$(call need,debootstrap,debootstrap)
+	@$(call need,systemd-nspawn,systemd-container)
+	@$(call need,ip,iproute2)
+	$(MAKE) release PLATFORMS=linux/$$($(GO) env GOARCH) RELEASE_DIR=bin/test-release
+	cd ops/release && FLOTILLA_RELEASE=$(CURDIR)/bin/test-release FLOTILLA_RELEASED=$(lastword $(RELEASED)) GOTOOLCHAIN=$(RELEASE_GO) \
+		$(GO) test -timeout 40m -count 1 -v .
+
+.PHONY: test-chart
+test-chart: ## Render the Helm chart, show it to a kube-apiserver, and run what it says; the first build takes a quarter of an hour
+	cd tests/kubernetes && $(GO) test -timeout 40m -count 1 ./...
 
 .PHONY: soak
 soak: ## Have programs live through a server that fails, for ten minutes

@@ -108,7 +108,7 @@ func newPortClient(config *tls.Config) *portClient {
 
 // Do implements connect.HTTPClient.
 func (c *portClient) Do(req *http.Request) (*http.Response, error) {
-	response, err := c.http.Do(req) //nolint:gosec // the URL is what the user wants
+	response, err := c.http.Do(req) //nolint:gosec,nolintlint // the URL is what the user wants; whether gosec sees that depends on the callers
 	if err != nil || response.StatusCode != http.StatusBadRequest || req.URL.Scheme != "http" || response.Header.Get("Content-Type") == "application/json" {
 		return response, err //nolint:wrapcheck // connect tells apart what it is
 	}

@@ -1,0 +1,51 @@
+# Three nodes on one machine: `docker compose up --wait`. See docs/install.md.
+#
+# The nodes talk without TLS, on a network of their own, and only this machine reaches their ports. For nodes on several
+# machines, see docs/cluster.md.
+name: flotilla
+
+x-node: &node
+  image: ${FLOTILLA_IMAGE:-ghcr.io/flotillakv/flotilla:0.2.0}
+  command:
+    - serve
+    - --data-dir=/var/lib/flotilla
+    - --join=n1:7701,n2:7701,n3:7701
+    - --bootstrap-expect=3
+    - --insecure
+    - --listen-api=:7700
+    - --listen-peer=:7701
+    - --listen-raft=:7702
+    - --listen-ops=:7703
+    - --listen-etcd=:2379
+  healthcheck:
+    test: [CMD, flotilla, node, ready]
+    interval: 5s
+    start_period: 1m
+  restart: unless-stopped
+  stop_grace_period: 15s
+  mem_limit: 1g
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+services:
+  n1:
+    <<: *node
+    hostname: n1
+    ports: ["127.0.0.1:7700:7700", "127.0.0.1:7703:7703", "127.0.0.1:2379:2379"]
+    volumes: ["n1:/var/lib/flotilla"]
+  n2:
+    <<: *node
+    hostname: n2
+    ports: ["127.0.0.1:7710:7700", "127.0.0.1:7713:7703"]
+    volumes: ["n2:/var/lib/flotilla"]
+  n3:
+    <<: *node
+    hostname: n3
+    ports: ["127.0.0.1:7720:7700", "127.0.0.1:7723:7703"]
+    volumes: ["n3:/var/lib/flotilla"]
+
+volumes:
+  n1:
+  n2:
+  n3:

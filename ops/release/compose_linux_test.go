@@ -1,0 +1,113 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+)
+
+// A service is what the test reads of one in the compose file.
+type service struct {
+	Image, Hostname  string
+	Command, Volumes []string
+	Healthcheck      struct{ Test []string }
+}
+
+// confine is what an engine does before it starts a container: its name, a root that can only be read, and one volume.
+const confine = `hostname "$1"; root=$2
+mount --bind -o ro "$root" "$root"; mount --bind "$3" "$root$4"; mount -t proc proc "$root/proc"; mount --rbind /dev "$root/dev"
+shift 4; exec "$@"`
+
+// TestComposeFileRunsTheImage: without an engine, each service runs in the image's files, as its user, with an address of its own.
+func TestComposeFileRunsTheImage(t *testing.T) {
+	dir, version := made(t)
+	var compose struct{ Services map[string]service }
+	require.NoError(t, yaml.Unmarshal(read(t, dir, "compose.yaml"), &compose))
+	require.Len(t, compose.Services, 3)
+	image, err := tarball.ImageFromPath(filepath.Join(dir, "flotilla_"+version+"_linux_"+runtime.GOARCH+".image.tar"), nil)
+	require.NoError(t, err)
+	config, err := image.ConfigFile()
+	require.NoError(t, err)
+	root, volumes := t.TempDir(), t.TempDir()
+	require.NoError(t, os.Chmod(root, modeProgram))
+	for name, e := range entriesOf(t, mutate.Extract(image)) {
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(root, name)), modeProgram))
+		if !e.FileInfo().IsDir() {
+			require.NoError(t, os.WriteFile(filepath.Join(root, name), e.data, e.FileInfo().Mode()))
+		}
+	}
+	must(t, "mkdir", "-p", root+"/proc", root+"/dev", root+config.Config.WorkingDir)
+
+	network := func() (pid string, enter []string) {
+		holder, _ := background(t, "unshare", "--net", "sleep", "infinity")
+		pid = strconv.Itoa(holder.Pid)
+		require.Eventually(t, func() bool { return string(read(t, "/proc", pid, "comm")) == "sleep\n" }, patience, time.Millisecond)
+		return pid, []string{"nsenter", "--net", "--target", pid}
+	}
+	_, bridge := network()
+	must(t, append(bridge, "sh", "-ec", "ip link add name br0 up type bridge")...)
+	hosts, within := "127.0.0.1 localhost\n", make(map[string]func(command ...string) []string)
+	for name, s := range compose.Services {
+		require.Contains(t, s.Image, repository+":"+version)
+		address := fmt.Sprintf("192.0.2.%d", len(within)+1)
+		hosts += address + " " + name + "\n"
+		pid, enter := network()
+		must(t, append(bridge, "sh", "-ec", fmt.Sprintf("ip link add name %s master br0 up type veth peer name eth0 netns %s", name, pid))...)
+		must(t, append(enter, "sh", "-ec", "ip link set lo up; ip address add "+address+"/24 dev eth0; ip link set eth0 up")...)
+		volume, at, _ := strings.Cut(s.Volumes[0], ":")
+		volume = filepath.Join(volumes, volume)
+		must(t, "install", "-d", "-m", "700", "-o", strconv.Itoa(imageUser), volume)
+		within[name] = func(command ...string) []string {
+			return slices.Concat(enter, []string{"unshare", "--uts", "--mount", "sh", "-ec", confine, "sh", s.Hostname, root, volume, at, "env", "-i"}, config.Config.Env,
+				[]string{"/usr/bin/unshare", "--root", root, "--wd", config.Config.WorkingDir, "--setuid", strconv.Itoa(imageUser), "--setgid", strconv.Itoa(imageUser)}, command)
+		}
+	}
+	require.NoError(t, os.WriteFile(root+"/etc/hosts", []byte(hosts), modeText))
+	stop := make(map[string]func())
+	up := func(name string) {
+		_, stop[name] = background(t, within[name](slices.Concat(config.Config.Entrypoint, compose.Services[name].Command)...)...)
+	}
+	await := func(name string, good func(printed string) bool, command ...string) {
+		require.Eventually(t, func() bool {
+			printed, err := try(t, within[name](command...)...)
+			return err == nil && good(printed)
+		}, patience, 200*time.Millisecond, "%s: %s", name, command)
+	}
+	healthy := func(name string) {
+		await(name, func(string) bool { return true }, compose.Services[name].Healthcheck.Test[1:]...)
+	}
+
+	_, err = try(t, within["n1"](compose.Services["n1"].Healthcheck.Test[1:]...)...)
+	require.Error(t, err, "nothing runs yet")
+	for name := range compose.Services {
+		up(name)
+	}
+	for name := range compose.Services {
+		healthy(name)
+	}
+	// As docs/install.md has it.
+	created := must(t, within["n1"]("flotilla", "tenant", "create", "acme", "--operator-token-file", "operator.token")...)
+	kv := []string{"flotilla", "kv", "--api-url", "http://127.0.0.1:7700", "--api-key", regexp.MustCompile(`flk_\w+`).FindString(created)}
+	must(t, within["n2"](append(kv, "put", "greeting", "hello")...)...)
+	await("n1", func(shards string) bool {
+		return strings.Count(shards, "n3") >= 17 && strings.Count(shards, "n2") >= 17 && !strings.Contains(shards, "(")
+	}, "flotilla", "shard", "list")
+
+	stop["n1"]()
+	must(t, "find", filepath.Join(volumes, "n1"), "-mindepth", "1", "-delete")
+	up("n1")
+	healthy("n1")
+	await("n1", func(value string) bool { return value == "hello" }, append(kv, "get", "greeting")...)
+}

@@ -1,0 +1,149 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A debian is a container with a new Debian, which has no network, and in which systemd runs.
+type debian struct {
+	t *testing.T
+	// root is its file system, and init the number of its first process.
+	root, init string
+}
+
+func bootDebian(t *testing.T) *debian {
+	t.Helper()
+	d := &debian{t: t, root: filepath.Join(t.TempDir(), "debian")}
+	must(t, "debootstrap", "--variant=minbase", "--include=systemd,dbus,man-db,bash-completion", "bookworm", d.root)
+	container, _ := background(t, "systemd-nspawn", "--quiet", "--directory", d.root, "--register=no", "--keep-unit", "--private-network", "--console=passive",
+		"--boot", "systemd.show_status=false")
+	require.Eventually(t, func() bool {
+		children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", container.Pid))
+		d.init = strings.TrimSpace(string(children))
+		if name, _ := os.ReadFile("/proc/" + d.init + "/comm"); string(name) != "systemd\n" { // before that, it sees this machine's files
+			return false
+		}
+		state, _ := d.try("systemctl is-system-running --wait")
+		return state == "running" || state == "degraded"
+	}, patience, 100*time.Millisecond)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(d.try("journalctl --unit flotilla --lines 50"))
+		}
+	})
+	return d
+}
+
+func (d *debian) try(script string) (string, error) {
+	d.t.Helper()
+	return try(d.t, "nsenter", "--all", "--target", d.init, "env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "bash", "-ec", script)
+}
+
+func (d *debian) run(script string) string {
+	d.t.Helper()
+	printed, err := d.try(script)
+	require.NoError(d.t, err, "%s\n%s", script, printed)
+	return printed
+}
+
+func (d *debian) awaitLog(text string) {
+	d.t.Helper()
+	require.Eventually(d.t, func() bool {
+		log, _ := d.try("journalctl --unit flotilla")
+		return strings.Contains(log, text)
+	}, patience, 200*time.Millisecond, text)
+}
+
+// files are all that a package could leave behind, but for what dpkg, man and the journal keep for themselves.
+func (d *debian) files() string {
+	d.t.Helper()
+	return d.run("find /etc /usr /var -xdev -ipath '*flotilla*' ! -path '/var/cache/man/*'; getent passwd flotilla || true; getent group flotilla || true")
+}
+
+// formerPackage is a package of version 0.1.0 with the program of the last released commit, which had no package.
+func formerPackage(t *testing.T) []byte {
+	t.Helper()
+	dir := t.TempDir()
+	must(t, "sh", "-c", `git -C "$1" archive "$3" | tar -x -C "$2"`, "sh", treeRoot, dir, os.Getenv("FLOTILLA_RELEASED"))
+	must(t, "go", "build", "-C", dir, "-ldflags=-s -w", "-o", "flotilla", "./ops/cmd/flotilla")
+	r := standIn()
+	r.version = "0.1.0"
+	packed, err := r.deb(build{platform: platform{"linux", runtime.GOARCH}, programs: []file{{"flotilla", modeProgram, read(t, dir, "flotilla")}}})
+	require.NoError(t, err)
+	return packed
+}
+
+// TestLifeOfThePackage: it is installed, run, upgraded with its data, not taken back by accident, and removed.
+func TestLifeOfThePackage(t *testing.T) {
+	dir, version := made(t)
+	d := bootDebian(t)
+	require.NoError(t, os.WriteFile(d.root+"/root/new.deb", read(t, dir, "flotilla_"+version+"_"+runtime.GOARCH+".deb"), modeText))
+	require.NoError(t, os.WriteFile(d.root+"/root/old.deb", formerPackage(t), modeText))
+	const (
+		ready = "/root/flotilla node ready --wait 2m"
+		as    = `export FLOTILLA_API_URL=http://127.0.0.1:7700 FLOTILLA_API_KEY=$(grep -o 'flk_[a-z0-9_]*' /var/lib/flotilla/tenant-acme.json); `
+		pid   = "systemctl show --value --property MainPID flotilla"
+	)
+
+	t.Log("a new installation starts nothing, and a node without a cluster says what it lacks")
+	require.Contains(t, d.run("dpkg -i /root/new.deb; cp /usr/bin/flotilla /root"), "systemctl enable --now flotilla")
+	require.Equal(t, "0", d.run(pid))
+	require.Empty(t, d.run("systemd-analyze verify /lib/systemd/system/flotilla.service"))
+	security := d.run("systemd-analyze security --offline=true /lib/systemd/system/flotilla.service | tail -n 1")
+	t.Log(security)
+	require.Regexp(t, `: \d\.\d OK`, security)
+	require.Contains(t, d.run("MANWIDTH=200 man --warnings flotilla-serve"), "FLOTILLA_LISTEN_API for --listen-api")
+	require.Empty(t, d.run("for page in /usr/share/man/man1/flotilla*; do MANWIDTH=200 man --warnings -l $page 2>&1 >/dev/null; done"))
+	require.Contains(t, d.run(`set +e; . /usr/share/bash-completion/bash_completion; __load_completion flotilla; COMP_WORDS=(flotilla backu); COMP_CWORD=1; COMP_LINE='flotilla backu'
+		COMP_POINT=14; __start_flotilla 2>/dev/null; echo "${COMPREPLY[@]}"`), "backup")
+	d.run("systemctl start flotilla")
+	d.awaitLog("first node with --bootstrap")
+	d.run("dpkg --purge flotilla; rm -rf /var/lib/flotilla")
+	d.run("dpkg -i /root/new.deb; dpkg --purge flotilla")
+	require.Empty(t, d.files(), "without data nothing is left")
+
+	t.Log("an upgrade restarts the node, with its settings and data")
+	d.run("dpkg -i /root/old.deb; printf 'bootstrap: true\\ntenant: acme\\n' >> /etc/flotilla/flotilla.yaml; systemctl enable --now flotilla; " + ready)
+	d.run("timeout 120 sh -c 'until [ -s /var/lib/flotilla/tenant-acme.json ]; do sleep 0.1; done'")
+	d.run(as + "flotilla kv put greeting hello; flotilla queue send mails welcome")
+	before := d.run(pid)
+	d.run("dpkg -i /root/new.deb; " + ready)
+	require.NotEqual(t, before, d.run(pid))
+	require.Contains(t, d.run("flotilla node list"), "v"+version+"+")
+	require.Equal(t, "hello", d.run(as+"flotilla kv get greeting"))
+	require.Contains(t, d.run(as+"flotilla queue receive mails"), "welcome")
+	require.Equal(t, "flotilla 700", d.run("stat -c '%U %a' /var/lib/flotilla"))
+	require.Regexp(t, `NoNewPrivs:\s+1\s+Seccomp:\s+2`, d.run("cat /proc/$("+pid+")/status"))
+
+	t.Log("a node that is killed comes back, and in its confinement it can start the program for buckets")
+	d.run(`echo "backup_to: s3://ships?endpoint=http://127.0.0.1:1&region=here" >> /etc/flotilla/flotilla.yaml
+		printf 'AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test\n' > /etc/flotilla/environment; kill -KILL $(` + pid + ")")
+	d.awaitLog("127.0.0.1:1: connect: connection refused")
+	d.run("rm /etc/flotilla/environment; sed -i /^backup_to/d /etc/flotilla/flotilla.yaml; systemctl restart flotilla; " + ready)
+
+	t.Log("going back is refused before anything has changed")
+	before = d.run(pid)
+	refusal, err := d.try("dpkg -i /root/old.deb")
+	require.Error(t, err)
+	require.Contains(t, refusal, "FLOTILLA_GO_BACK=1")
+	require.Equal(t, before, d.run(pid))
+	require.Equal(t, "ii  "+version, d.run("dpkg-query --show --showformat '${db:Status-Abbrev} ${Version}' flotilla"))
+	d.run("FLOTILLA_GO_BACK=1 dpkg -i /root/old.deb")
+	d.awaitLog("newer version") // it knows that it is too old, and leaves the data alone
+	require.Equal(t, "hello", d.run("dpkg -i /root/new.deb >/dev/null; systemctl restart flotilla; "+ready+" >/dev/null 2>&1; "+as+"flotilla kv get greeting"))
+
+	t.Log("removing stops the node, and purging keeps only its data")
+	d.run("dpkg --remove flotilla")
+	require.Equal(t, "0", d.run(pid))
+	require.Contains(t, d.run("dpkg --purge flotilla"), "Kept what is in /var/lib/flotilla, and")
+	d.run("rm -r /var/lib/flotilla; userdel flotilla")
+	require.Empty(t, d.files())
+}

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// patience is how long anything may take that a test waits for.
+const patience = 3 * time.Minute
+
+// made is the directory of the release that `make test-release` has made for this machine, and its version.
+func made(t *testing.T) (dir, version string) {
+	t.Helper()
+	if dir = os.Getenv("FLOTILLA_RELEASE"); dir == "" {
+		t.Skip("make test-release runs this: it takes a build, root and Debian's packages")
+	}
+	require.Zero(t, os.Geteuid(), "only root can make containers")
+	version, err := versionOf(os.DirFS(treeRoot))
+	require.NoError(t, err)
+	return dir, version
+}
+
+// try runs a command, and returns all that it has printed.
+func try(t *testing.T, command ...string) (string, error) {
+	t.Helper()
+	printed, err := exec.CommandContext(context.WithoutCancel(t.Context()), command[0], command[1:]...).CombinedOutput()
+	return strings.TrimSpace(string(printed)), err
+}
+
+func must(t *testing.T, command ...string) string {
+	t.Helper()
+	printed, err := try(t, command...)
+	require.NoError(t, err, "%s\n%s", command, printed)
+	return printed
+}
+
+// background starts a command, which ends with the test at the latest.
+func background(t *testing.T, command ...string) (process *os.Process, stop func()) {
+	t.Helper()
+	var printed bytes.Buffer
+	cmd := exec.Command(command[0], command[1:]...)
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &printed, &printed, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	require.NoError(t, cmd.Start())
+	stop = func() {
+		if cmd.ProcessState == nil {
+			_ = cmd.Process.Signal(syscall.SIGTERM)
+			_ = cmd.Wait() // each has its own exit code after a signal
+		}
+	}
+	t.Cleanup(func() {
+		if stop(); t.Failed() {
+			t.Logf("%s\n%s", command, &printed)
+		}
+	})
+	return cmd.Process, stop
+}
+
+// TestAnotherCloneMakesTheSameBytes, at another path, with changed files and other settings, and with nothing of Go's cache.
+func TestAnotherCloneMakesTheSameBytes(t *testing.T) {
+	dir, _ := made(t)
+	clone, again, tool := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "release")
+	must(t, "go", "build", "-o", tool, ".")
+	must(t, "git", "clone", "--quiet", treeRoot, clone)
+	require.NoError(t, os.WriteFile(filepath.Join(clone, "README.md"), []byte("not committed"), modeText))
+	must(t, "env", "-C", clone, "TZ=Asia/Kolkata", "LC_ALL=C", "CGO_ENABLED=1", "GOAMD64=v3", "GOFLAGS=-tags=faults", "GOCACHE="+t.TempDir(), "TMPDIR="+t.TempDir(),
+		"sh", "-c", `umask 077; exec "$@"`, "sh", tool, "-platforms", "linux/"+runtime.GOARCH, again)
+	for line := range strings.Lines(string(read(t, again, sumsName))) {
+		require.Contains(t, string(read(t, dir, sumsName)), line)
+	}
+}
+
+// TestArchiveRuns without anything else, and says which commit it is.
+func TestArchiveRuns(t *testing.T) {
+	dir, version := made(t)
+	must(t, "env", "-C", dir, "sha256sum", "--check", "--strict", sumsName)
+	unpacked := t.TempDir()
+	must(t, "tar", "-C", unpacked, "--strip-components=1", "-xf", filepath.Join(dir, "flotilla_"+version+"_linux_"+runtime.GOARCH+".tar.gz"))
+	program := filepath.Join(unpacked, "flotilla")
+	require.Contains(t, must(t, "env", "-i", program, "--version"), "flotilla v"+version+"+"+must(t, "git", "rev-parse", "HEAD")[:8])
+	printed, _ := try(t, "env", "-i", program, "backup", "list", "s3://ships?endpoint=http://127.0.0.1:1&anonymous=true")
+	require.Contains(t, printed, "it has no region", "which only the program for buckets knows")
+	const sizeMax = 60e6
+	size := len(read(t, program))
+	t.Logf("flotilla has %.1f MB", float64(size)/1e6)
+	require.LessOrEqual(t, size, int(sizeMax))
+}
+
+// TestNpmPackageLoads in a new project, in both kinds of modules.
+func TestNpmPackageLoads(t *testing.T) {
+	dir, version := made(t)
+	project := t.TempDir()
+	must(t, "npm", "install", "--prefix", project, "--no-audit", "--no-fund", filepath.Join(dir, stamp{version: version}.npmName()))
+	must(t, "env", "-C", project, "node", "--input-type=module", "-e", `import * as f from "@flotilla/client"; if (!Object.keys(f).length) process.exit(1)`)
+	must(t, "env", "-C", project, "node", "-e", `if (!Object.keys(require("@flotilla/client")).length) process.exit(1)`)
+}

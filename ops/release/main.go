@@ -1,0 +1,72 @@
+// Command release makes all that a release consists of, from the commit that is checked out:
+//
+//	release [-platforms linux/amd64,...] DIR
+//
+// The same commit gives the same bytes on any machine. So it takes the sources from Git and not from the working tree, builds
+// without C and without anything of the environment that changes code, and gives all files the time of the commit. The version of
+// Go is the one thing left that matters, and `make release` names it.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"strings"
+	"time"
+)
+
+func main() {
+	platforms := flag.String("platforms", "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64", "what to build for, by comma")
+	flag.Parse()
+	if flag.NArg() != 1 {
+		fmt.Fprintln(os.Stderr, "usage: release [-platforms linux/amd64,...] DIR")
+		os.Exit(2)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt) //nolint:forbidigo // main makes the first one
+	begun := time.Now()
+	err := run(ctx, strings.Split(*platforms, ","), flag.Arg(0), func(step string) {
+		fmt.Fprintf(os.Stderr, "%6s  %s\n", time.Since(begun).Round(time.Second), step)
+	})
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "release:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, names []string, dir string, tell func(step string)) error {
+	platforms, err := parsePlatforms(names)
+	if err != nil {
+		return err
+	}
+	work, err := os.MkdirTemp("", "flotilla-release-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(work)
+	s, err := checkOut(ctx, work, tell)
+	if err != nil {
+		return err
+	}
+	r := &release{stamp: s.stamp}
+	for _, p := range platforms {
+		tell("building for " + p.String() + ", which takes some minutes the first time")
+		built, err := s.build(ctx, p)
+		if err != nil {
+			return err
+		}
+		r.builds = append(r.builds, built)
+	}
+	tell("writing the man pages")
+	if r.manual, err = s.manual(ctx); err != nil {
+		return err
+	}
+	tell("building the npm package")
+	if r.npm, err = s.npmPackage(ctx); err != nil {
+		return err
+	}
+	r.tree = os.DirFS(s.root)
+	return r.write(dir, tell)
+}

@@ -1,0 +1,188 @@
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	cdx "github.com/CycloneDX/cyclonedx-go"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
+	"github.com/stretchr/testify/require"
+)
+
+// treeRoot is the root of the repository.
+const treeRoot = "../.."
+
+// standIn is a release of this tree's files, with a few bytes in place of all that takes a build.
+func standIn() *release {
+	info := &debug.BuildInfo{GoVersion: "go1.26.0", Deps: []*debug.Module{{Path: "example.com/library", Version: "v2.0.0+incompatible", Sum: "h1:sum"}}}
+	manual := fstest.MapFS{}
+	for _, name := range []string{"man/flotilla.1", "completion/flotilla.bash", "completion/flotilla.zsh", "completion/flotilla.fish"} {
+		manual[name] = &fstest.MapFile{Data: []byte(name)}
+	}
+	r := &release{
+		stamp: stamp{version: "1.2.3", commit: "0123456789abcdef", time: time.Unix(1_700_000_000, 0).UTC()},
+		tree:  os.DirFS(treeRoot), manual: manual, npm: []byte("npm"),
+	}
+	for _, p := range []platform{{"linux", "arm64"}, {"darwin", "amd64"}} {
+		r.builds = append(r.builds, build{
+			platform: p, infos: []*debug.BuildInfo{info, info}, licenses: []byte("terms"),
+			programs: []file{{"flotilla", modeProgram, []byte("for " + p.String())}, {"flotilla-buckets", modeProgram, []byte("buckets")}},
+		})
+	}
+	return r
+}
+
+func written(t *testing.T, r *release) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	require.NoError(t, r.write(dir, func(string) {}))
+	return dir
+}
+
+func read(t *testing.T, path ...string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(path...))
+	require.NoError(t, err)
+	return data
+}
+
+type entry struct {
+	*tar.Header
+	data []byte
+}
+
+func entriesOf(t *testing.T, archive io.Reader) map[string]entry {
+	t.Helper()
+	entries := make(map[string]entry)
+	for r := tar.NewReader(archive); ; {
+		header, err := r.Next()
+		if errors.Is(err, io.EOF) {
+			return entries
+		}
+		require.NoError(t, err)
+		data, err := io.ReadAll(r)
+		require.NoError(t, err)
+		entries[strings.TrimSuffix(header.Name, "/")] = entry{header, data}
+	}
+}
+
+func TestChecksumsCoverAllAndStayTheSame(t *testing.T) {
+	t.Parallel()
+	r := standIn()
+	r.version = "1.2.2"
+	dir := written(t, r)
+	require.NoError(t, standIn().write(dir, func(string) {}), "in place of the release before")
+	files, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	var names []string
+	var sums strings.Builder
+	for _, f := range files {
+		if names = append(names, f.Name()); f.Name() != sumsName {
+			fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(read(t, dir, f.Name())), f.Name())
+		}
+	}
+	require.Equal(t, []string{
+		sumsName, "compose.yaml", "flotilla-1.2.3.tgz", "flotilla-client-1.2.3.tgz", "flotilla_1.2.3_arm64.deb",
+		"flotilla_1.2.3_darwin_amd64.cdx.json", "flotilla_1.2.3_darwin_amd64.tar.gz",
+		"flotilla_1.2.3_linux_arm64.cdx.json", "flotilla_1.2.3_linux_arm64.image.tar", "flotilla_1.2.3_linux_arm64.tar.gz",
+	}, names)
+	require.Equal(t, sums.String(), string(read(t, dir, sumsName)))
+
+	<-time.After(time.Second) // archives count in seconds: one that has looked at the clock differs now
+	require.Equal(t, sums.String(), string(read(t, written(t, standIn()), sumsName)))
+}
+
+func TestArchiveHasProgramsAndManual(t *testing.T) {
+	t.Parallel()
+	r := standIn()
+	packed, err := r.archive(r.builds[1])
+	require.NoError(t, err)
+	archive, err := gzip.NewReader(bytes.NewReader(packed))
+	require.NoError(t, err)
+	entries := entriesOf(t, archive)
+	const dir = "flotilla_1.2.3_darwin_amd64/"
+	require.Equal(t, "for darwin/amd64", string(entries[dir+"flotilla"].data))
+	for _, name := range []string{"flotilla", "flotilla-buckets"} {
+		require.EqualValues(t, 0o755, entries[dir+name].Mode)
+	}
+	for _, name := range []string{"LICENSE", "THIRD-PARTY-LICENSES", "docs/install.md", "man/flotilla.1", "completion/flotilla.zsh", "monitoring/alerts.yaml"} {
+		require.NotEmpty(t, entries[dir+name].data, name)
+	}
+}
+
+func TestImageHasNoShellAndIsNotRoot(t *testing.T) {
+	t.Parallel()
+	image, err := tarball.ImageFromPath(filepath.Join(written(t, standIn()), "flotilla_1.2.3_linux_arm64.image.tar"), nil)
+	require.NoError(t, err)
+	require.NoError(t, validate.Image(image))
+	config, err := image.ConfigFile()
+	require.NoError(t, err)
+	require.Equal(t, []string{"linux", "arm64", "65532:65532"}, []string{config.OS, config.Architecture, config.Config.User})
+	entries := entriesOf(t, mutate.Extract(image))
+	require.Equal(t, 65532, entries["var/lib/flotilla"].Uid)
+	require.True(t, x509.NewCertPool().AppendCertsFromPEM(entries["etc/ssl/certs/ca-certificates.crt"].data))
+	maps.DeleteFunc(entries, func(_ string, e entry) bool { return e.Typeflag == tar.TypeDir || e.Mode&0o111 == 0 })
+	require.Equal(t, []string{"usr/bin/flotilla", "usr/bin/flotilla-buckets"}, slices.Sorted(maps.Keys(entries)))
+}
+
+func TestSBOMNamesModulesOnce(t *testing.T) {
+	t.Parallel()
+	r := standIn()
+	text, err := r.sbom(r.builds[0])
+	require.NoError(t, err)
+	var bom cdx.BOM
+	require.NoError(t, cdx.NewBOMDecoder(bytes.NewReader(text), cdx.BOMFileFormatJSON).Decode(&bom))
+	var refs []string
+	for _, c := range *bom.Components {
+		refs = append(refs, c.BOMRef)
+	}
+	require.Equal(t, []string{"flotilla", "flotilla-buckets", "pkg:golang/example.com/library@v2.0.0%2Bincompatible", "pkg:golang/stdlib@1.26.0"}, refs)
+	require.Equal(t, fmt.Sprintf("%x", sha256.Sum256([]byte("for linux/arm64"))), (*(*bom.Components)[0].Hashes)[0].Value)
+}
+
+func TestAllHaveOneVersion(t *testing.T) {
+	t.Parallel()
+	tree := os.DirFS(treeRoot)
+	version, err := versionOf(tree)
+	require.NoError(t, err)
+	for name, lines := range map[string][]string{
+		"CHANGELOG.md":                        {"\n## [" + version + "]"},
+		"README.md":                           {"flotilla-client-" + version + ".tgz", "flotilla_" + version + "_"},
+		"docs/install.md":                     {"flotilla_" + version + "_"},
+		"sdk/ts/package.json":                 {`"version": "` + version + `"`},
+		"ops/deploy/compose.yaml":             {repository + ":" + version},
+		"ops/deploy/helm/flotilla/Chart.yaml": {"\nversion: " + version + "\n", "\nappVersion: " + version + "\n"},
+	} {
+		text, err := fs.ReadFile(tree, name)
+		require.NoError(t, err)
+		for _, line := range lines {
+			require.True(t, bytes.Contains(bytes.ReplaceAll(text, []byte(`"`), nil), []byte(strings.ReplaceAll(line, `"`, ""))), "%s lacks %q", name, line)
+		}
+	}
+}
+
+func TestOtherPlatformsAreRefused(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"", "linux", "windows/amd64", "linux/386"} {
+		_, err := parsePlatforms([]string{"linux/amd64", name})
+		require.ErrorContains(t, err, "there are linux and darwin")
+	}
+}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	cdx "github.com/CycloneDX/cyclonedx-go"
+)
+
+// sbom lists what the programs of a platform are made of, in CycloneDX: the modules that the linker has recorded in them, and Go.
+func (r *release) sbom(b build) ([]byte, error) {
+	whole := cdx.Component{
+		BOMRef: r.nameOf(b), Type: cdx.ComponentTypeApplication, Name: "flotilla", Version: r.version,
+		PackageURL: packageURL(module, "v"+r.version), Licenses: &cdx.Licenses{{License: &cdx.License{ID: "Apache-2.0"}}},
+		Properties: &[]cdx.Property{{Name: "commit", Value: r.commit}, {Name: "platform", Value: b.String()}},
+	}
+	components, programs := make(map[string]cdx.Component), []string(nil)
+	dependencies := []cdx.Dependency{{Ref: whole.BOMRef, Dependencies: &programs}}
+	for i, program := range b.programs {
+		programs = append(programs, program.path)
+		components[program.path] = cdx.Component{
+			BOMRef: program.path, Type: cdx.ComponentTypeApplication, Name: program.path, Version: r.version,
+			Hashes: &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sha256.Sum256(program.data))}},
+		}
+		var uses []string
+		// Scanners know Go's own library by this name.
+		standard := &debug.Module{Path: "stdlib", Version: strings.TrimPrefix(b.infos[i].GoVersion, "go")}
+		for _, m := range append([]*debug.Module{standard}, b.infos[i].Deps...) {
+			ref := packageURL(m.Path, m.Version)
+			library := cdx.Component{BOMRef: ref, Type: cdx.ComponentTypeLibrary, Name: m.Path, Version: m.Version, PackageURL: ref}
+			if m.Sum != "" {
+				library.Properties = &[]cdx.Property{{Name: "go.sum", Value: m.Sum}}
+			}
+			components[ref], uses = library, append(uses, ref)
+		}
+		dependencies = append(dependencies, cdx.Dependency{Ref: program.path, Dependencies: &uses})
+	}
+	var list []cdx.Component
+	for _, ref := range slices.Sorted(maps.Keys(components)) {
+		list = append(list, components[ref])
+	}
+	bom := cdx.NewBOM()
+	bom.Metadata = &cdx.Metadata{Timestamp: r.time.Format(time.RFC3339), Component: &whole}
+	bom.Components, bom.Dependencies = &list, &dependencies
+	var text bytes.Buffer
+	err := cdx.NewBOMEncoder(&text, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(bom, cdx.SpecVersion1_6)
+	return text.Bytes(), err
+}
+
+func packageURL(path, version string) string {
+	return "pkg:golang/" + path + "@" + strings.ReplaceAll(version, "+", "%2B")
+}
