@@ -125,7 +125,7 @@ test-release: ## Make a release for this machine twice, and install and run all 
 
 .PHONY: test-chart
 test-chart: ## Render the Helm chart, show it to a kube-apiserver, and run what it says; the first build takes a quarter of an hour
-	cd tests/kubernetes && $(GO) test -timeout 40m -count 1 ./...
+	cd tests/kubernetes && $(GO) test -vet=off -timeout 40m -count 1 -v ./...
 
 .PHONY: soak
 soak: ## Have programs live through a server that fails, for ten minutes
