@@ -225,6 +225,9 @@ func (p *Process) checkRaces(t *testing.T) {
 	}
 }
 
+// HasEnded reports whether the node's process has ended.
+func (p *Process) HasEnded() bool { return !p.running() }
+
 // PID is the number of the node's process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 

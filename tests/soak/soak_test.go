@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -26,11 +27,41 @@ const (
 	settled = 2 * time.Minute
 )
 
+// soakLength returns how long the tests run, and skips them unless that is set.
+func soakLength(t *testing.T) time.Duration {
+	t.Helper()
+	text := os.Getenv("FLOTILLA_SOAK")
+	if text == "" {
+		t.Skip("FLOTILLA_SOAK does not say for how long")
+	}
+	length, err := time.ParseDuration(text)
+	require.NoError(t, err, "FLOTILLA_SOAK")
+	return length
+}
+
+// aloneVariable is set in a process that runAlone has started.
+const aloneVariable = "FLOTILLA_SOAK_ALONE"
+
+// runAlone runs the test in a process of its own, where other tests do not add to its memory and goroutines.
+func runAlone(t *testing.T) {
+	t.Helper()
+	self, err := os.Executable()
+	require.NoError(t, err)
+	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run", "^"+t.Name()+"$")
+	cmd.Env = append(cmd.Environ(), aloneVariable+"=1")
+	cmd.Stdout = t.Output()
+	cmd.Stderr = cmd.Stdout
+	process.EndWithTest(cmd)
+	require.NoError(t, cmd.Run())
+}
+
 // TestProgramsLiveThroughAnything needs the TypeScript client to be built, as `make soak` does.
 func TestProgramsLiveThroughAnything(t *testing.T) {
-	length, err := time.ParseDuration(os.Getenv("FLOTILLA_SOAK"))
-	if err != nil {
-		t.Skip("FLOTILLA_SOAK does not say for how long")
+	t.Parallel()
+	length := soakLength(t)
+	if os.Getenv(aloneVariable) == "" {
+		runAlone(t)
+		return
 	}
 	home := process.NewHome(t)
 	api := process.FreeAddress(t)

@@ -1,0 +1,174 @@
+package soak
+
+import (
+	"crypto/tls"
+	"math/big"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+const (
+	// diskBytes is the size of the victim's disk, and reserveBytes what nodes keep free.
+	diskBytes, reserveBytes = 768 * mib, 128 * mib
+	// fillerName is the file that fills the disk.
+	fillerName = "filler"
+	// syncDelay is how late each sync of a slow disk is.
+	syncDelay = 200 * time.Millisecond
+)
+
+// mountDisk puts a small disk at dir until the test ends, and reports whether it may.
+func mountDisk(t *testing.T, dir string) bool {
+	t.Helper()
+	require.NoError(t, os.Mkdir(dir, 0o700))
+	if output, err := exec.Command("mount", "-t", "tmpfs", "-o", "mode=700,size="+strconv.Itoa(diskBytes), "tmpfs", dir).CombinedOutput(); err != nil {
+		t.Logf("cannot mount a small disk, so a large reserve stands in for a full one: %v: %s", err, output)
+		return false
+	}
+	t.Cleanup(func() {
+		output, err := exec.Command("umount", dir).CombinedOutput()
+		require.NoError(t, err, "%s", output)
+	})
+	return true
+}
+
+// endure lets a fault last, and requires that writes go on through the nodes that are never restarted.
+func (r *run) endure(t *testing.T) {
+	t.Helper()
+	over := time.After(faultTime)
+	r.load.awaitWrites(t, 0, 1)
+	<-over
+}
+
+func (r *run) awaitMetric(t *testing.T, node int, name string, want float64) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		value, ok := metrics(t.Context(), r.Cluster, node)[name]
+		return ok && value == want
+	}, settled, 250*time.Millisecond, "%s of %s is not %v", name, nodeName(node), want)
+}
+
+// kill ends the victim as kill -9 does, and starts it again.
+func (r *run) kill(t *testing.T, round int) {
+	t.Helper()
+	// The death of a leader is the harder case. Placement may refuse, if the victim is busier than the others.
+	shard := strconv.Itoa(1 + round%3)
+	if result := r.Operate(t, 0, "placement", "transfer-leader", shard, nodeName(victim), "--wait", "--ca-file", filepath.Join(r.certs, "ca.crt")); result.Code != 0 {
+		t.Logf("%s is not made the leader of shard %s: %s", nodeName(victim), shard, result.Stderr)
+	}
+	t.Logf("%s is killed while it leads %.0f shards", nodeName(victim), metrics(t.Context(), r.Cluster, victim)["flotilla_shard_is_leader"])
+	r.Nodes[victim].Kill(t)
+	r.endure(t)
+	r.Nodes[victim].Start(t)
+}
+
+// fillDisk leaves the victim's disk without a free byte for a while. The node has to notice, and recover by itself.
+// Only if a compaction that was in progress finds no space may it end, and then it has to start again on its data.
+func (r *run) fillDisk(t *testing.T, _ int) {
+	t.Helper()
+	const readOnly, writesNothing = "flotilla_node_read_only", "the node writes nothing"
+	p := r.Nodes[victim]
+	if !r.mounted {
+		p.Stop(t)
+		p.Launch(t, "--disk-reserve-bytes", strconv.FormatInt(1<<60, 10))
+		r.awaitMetric(t, victim, readOnly, 1)
+		r.endure(t)
+		p.Stop(t)
+		p.Start(t)
+		return
+	}
+	said := strings.Count(p.Output(), writesNothing)
+	filler, err := os.Create(filepath.Join(p.DataDir, fillerName))
+	require.NoError(t, err)
+	defer filler.Close()
+	// A node looks at its disk once a second, and ends if a write finds no space. So the last megabytes are taken
+	// only after it has stopped writing, which it does at an eighth of the reserve.
+	block := make([]byte, mib)
+	fillTo := func(left uint64) {
+		for {
+			free, err := datadir.FreeBytes(p.DataDir)
+			require.NoError(t, err)
+			if free <= left {
+				return
+			}
+			_, err = filler.Write(block)
+			require.NoError(t, err)
+		}
+	}
+	fillTo(reserveBytes / 2)
+	r.awaitMetric(t, victim, readOnly, 1)
+	for deadline := time.Now().Add(settled); strings.Count(p.Output(), writesNothing) == said; <-time.After(100 * time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "the node does not say that it has stopped writing")
+		fillTo(reserveBytes/8 - mib) // again, because the node frees what it can
+	}
+	for err == nil {
+		_, err = filler.Write(block)
+	}
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	r.endure(t)
+	require.NoError(t, filler.Truncate(0))
+	require.NoError(t, os.Remove(filler.Name()))
+	require.Eventually(t, func() bool {
+		value, ok := metrics(t.Context(), r.Cluster, victim)[readOnly]
+		return ok && value == 0 || p.HasEnded()
+	}, settled, 250*time.Millisecond, "the node does not accept writes again")
+	if p.HasEnded() {
+		require.Contains(t, p.Output(), syscall.ENOSPC.Error(), "the node has ended for another reason")
+		t.Logf("%s ended because a write in progress found no space, and is started again", nodeName(victim))
+		r.endedFull++
+		p.Start(t)
+	}
+}
+
+// slowDisk delays the syncs of a node, which is another one in each round. It begins with n2, where that includes the
+// syncs of the Raft log: the fault does not reach the library's own log.
+func (r *run) slowDisk(t *testing.T, round int) {
+	t.Helper()
+	node := (round + 1) % nodes
+	r.SetFaults(t, node, process.Faults{SyncDelayMS: syncDelay.Milliseconds()})
+	r.endure(t)
+	r.SetFaults(t, node, process.Faults{})
+}
+
+// renewCertificate requires that a node, another one in each round, shows a new certificate without a restart.
+func (r *run) renewCertificate(t *testing.T, round int) {
+	t.Helper()
+	node := round % nodes
+	file := filepath.Join(r.certs, "node-"+nodeName(node))
+	serial := func() *big.Int {
+		pair, err := tls.LoadX509KeyPair(file+".crt", file+".key")
+		require.NoError(t, err)
+		return pair.Leaf.SerialNumber
+	}
+	old := serial()
+	result := r.Home.Run(t, "cert", "node", nodeName(node), "--renew", "--dir", r.certs)
+	require.Zero(t, result.Code, result.Stderr)
+	renewed := serial()
+	require.NotEqual(t, old, renewed)
+	for _, url := range []string{r.APIURLs(node)[0], r.EtcdEndpoints()[node], r.OpsURL(node)} {
+		config, shown := r.TLS.Clone(), new(big.Int)
+		config.NextProtos = []string{"h2"}
+		config.VerifyConnection = func(state tls.ConnectionState) error {
+			shown = state.PeerCertificates[0].SerialNumber
+			return nil
+		}
+		require.Eventually(t, func() bool {
+			conn, err := (&tls.Dialer{Config: config}).DialContext(t.Context(), "tcp", hostOf(url))
+			if err != nil {
+				return false
+			}
+			defer conn.Close()
+			return shown.Cmp(renewed) == 0
+		}, settled, 250*time.Millisecond, "%s does not show the new certificate", url)
+	}
+}

@@ -1,0 +1,112 @@
+package soak
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+const (
+	// A run has this many parts of equal length. Its last part is compared with warmPart, counted from 0.
+	parts, warmPart = 5, 2
+	// warmRun is the shortest run in which warmPart begins after ten minutes. For that long, shards keep the answers to
+	// request ids, in memory and on disk.
+	warmRun = 25 * time.Minute
+	// samplesMin is how many samples a part needs to be judged.
+	samplesMin = 4
+
+	mib = 1 << 20
+)
+
+// A gauge is something that a node uses, and that must not grow.
+type gauge struct {
+	name string
+	// allowance is by how much its level may rise.
+	allowance float64
+}
+
+const (
+	resident   = "resident MiB"
+	heap       = "Go heap MiB"
+	goroutines = "goroutines"
+	openFiles  = "open files"
+	diskSpace  = "disk MiB"
+	diskFiles  = "files on disk"
+	// logCuts is not a gauge: it counts how often the node has shortened a Raft log.
+	logCuts = "log cuts"
+)
+
+// gauges returns what is judged. Each allowance is one step of something that comes and goes by design.
+func gauges() []gauge {
+	return []gauge{
+		// The store allocates and frees memtables of 32 MiB.
+		{resident, 32},
+		// It is measured after a collection. Maps and slices grow in steps, and the logs' indexes vary with their length.
+		{heap, 8},
+		// Calls and streams are in progress. This is less than one for each fault between the two parts.
+		{goroutines, 10},
+		// The store keeps its tables open.
+		{openFiles, 16},
+		// Each of the two busy logs takes and frees space in segments of 16 MiB.
+		{diskSpace, 32},
+		// The store compacts after up to eight flushes, each of which leaves a table and a file of values.
+		{diskFiles, 16},
+	}
+}
+
+// level returns the lower quartile. It ignores the peaks that faults cause, and changes little with the phase of
+// something that grows and is cut. Unlike the minimum, it does not depend on a single sample.
+func level(values []float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	return slices.Sorted(slices.Values(values))[len(values)/4]
+}
+
+// judge returns an error unless the level has stayed within the allowance.
+func (g gauge) judge(earlier, last []float64) error {
+	if len(earlier) < samplesMin || len(last) < samplesMin {
+		return fmt.Errorf("%s: %d and %d samples are too few", g.name, len(earlier), len(last))
+	}
+	if from, to := level(earlier), level(last); to > from+g.allowance {
+		return fmt.Errorf("%s grew from %.1f to %.1f, by more than %.0f", g.name, from, to, g.allowance)
+	}
+	return nil
+}
+
+// inParts divides values that were taken at even intervals among the parts of the run.
+func inParts[T any](values []T) (divided [parts][]T) {
+	for i := range parts {
+		divided[i] = values[i*len(values)/parts : (i+1)*len(values)/parts]
+	}
+	return divided
+}
+
+func TestJudge(t *testing.T) {
+	t.Parallel()
+	sawtooth := func(second int) float64 { return 100 + float64(second%150)/5 }
+	for name, c := range map[string]struct {
+		at    func(second int) float64
+		grows bool
+	}{
+		"constant":                {func(int) float64 { return 100 }, false},
+		"grows and is cut":        {sawtooth, false},
+		"fills up in ten minutes": {func(s int) float64 { return float64(min(s, 600)) }, false},
+		"peak at the end":         {func(s int) float64 { return 100 + 500*float64(s/1700) }, false},
+		"leaks 1 MiB a minute":    {func(s int) float64 { return 100 + float64(s)/60 }, true},
+		"leaks under a sawtooth":  {func(s int) float64 { return sawtooth(s) + float64(s)/60 }, true},
+		"leaks with each fault":   {func(s int) float64 { return 100 + float64(s/45) }, true},
+	} {
+		var values []float64
+		for second := 0; second < 1800; second += 10 {
+			values = append(values, c.at(second))
+		}
+		divided := inParts(values)
+		err := gauge{name: heap, allowance: 8}.judge(divided[warmPart], divided[parts-1])
+		require.Equal(t, c.grows, err != nil, "%s: %v", name, err)
+	}
+	require.ErrorContains(t, gauge{}.judge([]float64{1, 1, 1, 1}, nil), "too few", "a node that does not answer is not flat")
+}
