@@ -37,15 +37,18 @@ func (h *Host) members(ctx context.Context, id shards.ShardID) (list []shards.Me
 }
 
 // group asks the engine, which asks the leader once and waits for as long as it is
-// given: so it is given little time, and asked again.
+// given: so it is given little time at first, and asked again with more.
 func (h *Host) group(ctx context.Context, id shards.ShardID) (*dragonboat.Membership, error) {
-	for {
-		attempt, cancel := context.WithTimeout(ctx, readIndexTimeoutMax)
+	for patience := readIndexPatienceMax; ; {
+		attempt, cancel := context.WithTimeout(ctx, patience)
 		group, err := h.node.SyncGetShardMembership(attempt, uint64(id))
 		cancel()
 		again := errors.Is(err, dragonboat.ErrTimeout) || errors.Is(err, dragonboat.ErrShardNotReady)
 		if !again || ctx.Err() != nil {
 			return group, err
+		}
+		if errors.Is(err, dragonboat.ErrTimeout) { // a leader with a slow disk takes that long each time
+			patience = min(2*patience, h.cfg.ProposeTimeout)
 		}
 		pause(ctx, retryTicks*h.cfg.RTT)
 	}

@@ -22,6 +22,8 @@ type reader struct {
 	timeout time.Duration
 	rtt     time.Duration
 	metrics *shardMetrics
+	// patience is the timer of the question that was asked last.
+	patience *time.Timer
 
 	mu   sync.Mutex
 	next *round        // the round that gathers reads; nil when none waits
@@ -40,8 +42,8 @@ type reader struct {
 // answer, may have been lost on the way, as it mostly is on a replica that has just
 // joined. It includes applying what was committed before.
 const (
-	readIndexTimeoutMin = 250 * time.Millisecond
-	readIndexTimeoutMax = time.Second
+	readIndexPatienceMin = 250 * time.Millisecond
+	readIndexPatienceMax = time.Second
 )
 
 // retryTicks is after how long a read is asked again that was dropped: a new
@@ -55,7 +57,7 @@ type round struct {
 
 func newReader(shard shards.ShardID, node *dragonboat.NodeHost, cfg Config, m *shardMetrics) *reader {
 	r := &reader{
-		shard: shard, node: node, timeout: cfg.ProposeTimeout, rtt: cfg.RTT, metrics: m,
+		shard: shard, node: node, timeout: cfg.ProposeTimeout, rtt: cfg.RTT, metrics: m, patience: time.NewTimer(0),
 		wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), closing: make(chan struct{}),
 	}
 	r.done.Go(r.run)
@@ -119,11 +121,16 @@ func (r *reader) leaderChanged() {
 // readIndex runs one round. Raft drops the request until the leader committed
 // an entry of its term, so it is tried again for a while; nothing can be
 // applied twice by it.
+//
+// The answer to any of a round's questions will do. So one that takes long stays open beside the next ones: where
+// each takes longer than the patience with it, as under a leader with a slow disk, the round would never end.
 func (r *reader) readIndex() error {
 	r.metrics.readRounds.Inc()
 	giveUp := time.Now().Add(r.timeout)
-	for timeout := readIndexTimeoutMin; ; timeout = min(2*timeout, readIndexTimeoutMax) {
-		err := r.readIndexOnce(timeout)
+	var late lateAnswers
+	defer late.end()
+	for patience := readIndexPatienceMin; ; patience = min(2*patience, readIndexPatienceMax) {
+		err := r.readIndexOnce(patience, &late)
 		if err == nil || !errors.Is(err, dragonboat.ErrShardNotReady) && !errors.Is(err, dragonboat.ErrSystemBusy) {
 			return err
 		}
@@ -132,6 +139,8 @@ func (r *reader) readIndex() error {
 		}
 		select {
 		case <-time.After(retryTicks * r.rtt):
+		case <-late.completed:
+			return nil
 		case <-r.changed: // there is a leader now
 		case <-r.closing:
 			return shards.ErrStopping
@@ -139,12 +148,12 @@ func (r *reader) readIndex() error {
 	}
 }
 
-func (r *reader) readIndexOnce(timeout time.Duration) error {
+func (r *reader) readIndexOnce(patience time.Duration, late *lateAnswers) error {
 	select {
 	case <-r.changed: // an earlier change is none of this attempt
 	default:
 	}
-	request, err := r.node.ReadIndex(uint64(r.shard), timeout)
+	request, err := r.node.ReadIndex(uint64(r.shard), r.timeout)
 	switch {
 	case errors.Is(err, dragonboat.ErrClosed):
 		return shards.ErrStopping
@@ -153,11 +162,18 @@ func (r *reader) readIndexOnce(timeout time.Duration) error {
 	case err != nil:
 		return err
 	}
+	r.patience.Reset(patience)
+	defer r.patience.Stop()
 	var result dragonboat.RequestResult
 	select {
 	case result = <-request.ResultC():
 		request.Release()
-	case <-r.changed: // the request is left to the engine, which still has it
+	case <-r.patience.C:
+		late.await(request)
+		return dragonboat.ErrShardNotReady
+	case <-late.completed: // here and below the request is left to the engine, which still has it
+		return nil
+	case <-r.changed:
 		return dragonboat.ErrShardNotReady
 	case <-r.closing:
 		return shards.ErrStopping
@@ -171,5 +187,37 @@ func (r *reader) readIndexOnce(timeout time.Duration) error {
 		return shards.ErrStopping
 	default:
 		return &shards.NotLeaderError{Shard: r.shard}
+	}
+}
+
+// lateAnswers are the questions of one round that are still open. The zero value has none, and its channels are nil.
+type lateAnswers struct {
+	// completed holds a token once one of them is answered.
+	completed chan struct{}
+	ended     chan struct{}
+}
+
+func (l *lateAnswers) await(request *dragonboat.RequestState) {
+	if l.completed == nil {
+		l.completed, l.ended = make(chan struct{}, 1), make(chan struct{})
+	}
+	completed, ended := l.completed, l.ended
+	go func() {
+		select {
+		case result := <-request.ResultC():
+			if result.Completed() {
+				select {
+				case completed <- struct{}{}:
+				default:
+				}
+			}
+		case <-ended:
+		}
+	}()
+}
+
+func (l *lateAnswers) end() {
+	if l.ended != nil {
+		close(l.ended)
 	}
 }
