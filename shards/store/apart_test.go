@@ -64,6 +64,30 @@ func TestValuesMoveApart(t *testing.T) {
 	}
 }
 
+// A store that is written slowly, with one value that stays in each flush, does not keep a file for each.
+func TestFewValuesShareFewFiles(t *testing.T) {
+	t.Parallel()
+	const flushes = 60
+	s := openStore(t, testConfig(vfs.NewMem()))
+	for rev := mvcc.Revision(1); rev <= flushes; rev++ {
+		commit(t, s.Shard(1), func(b *Batch) {
+			for _, key := range []string{"0", fmt.Sprint(rev), "z"} { // the tables of a node's flushes overlap, too
+				putVersion(t, b, key, rev, strings.Repeat(".", 500))
+			}
+		})
+		require.NoError(t, s.Shard(1).Flush())
+		_, err := s.Reclaim(t.Context(), false)
+		require.NoError(t, err)
+		if rev%4 == 0 { // as Pebble does by itself, but at a known moment
+			require.NoError(t, s.db.Compact(t.Context(), shardBound(1), shardBound(2), false))
+		}
+	}
+	require.LessOrEqual(t, s.db.Metrics().BlobFiles.LiveCount, uint64(2*fewApartFilesMax))
+	view := s.Shard(1).NewView()
+	defer func() { require.NoError(t, view.Close()) }()
+	require.Len(t, valuesAt(t, view, flushes, false), flushes+2)
+}
+
 // Ranges take values from memory, but never of a version that is newer than the view.
 func TestRangesTakeValuesOfTheirTime(t *testing.T) {
 	t.Parallel()

@@ -27,6 +27,9 @@ const (
 	// apartFilesMax is how many files a table's values may lie in, about. The next compaction writes
 	// them again, in order: hundreds of megabytes within seconds, for which the log's syncs wait. So it is rare.
 	apartFilesMax = 1000
+	// While all these files have less than fewApartBytes, writing them again costs little, and fewApartFilesMax holds instead. Else a
+	// store that is written slowly would keep a small file, open, of each flush of its last days.
+	fewApartBytes, fewApartFilesMax = 64 << 20, 8
 	// apartGarbage is which part of those files may be values that were deleted; the second figure is for a disk
 	// that is nearly full.
 	apartGarbage       = 0.25
@@ -99,8 +102,12 @@ func (s *Store) options() *pebble.Options {
 		if s.urgent.Load() {
 			garbage = apartGarbageUrgent
 		}
+		files := apartFilesMax
+		if s.fewApart.Load() {
+			files = fewApartFilesMax
+		}
 		return pebble.ValueSeparationPolicy{
-			Enabled: true, MinimumSize: s.cfg.apartBytesMin, MaxBlobReferenceDepth: apartFilesMax,
+			Enabled: true, MinimumSize: s.cfg.apartBytesMin, MaxBlobReferenceDepth: files,
 			RewriteMinimumAge: s.cfg.apartAge, TargetGarbageRatio: garbage,
 		}
 	}

@@ -258,6 +258,7 @@ func (s *Store) Reclaim(ctx context.Context, urgent bool) (worked bool, err erro
 	}
 	defer s.release()
 	now := time.Now()
+	s.fewApart.Store(s.db.Metrics().BlobFiles.LiveSize < fewApartBytes)
 	s.wakeRewrites(urgent, now)
 	if err := s.lookForGarbage(now); err != nil {
 		return false, err

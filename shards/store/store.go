@@ -40,6 +40,7 @@ type Store struct {
 	reclaimed atomic.Uint64 // bytes that Reclaim gave back
 	restores  atomic.Uint64 // numbers the directories of restores
 	urgent    atomic.Bool   // the disk is nearly full
+	fewApart  atomic.Bool   // the values that lie apart are few: see fewApartBytes
 	woken     time.Time     // when wakeRewrites last did; Reclaim's
 	fatalOnce sync.Once
 	// unopened takes why the database cannot go on while it is being opened.
