@@ -16,6 +16,8 @@ RELEASE_DIR ?= bin/release
 TS := sdk/ts
 # How long `make fuzz` stays with each fuzz test.
 FUZZTIME ?= 30s
+# How long `make soak` runs. It judges growth from 25m on.
+SOAKTIME ?= 30m
 # The released versions, which `make test-upgrade` upgrades from.
 RELEASED := 1871503 a75e774
 # When the tests of a package are given up. Those that run clusters take minutes on a
@@ -128,9 +130,12 @@ test-chart: ## Render the Helm chart, show it to a kube-apiserver, and run what 
 	cd tests/kubernetes && $(GO) test -vet=off -timeout 40m -count 1 -v ./...
 
 .PHONY: soak
-soak: ## Have programs live through a server that fails, for ten minutes
+soak: ## Have a cluster and its clients live through faults and an upgrade for SOAKTIME (30m), and see that nothing grows
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p test
-	FLOTILLA_SOAK=10m $(GO) test -timeout 30m -count 1 -v ./tests/soak
+	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
+	git archive $(lastword $(RELEASED)) | tar -x -C "$$before"; \
+	(cd "$$before" && $(GO) build -tags faults -o flotilla ./ops/cmd/flotilla); mkdir -p bin/soak; \
+	FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz test for FUZZTIME (30s)

@@ -117,7 +117,10 @@ func TestLifeOfThePackage(t *testing.T) {
 	before := d.run(pid)
 	d.run("dpkg -i /root/new.deb; " + ready)
 	require.NotEqual(t, before, d.run(pid))
-	require.Contains(t, d.run("flotilla node list"), "v"+version+"+")
+	require.Eventually(t, func() bool { // a node serves before the catalog has its new record
+		nodes, _ := d.try("flotilla node list")
+		return strings.Contains(nodes, "v"+version+"+")
+	}, patience, 200*time.Millisecond)
 	require.Equal(t, "hello", d.run(as+"flotilla kv get greeting"))
 	require.Contains(t, d.run(as+"flotilla queue receive mails"), "welcome")
 	require.Equal(t, "flotilla 700", d.run("stat -c '%U %a' /var/lib/flotilla"))
