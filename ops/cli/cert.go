@@ -15,7 +15,7 @@ import (
 
 func newCertCommand(env *Env) *cobra.Command {
 	return group("cert", "Make certificates for TLS",
-		newCertCACommand(env), newCertNodeCommand(env), newCertClientCommand(env))
+		newCertCACommand(env), newCertNodeCommand(env), newCertClientCommand(env), newCertRenewCommand(env))
 }
 
 const (
@@ -83,6 +83,43 @@ there again: the node takes it up without a restart.`,
 	opts.bind(cmd, certValidDefault)
 	cmd.Flags().StringSliceVar(&opts.hosts, hostFlag, []string{"localhost", "127.0.0.1", "::1"}, "DNS names and IP addresses, by comma")
 	cmd.Flags().BoolVar(&renew, "renew", false, "replace the certificate that there is, for the same key and, without --host, the same hosts")
+	return cmd
+}
+
+func newCertRenewCommand(env *Env) *cobra.Command {
+	opts := &certOptions{}
+	cmd := &cobra.Command{
+		Use:   "renew",
+		Short: "Renew the certificates of all nodes",
+		Long: `Replaces the certificate of each node in the directory with a new one for the
+same key and hosts, and prints their files. Copy each to its node, which takes
+it up without a restart.`,
+		Example: "  $ flotilla cert renew\n  $ flotilla cert renew --dir certs --valid 90d",
+		Args:    args(cobra.NoArgs),
+		RunE: func(*cobra.Command, []string) error {
+			authority, err := cert.LoadAuthority(opts.dir, time.Now)
+			if err != nil {
+				return err
+			}
+			names, err := cert.NodesIn(opts.dir)
+			if err != nil {
+				return err
+			}
+			if len(names) == 0 {
+				return fmt.Errorf("%s has no certificate of a node: name another --dir, or make one with 'flotilla cert node'", opts.dir)
+			}
+			var errs []error
+			for _, name := range names { // one that cannot be renewed does not let the others expire
+				files, err := authority.RenewNode(name, nil, opts.valid)
+				if err == nil {
+					err = say(env.Out, files.Cert)
+				}
+				errs = append(errs, err)
+			}
+			return errors.Join(errs...)
+		},
+	}
+	opts.bind(cmd, certValidDefault)
 	return cmd
 }
 

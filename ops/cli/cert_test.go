@@ -51,3 +51,29 @@ func TestCertificatesAreMadeAndRenewed(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
+
+func TestOneCommandRenewsAllNodes(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	cert := func(want int, line ...string) (out, errOut string) {
+		code, out, errOut := run(t, append(append([]string{"cert"}, line...), "--dir", dir)...)
+		require.Equal(t, want, code, errOut)
+		return out, errOut
+	}
+	cert(0, "ca")
+	_, says := cert(1, "renew")
+	require.Contains(t, says, "has no certificate of a node")
+	for _, name := range []string{"n1", "n2", "n3"} {
+		cert(0, "node", name, "--host", name+".example", "--valid", "1h")
+	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "node-n2.crt"), []byte("damaged"), 0o600))
+	out, says := cert(1, "renew")
+	require.Contains(t, says, "node-n2.crt")
+	require.Equal(t, filepath.Join(dir, "node-n1.crt")+"\n"+filepath.Join(dir, "node-n3.crt")+"\n", out)
+	for _, name := range []string{"n1", "n3"} {
+		pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "node-"+name+".crt"), filepath.Join(dir, "node-"+name+".key"))
+		require.NoError(t, err)
+		require.Equal(t, []string{name + ".example"}, pair.Leaf.DNSNames)
+		require.Greater(t, time.Until(pair.Leaf.NotAfter), 300*24*time.Hour)
+	}
+}
