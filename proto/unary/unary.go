@@ -2,56 +2,84 @@
 //
 // connect.Client is generic, and Go compiles all of it, with all kinds of streams, anew for each pair of messages. For the
 // hundred calls of this API that is a sixth of the program, and a tenth of the time of its build. Here all of them share one
-// connect.Client, whose message holds any other. Interceptors see the messages themselves; a codec gets the holder to decode into,
-// which is a proto.Message.
+// connect.Client, whose message holds any other. Interceptors get the same requests and responses as from a client of their own
+// types. A codec gets the holder to decode into, which is a proto.Message.
 package unary
 
 import (
 	"context"
 	"fmt"
+	"maps"
+	"unsafe"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 )
 
 // A Client calls one procedure.
-type Client struct {
-	shared *connect.Client[holder, holder]
-}
+type Client[Req, Res any] struct{ shared *sharedClient }
 
-type holder struct{ proto.Message }
+type (
+	holder       struct{ proto.Message }
+	sharedClient = connect.Client[holder, holder]
+)
 
-// NewClient is connect.NewClient for a procedure that answers with the type of response, which may be a nil pointer.
-func NewClient(response proto.Message, httpClient connect.HTTPClient, url string, options ...connect.ClientOption) *Client {
-	kind := response.ProtoReflect().Type()
-	return &Client{connect.NewClient[holder, holder](httpClient, url,
-		connect.WithInterceptors(connect.UnaryInterceptorFunc(outermost)),
-		connect.WithClientOptions(options...),
-		connect.WithInterceptors(connect.UnaryInterceptorFunc(innermost)),
-		connect.WithResponseInitializer(func(_ connect.Spec, message any) error {
-			if h, ok := message.(*holder); ok {
-				h.Message = kind.New().Interface()
-			}
-			return nil
-		}),
-	)}
+// NewClient is connect.NewClient. Pointers to Req and Res are messages.
+func NewClient[Req, Res any](httpClient connect.HTTPClient, url string, options ...connect.ClientOption) *Client[Req, Res] {
+	return &Client[Req, Res]{newShared(types{requestOf[Req], responseOf[Res], func() any { return new(Res) }}, httpClient, url, options)}
 }
 
 // Call sends a request, and returns its response.
-func Call[Response any](ctx context.Context, c *Client, request proto.Message) (*Response, error) {
-	message, err := c.call(ctx, request)
+func (c *Client[Req, Res]) Call(ctx context.Context, request proto.Message) (*Res, error) {
+	message, err := call(ctx, c.shared, request)
 	if err != nil {
 		return nil, err
 	}
-	response, ok := message.(*Response)
+	response, ok := message.(*Res)
 	if !ok {
 		return nil, unexpected(message)
 	}
 	return response, nil
 }
 
-func (c *Client) call(ctx context.Context, request proto.Message) (any, error) {
-	response, err := c.shared.CallUnary(ctx, connect.NewRequest(&holder{request}))
+// types is all that differs between procedures.
+type types struct {
+	request     func(*connect.Request[holder]) connect.AnyRequest
+	response    func(message any) connect.AnyResponse
+	newResponse func() any
+}
+
+// requestOf is the same request with the message in place of its holder. Only connect can set the procedure and the peer of a
+// request, so they are copied with it: all kinds of Request have the same fields, and differ in what one pointer points to.
+func requestOf[Req any](held *connect.Request[holder]) connect.AnyRequest {
+	copied := *held
+	copied.Msg = nil
+	request := (*connect.Request[Req])(unsafe.Pointer(&copied)) //nolint:gosec // see above
+	request.Msg, _ = any(held.Msg.Message).(*Req)
+	return request
+}
+
+func responseOf[Res any](message any) connect.AnyResponse {
+	response, _ := message.(*Res)
+	return connect.NewResponse(response)
+}
+
+func newShared(t types, httpClient connect.HTTPClient, url string, options []connect.ClientOption) *sharedClient {
+	return connect.NewClient[holder, holder](httpClient, url,
+		connect.WithInterceptors(connect.UnaryInterceptorFunc(t.outermost)),
+		connect.WithClientOptions(options...),
+		connect.WithInterceptors(connect.UnaryInterceptorFunc(t.innermost)),
+		connect.WithResponseInitializer(func(_ connect.Spec, message any) error {
+			if h, ok := message.(*holder); ok {
+				h.Message, _ = t.newResponse().(proto.Message)
+			}
+			return nil
+		}),
+	)
+}
+
+func call(ctx context.Context, shared *sharedClient, request proto.Message) (any, error) {
+	response, err := shared.CallUnary(ctx, connect.NewRequest(&holder{request}))
 	if err != nil {
 		return nil, err
 	}
@@ -64,9 +92,12 @@ func unexpected(message any) error {
 }
 
 // outermost takes the request out of its holder, and puts the response into one.
-func outermost(next connect.UnaryFunc) connect.UnaryFunc {
+func (t types) outermost(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
-		response, err := next(ctx, openRequest{request})
+		if held, ok := request.(*connect.Request[holder]); ok {
+			request = t.request(held)
+		}
+		response, err := next(ctx, request)
 		if err != nil {
 			return nil, err
 		}
@@ -82,27 +113,16 @@ func outermost(next connect.UnaryFunc) connect.UnaryFunc {
 }
 
 // innermost takes the response out of the holder that it was decoded into.
-func innermost(next connect.UnaryFunc) connect.UnaryFunc {
+func (t types) innermost(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
-		response, err := next(ctx, request)
-		if err != nil {
-			return nil, err
+		answer, err := next(ctx, request)
+		held, ok := answer.(*connect.Response[holder])
+		if err != nil || !ok {
+			return answer, err
 		}
-		return openResponse{response}, nil
+		response := t.response(held.Msg.Message)
+		maps.Copy(response.Header(), held.Header())
+		maps.Copy(response.Trailer(), held.Trailer())
+		return response, nil
 	}
-}
-
-type openRequest struct{ connect.AnyRequest }
-
-func (r openRequest) Any() any { return held(r.AnyRequest.Any()) }
-
-type openResponse struct{ connect.AnyResponse }
-
-func (r openResponse) Any() any { return held(r.AnyResponse.Any()) }
-
-func held(message any) any {
-	if h, ok := message.(*holder); ok {
-		return h.Message
-	}
-	return message
 }

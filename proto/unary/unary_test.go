@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http/httptest"
+	"reflect"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -17,7 +18,7 @@ type (
 )
 
 // serveLength answers a text with its length, and a header with itself.
-func serveLength(t *testing.T) func(options ...connect.ClientOption) *Client {
+func serveLength(t *testing.T) func(options ...connect.ClientOption) *Client[text, number] {
 	t.Helper()
 	server := httptest.NewUnstartedServer(connect.NewUnaryHandler("/test.Service/Length", func(_ context.Context, r *connect.Request[text]) (*connect.Response[number], error) {
 		if r.Msg.GetValue() == "" {
@@ -30,8 +31,8 @@ func serveLength(t *testing.T) func(options ...connect.ClientOption) *Client {
 	server.EnableHTTP2 = true
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	return func(options ...connect.ClientOption) *Client {
-		return NewClient((*number)(nil), server.Client(), server.URL+"/test.Service/Length", options...)
+	return func(options ...connect.ClientOption) *Client[text, number] {
+		return NewClient[text, number](server.Client(), server.URL+"/test.Service/Length", options...)
 	}
 }
 
@@ -43,33 +44,34 @@ func TestCallsInEachProtocol(t *testing.T) {
 	} {
 		ctx, call := connect.NewClientContext(t.Context())
 		call.RequestHeader().Set("Echo", name)
-		length, err := Call[number](ctx, client(option), wrapperspb.String("four"))
+		length, err := client(option).Call(ctx, wrapperspb.String("four"))
 		require.NoError(t, err, name)
 		require.EqualValues(t, 4, length.GetValue(), name)
 		require.Equal(t, name, call.ResponseHeader().Get("Echo"))
-		length, err = Call[number](t.Context(), client(option), (*text)(nil))
+		length, err = client(option).Call(t.Context(), (*text)(nil))
 		require.Nil(t, length)
 		require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(err), name)
 	}
 }
 
-func TestInterceptorsSeeTheMessagesThemselves(t *testing.T) {
+func TestInterceptorsSeeTheirOwnTypes(t *testing.T) {
 	t.Parallel()
 	client := serveLength(t)
 	through := func(do func(context.Context, connect.AnyRequest, connect.UnaryFunc) (connect.AnyResponse, error)) (*number, error) {
-		return Call[number](t.Context(), client(connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
+		return client(connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
 			return func(ctx context.Context, r connect.AnyRequest) (connect.AnyResponse, error) { return do(ctx, r, next) }
-		}))), wrapperspb.String("four"))
+		}))).Call(t.Context(), wrapperspb.String("four"))
 	}
 	length, err := through(func(ctx context.Context, r connect.AnyRequest, next connect.UnaryFunc) (connect.AnyResponse, error) {
 		require.Equal(t, "/test.Service/Length", r.Spec().Procedure)
-		request, ok := r.Any().(*text)
+		request, ok := r.(*connect.Request[text])
 		require.True(t, ok)
-		request.Value += "teen"
+		request.Msg.Value += "teen"
 		r.Header().Set("Echo", "hello")
 		response, err := next(ctx, r)
 		require.NoError(t, err)
-		require.IsType(t, &number{}, response.Any())
+		require.IsType(t, &connect.Response[number]{}, response)
+		require.Equal(t, "POST", r.HTTPMethod())
 		require.Equal(t, "hello", response.Header().Get("Echo"))
 		return response, nil
 	})
@@ -87,5 +89,17 @@ func TestInterceptorsSeeTheMessagesThemselves(t *testing.T) {
 	for _, wrong := range []connect.AnyResponse{connect.NewResponse(wrapperspb.String("seven")), connect.NewResponse(new(int)), nil} {
 		_, err = through(answers(wrong))
 		require.Equal(t, connect.CodeInternal, connect.CodeOf(err))
+	}
+}
+
+// TestRequestsHaveOneLayout, which requestOf counts on.
+func TestRequestsHaveOneLayout(t *testing.T) {
+	t.Parallel()
+	held, own := reflect.TypeFor[connect.Request[holder]](), reflect.TypeFor[connect.Request[text]]()
+	require.Equal(t, held.Size(), own.Size())
+	for field := range held.Fields() {
+		other := own.FieldByIndex(field.Index)
+		require.Equal(t, field.Offset, other.Offset)
+		require.True(t, field.Type == other.Type || field.Name == "Msg" && field.Type.Kind() == reflect.Pointer, field.Name)
 	}
 }

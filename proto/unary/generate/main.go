@@ -63,11 +63,9 @@ func rewrite(code string) (string, error) {
 	if len(methods) == 0 {
 		return code, nil
 	}
-	code = unaryMethod.ReplaceAllString(code, "(*$1, error) {\nreturn unary.Call[$1](ctx, c.$2, req)\n")
+	code = unaryMethod.ReplaceAllString(code, "(*$1, error) {\nreturn c.$2.Call(ctx, req)\n")
 	for _, method := range methods { // what these miss does not compile
-		field := method[2]
-		code = regexp.MustCompile(`(\t`+field+` +)\*connect\.Client\[.*\]`).ReplaceAllString(code, "$1*unary.Client")
-		code = regexp.MustCompile(`(\t`+field+`: )connect\.NewClient\[.*, (.*)\]\(`).ReplaceAllString(code, "${1}unary.NewClient(\n(*$2)(nil),")
+		code = regexp.MustCompile(`(\t`+method[2]+`(?: +\*|: ))connect(\.(?:New)?Client\[)`).ReplaceAllString(code, "${1}unary$2")
 	}
 	formatted, err := format.Source([]byte(strings.Replace(code, "import (\n", "import (\nunary \"github.com/flotillakv/flotilla/proto/unary\"\n", 1)))
 	return string(formatted), err

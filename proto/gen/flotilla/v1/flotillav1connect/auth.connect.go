@@ -60,8 +60,7 @@ func NewAuthServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 	baseURL = strings.TrimRight(baseURL, "/")
 	authServiceMethods := v1.File_flotilla_v1_auth_proto.Services().ByName("AuthService").Methods()
 	return &authServiceClient{
-		exchangeToken: unary.NewClient(
-			(*v1.ExchangeTokenResponse)(nil),
+		exchangeToken: unary.NewClient[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse](
 			httpClient,
 			baseURL+AuthServiceExchangeTokenProcedure,
 			connect.WithSchema(authServiceMethods.ByName("ExchangeToken")),
@@ -72,12 +71,12 @@ func NewAuthServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 
 // authServiceClient implements AuthServiceClient.
 type authServiceClient struct {
-	exchangeToken *unary.Client
+	exchangeToken *unary.Client[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse]
 }
 
 // ExchangeToken calls flotilla.v1.AuthService.ExchangeToken.
 func (c *authServiceClient) ExchangeToken(ctx context.Context, req *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
-	return unary.Call[v1.ExchangeTokenResponse](ctx, c.exchangeToken, req)
+	return c.exchangeToken.Call(ctx, req)
 }
 
 // AuthServiceHandler is an implementation of the flotilla.v1.AuthService service.

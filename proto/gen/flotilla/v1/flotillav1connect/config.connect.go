@@ -108,23 +108,20 @@ func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 	baseURL = strings.TrimRight(baseURL, "/")
 	configServiceMethods := v1.File_flotilla_v1_config_proto.Services().ByName("ConfigService").Methods()
 	return &configServiceClient{
-		publishConfig: unary.NewClient(
-			(*v1.PublishConfigResponse)(nil),
+		publishConfig: unary.NewClient[v1.PublishConfigRequest, v1.PublishConfigResponse](
 			httpClient,
 			baseURL+ConfigServicePublishConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("PublishConfig")),
 			connect.WithClientOptions(opts...),
 		),
-		getConfig: unary.NewClient(
-			(*v1.GetConfigResponse)(nil),
+		getConfig: unary.NewClient[v1.GetConfigRequest, v1.GetConfigResponse](
 			httpClient,
 			baseURL+ConfigServiceGetConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("GetConfig")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		fetchConfigs: unary.NewClient(
-			(*v1.FetchConfigsResponse)(nil),
+		fetchConfigs: unary.NewClient[v1.FetchConfigsRequest, v1.FetchConfigsResponse](
 			httpClient,
 			baseURL+ConfigServiceFetchConfigsProcedure,
 			connect.WithSchema(configServiceMethods.ByName("FetchConfigs")),
@@ -137,53 +134,46 @@ func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(configServiceMethods.ByName("ObserveConfigs")),
 			connect.WithClientOptions(opts...),
 		),
-		listConfigs: unary.NewClient(
-			(*v1.ListConfigsResponse)(nil),
+		listConfigs: unary.NewClient[v1.ListConfigsRequest, v1.ListConfigsResponse](
 			httpClient,
 			baseURL+ConfigServiceListConfigsProcedure,
 			connect.WithSchema(configServiceMethods.ByName("ListConfigs")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listConfigVersions: unary.NewClient(
-			(*v1.ListConfigVersionsResponse)(nil),
+		listConfigVersions: unary.NewClient[v1.ListConfigVersionsRequest, v1.ListConfigVersionsResponse](
 			httpClient,
 			baseURL+ConfigServiceListConfigVersionsProcedure,
 			connect.WithSchema(configServiceMethods.ByName("ListConfigVersions")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		diffConfig: unary.NewClient(
-			(*v1.DiffConfigResponse)(nil),
+		diffConfig: unary.NewClient[v1.DiffConfigRequest, v1.DiffConfigResponse](
 			httpClient,
 			baseURL+ConfigServiceDiffConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("DiffConfig")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		rollbackConfig: unary.NewClient(
-			(*v1.RollbackConfigResponse)(nil),
+		rollbackConfig: unary.NewClient[v1.RollbackConfigRequest, v1.RollbackConfigResponse](
 			httpClient,
 			baseURL+ConfigServiceRollbackConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("RollbackConfig")),
 			connect.WithClientOptions(opts...),
 		),
-		setRollout: unary.NewClient(
-			(*v1.SetRolloutResponse)(nil),
+		setRollout: unary.NewClient[v1.SetRolloutRequest, v1.SetRolloutResponse](
 			httpClient,
 			baseURL+ConfigServiceSetRolloutProcedure,
 			connect.WithSchema(configServiceMethods.ByName("SetRollout")),
 			connect.WithClientOptions(opts...),
 		),
-		endRollout: unary.NewClient(
-			(*v1.EndRolloutResponse)(nil),
+		endRollout: unary.NewClient[v1.EndRolloutRequest, v1.EndRolloutResponse](
 			httpClient,
 			baseURL+ConfigServiceEndRolloutProcedure,
 			connect.WithSchema(configServiceMethods.ByName("EndRollout")),
 			connect.WithClientOptions(opts...),
 		),
-		deleteConfig: unary.NewClient(
-			(*v1.DeleteConfigResponse)(nil),
+		deleteConfig: unary.NewClient[v1.DeleteConfigRequest, v1.DeleteConfigResponse](
 			httpClient,
 			baseURL+ConfigServiceDeleteConfigProcedure,
 			connect.WithSchema(configServiceMethods.ByName("DeleteConfig")),
@@ -194,32 +184,32 @@ func NewConfigServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // configServiceClient implements ConfigServiceClient.
 type configServiceClient struct {
-	publishConfig      *unary.Client
-	getConfig          *unary.Client
-	fetchConfigs       *unary.Client
+	publishConfig      *unary.Client[v1.PublishConfigRequest, v1.PublishConfigResponse]
+	getConfig          *unary.Client[v1.GetConfigRequest, v1.GetConfigResponse]
+	fetchConfigs       *unary.Client[v1.FetchConfigsRequest, v1.FetchConfigsResponse]
 	observeConfigs     *connect.Client[v1.ObserveConfigsRequest, v1.ObserveConfigsResponse]
-	listConfigs        *unary.Client
-	listConfigVersions *unary.Client
-	diffConfig         *unary.Client
-	rollbackConfig     *unary.Client
-	setRollout         *unary.Client
-	endRollout         *unary.Client
-	deleteConfig       *unary.Client
+	listConfigs        *unary.Client[v1.ListConfigsRequest, v1.ListConfigsResponse]
+	listConfigVersions *unary.Client[v1.ListConfigVersionsRequest, v1.ListConfigVersionsResponse]
+	diffConfig         *unary.Client[v1.DiffConfigRequest, v1.DiffConfigResponse]
+	rollbackConfig     *unary.Client[v1.RollbackConfigRequest, v1.RollbackConfigResponse]
+	setRollout         *unary.Client[v1.SetRolloutRequest, v1.SetRolloutResponse]
+	endRollout         *unary.Client[v1.EndRolloutRequest, v1.EndRolloutResponse]
+	deleteConfig       *unary.Client[v1.DeleteConfigRequest, v1.DeleteConfigResponse]
 }
 
 // PublishConfig calls flotilla.v1.ConfigService.PublishConfig.
 func (c *configServiceClient) PublishConfig(ctx context.Context, req *v1.PublishConfigRequest) (*v1.PublishConfigResponse, error) {
-	return unary.Call[v1.PublishConfigResponse](ctx, c.publishConfig, req)
+	return c.publishConfig.Call(ctx, req)
 }
 
 // GetConfig calls flotilla.v1.ConfigService.GetConfig.
 func (c *configServiceClient) GetConfig(ctx context.Context, req *v1.GetConfigRequest) (*v1.GetConfigResponse, error) {
-	return unary.Call[v1.GetConfigResponse](ctx, c.getConfig, req)
+	return c.getConfig.Call(ctx, req)
 }
 
 // FetchConfigs calls flotilla.v1.ConfigService.FetchConfigs.
 func (c *configServiceClient) FetchConfigs(ctx context.Context, req *v1.FetchConfigsRequest) (*v1.FetchConfigsResponse, error) {
-	return unary.Call[v1.FetchConfigsResponse](ctx, c.fetchConfigs, req)
+	return c.fetchConfigs.Call(ctx, req)
 }
 
 // ObserveConfigs calls flotilla.v1.ConfigService.ObserveConfigs.
@@ -229,37 +219,37 @@ func (c *configServiceClient) ObserveConfigs(ctx context.Context, req *v1.Observ
 
 // ListConfigs calls flotilla.v1.ConfigService.ListConfigs.
 func (c *configServiceClient) ListConfigs(ctx context.Context, req *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error) {
-	return unary.Call[v1.ListConfigsResponse](ctx, c.listConfigs, req)
+	return c.listConfigs.Call(ctx, req)
 }
 
 // ListConfigVersions calls flotilla.v1.ConfigService.ListConfigVersions.
 func (c *configServiceClient) ListConfigVersions(ctx context.Context, req *v1.ListConfigVersionsRequest) (*v1.ListConfigVersionsResponse, error) {
-	return unary.Call[v1.ListConfigVersionsResponse](ctx, c.listConfigVersions, req)
+	return c.listConfigVersions.Call(ctx, req)
 }
 
 // DiffConfig calls flotilla.v1.ConfigService.DiffConfig.
 func (c *configServiceClient) DiffConfig(ctx context.Context, req *v1.DiffConfigRequest) (*v1.DiffConfigResponse, error) {
-	return unary.Call[v1.DiffConfigResponse](ctx, c.diffConfig, req)
+	return c.diffConfig.Call(ctx, req)
 }
 
 // RollbackConfig calls flotilla.v1.ConfigService.RollbackConfig.
 func (c *configServiceClient) RollbackConfig(ctx context.Context, req *v1.RollbackConfigRequest) (*v1.RollbackConfigResponse, error) {
-	return unary.Call[v1.RollbackConfigResponse](ctx, c.rollbackConfig, req)
+	return c.rollbackConfig.Call(ctx, req)
 }
 
 // SetRollout calls flotilla.v1.ConfigService.SetRollout.
 func (c *configServiceClient) SetRollout(ctx context.Context, req *v1.SetRolloutRequest) (*v1.SetRolloutResponse, error) {
-	return unary.Call[v1.SetRolloutResponse](ctx, c.setRollout, req)
+	return c.setRollout.Call(ctx, req)
 }
 
 // EndRollout calls flotilla.v1.ConfigService.EndRollout.
 func (c *configServiceClient) EndRollout(ctx context.Context, req *v1.EndRolloutRequest) (*v1.EndRolloutResponse, error) {
-	return unary.Call[v1.EndRolloutResponse](ctx, c.endRollout, req)
+	return c.endRollout.Call(ctx, req)
 }
 
 // DeleteConfig calls flotilla.v1.ConfigService.DeleteConfig.
 func (c *configServiceClient) DeleteConfig(ctx context.Context, req *v1.DeleteConfigRequest) (*v1.DeleteConfigResponse, error) {
-	return unary.Call[v1.DeleteConfigResponse](ctx, c.deleteConfig, req)
+	return c.deleteConfig.Call(ctx, req)
 }
 
 // ConfigServiceHandler is an implementation of the flotilla.v1.ConfigService service.

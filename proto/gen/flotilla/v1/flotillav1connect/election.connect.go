@@ -81,37 +81,32 @@ func NewElectionServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 	baseURL = strings.TrimRight(baseURL, "/")
 	electionServiceMethods := v1.File_flotilla_v1_election_proto.Services().ByName("ElectionService").Methods()
 	return &electionServiceClient{
-		campaign: unary.NewClient(
-			(*v1.CampaignResponse)(nil),
+		campaign: unary.NewClient[v1.CampaignRequest, v1.CampaignResponse](
 			httpClient,
 			baseURL+ElectionServiceCampaignProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Campaign")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitLeadership: unary.NewClient(
-			(*v1.AwaitLeadershipResponse)(nil),
+		awaitLeadership: unary.NewClient[v1.AwaitLeadershipRequest, v1.AwaitLeadershipResponse](
 			httpClient,
 			baseURL+ElectionServiceAwaitLeadershipProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("AwaitLeadership")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		proclaim: unary.NewClient(
-			(*v1.ProclaimResponse)(nil),
+		proclaim: unary.NewClient[v1.ProclaimRequest, v1.ProclaimResponse](
 			httpClient,
 			baseURL+ElectionServiceProclaimProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Proclaim")),
 			connect.WithClientOptions(opts...),
 		),
-		resign: unary.NewClient(
-			(*v1.ResignResponse)(nil),
+		resign: unary.NewClient[v1.ResignRequest, v1.ResignResponse](
 			httpClient,
 			baseURL+ElectionServiceResignProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Resign")),
 			connect.WithClientOptions(opts...),
 		),
-		leader: unary.NewClient(
-			(*v1.LeaderResponse)(nil),
+		leader: unary.NewClient[v1.LeaderRequest, v1.LeaderResponse](
 			httpClient,
 			baseURL+ElectionServiceLeaderProcedure,
 			connect.WithSchema(electionServiceMethods.ByName("Leader")),
@@ -129,37 +124,37 @@ func NewElectionServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // electionServiceClient implements ElectionServiceClient.
 type electionServiceClient struct {
-	campaign        *unary.Client
-	awaitLeadership *unary.Client
-	proclaim        *unary.Client
-	resign          *unary.Client
-	leader          *unary.Client
+	campaign        *unary.Client[v1.CampaignRequest, v1.CampaignResponse]
+	awaitLeadership *unary.Client[v1.AwaitLeadershipRequest, v1.AwaitLeadershipResponse]
+	proclaim        *unary.Client[v1.ProclaimRequest, v1.ProclaimResponse]
+	resign          *unary.Client[v1.ResignRequest, v1.ResignResponse]
+	leader          *unary.Client[v1.LeaderRequest, v1.LeaderResponse]
 	observe         *connect.Client[v1.ObserveRequest, v1.ObserveResponse]
 }
 
 // Campaign calls flotilla.v1.ElectionService.Campaign.
 func (c *electionServiceClient) Campaign(ctx context.Context, req *v1.CampaignRequest) (*v1.CampaignResponse, error) {
-	return unary.Call[v1.CampaignResponse](ctx, c.campaign, req)
+	return c.campaign.Call(ctx, req)
 }
 
 // AwaitLeadership calls flotilla.v1.ElectionService.AwaitLeadership.
 func (c *electionServiceClient) AwaitLeadership(ctx context.Context, req *v1.AwaitLeadershipRequest) (*v1.AwaitLeadershipResponse, error) {
-	return unary.Call[v1.AwaitLeadershipResponse](ctx, c.awaitLeadership, req)
+	return c.awaitLeadership.Call(ctx, req)
 }
 
 // Proclaim calls flotilla.v1.ElectionService.Proclaim.
 func (c *electionServiceClient) Proclaim(ctx context.Context, req *v1.ProclaimRequest) (*v1.ProclaimResponse, error) {
-	return unary.Call[v1.ProclaimResponse](ctx, c.proclaim, req)
+	return c.proclaim.Call(ctx, req)
 }
 
 // Resign calls flotilla.v1.ElectionService.Resign.
 func (c *electionServiceClient) Resign(ctx context.Context, req *v1.ResignRequest) (*v1.ResignResponse, error) {
-	return unary.Call[v1.ResignResponse](ctx, c.resign, req)
+	return c.resign.Call(ctx, req)
 }
 
 // Leader calls flotilla.v1.ElectionService.Leader.
 func (c *electionServiceClient) Leader(ctx context.Context, req *v1.LeaderRequest) (*v1.LeaderResponse, error) {
-	return unary.Call[v1.LeaderResponse](ctx, c.leader, req)
+	return c.leader.Call(ctx, req)
 }
 
 // Observe calls flotilla.v1.ElectionService.Observe.

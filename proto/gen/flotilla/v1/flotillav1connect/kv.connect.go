@@ -105,37 +105,32 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 	baseURL = strings.TrimRight(baseURL, "/")
 	kVServiceMethods := v1.File_flotilla_v1_kv_proto.Services().ByName("KVService").Methods()
 	return &kVServiceClient{
-		get: unary.NewClient(
-			(*v1.GetResponse)(nil),
+		get: unary.NewClient[v1.GetRequest, v1.GetResponse](
 			httpClient,
 			baseURL+KVServiceGetProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Get")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		put: unary.NewClient(
-			(*v1.PutResponse)(nil),
+		put: unary.NewClient[v1.PutRequest, v1.PutResponse](
 			httpClient,
 			baseURL+KVServicePutProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Put")),
 			connect.WithClientOptions(opts...),
 		),
-		add: unary.NewClient(
-			(*v1.AddResponse)(nil),
+		add: unary.NewClient[v1.AddRequest, v1.AddResponse](
 			httpClient,
 			baseURL+KVServiceAddProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Add")),
 			connect.WithClientOptions(opts...),
 		),
-		delete: unary.NewClient(
-			(*v1.DeleteResponse)(nil),
+		delete: unary.NewClient[v1.DeleteRequest, v1.DeleteResponse](
 			httpClient,
 			baseURL+KVServiceDeleteProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Delete")),
 			connect.WithClientOptions(opts...),
 		),
-		_range: unary.NewClient(
-			(*v1.RangeResponse)(nil),
+		_range: unary.NewClient[v1.RangeRequest, v1.RangeResponse](
 			httpClient,
 			baseURL+KVServiceRangeProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Range")),
@@ -148,22 +143,19 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 			connect.WithSchema(kVServiceMethods.ByName("RangeStream")),
 			connect.WithClientOptions(opts...),
 		),
-		txn: unary.NewClient(
-			(*v1.TxnResponse)(nil),
+		txn: unary.NewClient[v1.TxnRequest, v1.TxnResponse](
 			httpClient,
 			baseURL+KVServiceTxnProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Txn")),
 			connect.WithClientOptions(opts...),
 		),
-		compact: unary.NewClient(
-			(*v1.CompactResponse)(nil),
+		compact: unary.NewClient[v1.CompactRequest, v1.CompactResponse](
 			httpClient,
 			baseURL+KVServiceCompactProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Compact")),
 			connect.WithClientOptions(opts...),
 		),
-		batch: unary.NewClient(
-			(*v1.BatchResponse)(nil),
+		batch: unary.NewClient[v1.BatchRequest, v1.BatchResponse](
 			httpClient,
 			baseURL+KVServiceBatchProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Batch")),
@@ -180,41 +172,41 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 
 // kVServiceClient implements KVServiceClient.
 type kVServiceClient struct {
-	get         *unary.Client
-	put         *unary.Client
-	add         *unary.Client
-	delete      *unary.Client
-	_range      *unary.Client
+	get         *unary.Client[v1.GetRequest, v1.GetResponse]
+	put         *unary.Client[v1.PutRequest, v1.PutResponse]
+	add         *unary.Client[v1.AddRequest, v1.AddResponse]
+	delete      *unary.Client[v1.DeleteRequest, v1.DeleteResponse]
+	_range      *unary.Client[v1.RangeRequest, v1.RangeResponse]
 	rangeStream *connect.Client[v1.RangeStreamRequest, v1.RangeStreamResponse]
-	txn         *unary.Client
-	compact     *unary.Client
-	batch       *unary.Client
+	txn         *unary.Client[v1.TxnRequest, v1.TxnResponse]
+	compact     *unary.Client[v1.CompactRequest, v1.CompactResponse]
+	batch       *unary.Client[v1.BatchRequest, v1.BatchResponse]
 	pipeline    *connect.Client[v1.PipelineRequest, v1.PipelineResponse]
 }
 
 // Get calls flotilla.v1.KVService.Get.
 func (c *kVServiceClient) Get(ctx context.Context, req *v1.GetRequest) (*v1.GetResponse, error) {
-	return unary.Call[v1.GetResponse](ctx, c.get, req)
+	return c.get.Call(ctx, req)
 }
 
 // Put calls flotilla.v1.KVService.Put.
 func (c *kVServiceClient) Put(ctx context.Context, req *v1.PutRequest) (*v1.PutResponse, error) {
-	return unary.Call[v1.PutResponse](ctx, c.put, req)
+	return c.put.Call(ctx, req)
 }
 
 // Add calls flotilla.v1.KVService.Add.
 func (c *kVServiceClient) Add(ctx context.Context, req *v1.AddRequest) (*v1.AddResponse, error) {
-	return unary.Call[v1.AddResponse](ctx, c.add, req)
+	return c.add.Call(ctx, req)
 }
 
 // Delete calls flotilla.v1.KVService.Delete.
 func (c *kVServiceClient) Delete(ctx context.Context, req *v1.DeleteRequest) (*v1.DeleteResponse, error) {
-	return unary.Call[v1.DeleteResponse](ctx, c.delete, req)
+	return c.delete.Call(ctx, req)
 }
 
 // Range calls flotilla.v1.KVService.Range.
 func (c *kVServiceClient) Range(ctx context.Context, req *v1.RangeRequest) (*v1.RangeResponse, error) {
-	return unary.Call[v1.RangeResponse](ctx, c._range, req)
+	return c._range.Call(ctx, req)
 }
 
 // RangeStream calls flotilla.v1.KVService.RangeStream.
@@ -224,17 +216,17 @@ func (c *kVServiceClient) RangeStream(ctx context.Context, req *v1.RangeStreamRe
 
 // Txn calls flotilla.v1.KVService.Txn.
 func (c *kVServiceClient) Txn(ctx context.Context, req *v1.TxnRequest) (*v1.TxnResponse, error) {
-	return unary.Call[v1.TxnResponse](ctx, c.txn, req)
+	return c.txn.Call(ctx, req)
 }
 
 // Compact calls flotilla.v1.KVService.Compact.
 func (c *kVServiceClient) Compact(ctx context.Context, req *v1.CompactRequest) (*v1.CompactResponse, error) {
-	return unary.Call[v1.CompactResponse](ctx, c.compact, req)
+	return c.compact.Call(ctx, req)
 }
 
 // Batch calls flotilla.v1.KVService.Batch.
 func (c *kVServiceClient) Batch(ctx context.Context, req *v1.BatchRequest) (*v1.BatchResponse, error) {
-	return unary.Call[v1.BatchResponse](ctx, c.batch, req)
+	return c.batch.Call(ctx, req)
 }
 
 // Pipeline calls flotilla.v1.KVService.Pipeline.

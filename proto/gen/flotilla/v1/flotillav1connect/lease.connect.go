@@ -78,15 +78,13 @@ func NewLeaseServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 	baseURL = strings.TrimRight(baseURL, "/")
 	leaseServiceMethods := v1.File_flotilla_v1_lease_proto.Services().ByName("LeaseService").Methods()
 	return &leaseServiceClient{
-		grantLease: unary.NewClient(
-			(*v1.GrantLeaseResponse)(nil),
+		grantLease: unary.NewClient[v1.GrantLeaseRequest, v1.GrantLeaseResponse](
 			httpClient,
 			baseURL+LeaseServiceGrantLeaseProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("GrantLease")),
 			connect.WithClientOptions(opts...),
 		),
-		keepAlive: unary.NewClient(
-			(*v1.KeepAliveResponse)(nil),
+		keepAlive: unary.NewClient[v1.KeepAliveRequest, v1.KeepAliveResponse](
 			httpClient,
 			baseURL+LeaseServiceKeepAliveProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("KeepAlive")),
@@ -98,23 +96,20 @@ func NewLeaseServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(leaseServiceMethods.ByName("KeepAliveStream")),
 			connect.WithClientOptions(opts...),
 		),
-		revokeLease: unary.NewClient(
-			(*v1.RevokeLeaseResponse)(nil),
+		revokeLease: unary.NewClient[v1.RevokeLeaseRequest, v1.RevokeLeaseResponse](
 			httpClient,
 			baseURL+LeaseServiceRevokeLeaseProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("RevokeLease")),
 			connect.WithClientOptions(opts...),
 		),
-		getLease: unary.NewClient(
-			(*v1.GetLeaseResponse)(nil),
+		getLease: unary.NewClient[v1.GetLeaseRequest, v1.GetLeaseResponse](
 			httpClient,
 			baseURL+LeaseServiceGetLeaseProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("GetLease")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listLeases: unary.NewClient(
-			(*v1.ListLeasesResponse)(nil),
+		listLeases: unary.NewClient[v1.ListLeasesRequest, v1.ListLeasesResponse](
 			httpClient,
 			baseURL+LeaseServiceListLeasesProcedure,
 			connect.WithSchema(leaseServiceMethods.ByName("ListLeases")),
@@ -126,22 +121,22 @@ func NewLeaseServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // leaseServiceClient implements LeaseServiceClient.
 type leaseServiceClient struct {
-	grantLease      *unary.Client
-	keepAlive       *unary.Client
+	grantLease      *unary.Client[v1.GrantLeaseRequest, v1.GrantLeaseResponse]
+	keepAlive       *unary.Client[v1.KeepAliveRequest, v1.KeepAliveResponse]
 	keepAliveStream *connect.Client[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse]
-	revokeLease     *unary.Client
-	getLease        *unary.Client
-	listLeases      *unary.Client
+	revokeLease     *unary.Client[v1.RevokeLeaseRequest, v1.RevokeLeaseResponse]
+	getLease        *unary.Client[v1.GetLeaseRequest, v1.GetLeaseResponse]
+	listLeases      *unary.Client[v1.ListLeasesRequest, v1.ListLeasesResponse]
 }
 
 // GrantLease calls flotilla.v1.LeaseService.GrantLease.
 func (c *leaseServiceClient) GrantLease(ctx context.Context, req *v1.GrantLeaseRequest) (*v1.GrantLeaseResponse, error) {
-	return unary.Call[v1.GrantLeaseResponse](ctx, c.grantLease, req)
+	return c.grantLease.Call(ctx, req)
 }
 
 // KeepAlive calls flotilla.v1.LeaseService.KeepAlive.
 func (c *leaseServiceClient) KeepAlive(ctx context.Context, req *v1.KeepAliveRequest) (*v1.KeepAliveResponse, error) {
-	return unary.Call[v1.KeepAliveResponse](ctx, c.keepAlive, req)
+	return c.keepAlive.Call(ctx, req)
 }
 
 // KeepAliveStream calls flotilla.v1.LeaseService.KeepAliveStream.
@@ -151,17 +146,17 @@ func (c *leaseServiceClient) KeepAliveStream(ctx context.Context) (*connect.Bidi
 
 // RevokeLease calls flotilla.v1.LeaseService.RevokeLease.
 func (c *leaseServiceClient) RevokeLease(ctx context.Context, req *v1.RevokeLeaseRequest) (*v1.RevokeLeaseResponse, error) {
-	return unary.Call[v1.RevokeLeaseResponse](ctx, c.revokeLease, req)
+	return c.revokeLease.Call(ctx, req)
 }
 
 // GetLease calls flotilla.v1.LeaseService.GetLease.
 func (c *leaseServiceClient) GetLease(ctx context.Context, req *v1.GetLeaseRequest) (*v1.GetLeaseResponse, error) {
-	return unary.Call[v1.GetLeaseResponse](ctx, c.getLease, req)
+	return c.getLease.Call(ctx, req)
 }
 
 // ListLeases calls flotilla.v1.LeaseService.ListLeases.
 func (c *leaseServiceClient) ListLeases(ctx context.Context, req *v1.ListLeasesRequest) (*v1.ListLeasesResponse, error) {
-	return unary.Call[v1.ListLeasesResponse](ctx, c.listLeases, req)
+	return c.listLeases.Call(ctx, req)
 }
 
 // LeaseServiceHandler is an implementation of the flotilla.v1.LeaseService service.

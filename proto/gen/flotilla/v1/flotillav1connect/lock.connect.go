@@ -81,46 +81,40 @@ func NewLockServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 	baseURL = strings.TrimRight(baseURL, "/")
 	lockServiceMethods := v1.File_flotilla_v1_lock_proto.Services().ByName("LockService").Methods()
 	return &lockServiceClient{
-		acquireLock: unary.NewClient(
-			(*v1.AcquireLockResponse)(nil),
+		acquireLock: unary.NewClient[v1.AcquireLockRequest, v1.AcquireLockResponse](
 			httpClient,
 			baseURL+LockServiceAcquireLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("AcquireLock")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitLock: unary.NewClient(
-			(*v1.AwaitLockResponse)(nil),
+		awaitLock: unary.NewClient[v1.AwaitLockRequest, v1.AwaitLockResponse](
 			httpClient,
 			baseURL+LockServiceAwaitLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("AwaitLock")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		releaseLock: unary.NewClient(
-			(*v1.ReleaseLockResponse)(nil),
+		releaseLock: unary.NewClient[v1.ReleaseLockRequest, v1.ReleaseLockResponse](
 			httpClient,
 			baseURL+LockServiceReleaseLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("ReleaseLock")),
 			connect.WithClientOptions(opts...),
 		),
-		getLock: unary.NewClient(
-			(*v1.GetLockResponse)(nil),
+		getLock: unary.NewClient[v1.GetLockRequest, v1.GetLockResponse](
 			httpClient,
 			baseURL+LockServiceGetLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("GetLock")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listLocks: unary.NewClient(
-			(*v1.ListLocksResponse)(nil),
+		listLocks: unary.NewClient[v1.ListLocksRequest, v1.ListLocksResponse](
 			httpClient,
 			baseURL+LockServiceListLocksProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("ListLocks")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		forceReleaseLock: unary.NewClient(
-			(*v1.ForceReleaseLockResponse)(nil),
+		forceReleaseLock: unary.NewClient[v1.ForceReleaseLockRequest, v1.ForceReleaseLockResponse](
 			httpClient,
 			baseURL+LockServiceForceReleaseLockProcedure,
 			connect.WithSchema(lockServiceMethods.ByName("ForceReleaseLock")),
@@ -131,42 +125,42 @@ func NewLockServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 
 // lockServiceClient implements LockServiceClient.
 type lockServiceClient struct {
-	acquireLock      *unary.Client
-	awaitLock        *unary.Client
-	releaseLock      *unary.Client
-	getLock          *unary.Client
-	listLocks        *unary.Client
-	forceReleaseLock *unary.Client
+	acquireLock      *unary.Client[v1.AcquireLockRequest, v1.AcquireLockResponse]
+	awaitLock        *unary.Client[v1.AwaitLockRequest, v1.AwaitLockResponse]
+	releaseLock      *unary.Client[v1.ReleaseLockRequest, v1.ReleaseLockResponse]
+	getLock          *unary.Client[v1.GetLockRequest, v1.GetLockResponse]
+	listLocks        *unary.Client[v1.ListLocksRequest, v1.ListLocksResponse]
+	forceReleaseLock *unary.Client[v1.ForceReleaseLockRequest, v1.ForceReleaseLockResponse]
 }
 
 // AcquireLock calls flotilla.v1.LockService.AcquireLock.
 func (c *lockServiceClient) AcquireLock(ctx context.Context, req *v1.AcquireLockRequest) (*v1.AcquireLockResponse, error) {
-	return unary.Call[v1.AcquireLockResponse](ctx, c.acquireLock, req)
+	return c.acquireLock.Call(ctx, req)
 }
 
 // AwaitLock calls flotilla.v1.LockService.AwaitLock.
 func (c *lockServiceClient) AwaitLock(ctx context.Context, req *v1.AwaitLockRequest) (*v1.AwaitLockResponse, error) {
-	return unary.Call[v1.AwaitLockResponse](ctx, c.awaitLock, req)
+	return c.awaitLock.Call(ctx, req)
 }
 
 // ReleaseLock calls flotilla.v1.LockService.ReleaseLock.
 func (c *lockServiceClient) ReleaseLock(ctx context.Context, req *v1.ReleaseLockRequest) (*v1.ReleaseLockResponse, error) {
-	return unary.Call[v1.ReleaseLockResponse](ctx, c.releaseLock, req)
+	return c.releaseLock.Call(ctx, req)
 }
 
 // GetLock calls flotilla.v1.LockService.GetLock.
 func (c *lockServiceClient) GetLock(ctx context.Context, req *v1.GetLockRequest) (*v1.GetLockResponse, error) {
-	return unary.Call[v1.GetLockResponse](ctx, c.getLock, req)
+	return c.getLock.Call(ctx, req)
 }
 
 // ListLocks calls flotilla.v1.LockService.ListLocks.
 func (c *lockServiceClient) ListLocks(ctx context.Context, req *v1.ListLocksRequest) (*v1.ListLocksResponse, error) {
-	return unary.Call[v1.ListLocksResponse](ctx, c.listLocks, req)
+	return c.listLocks.Call(ctx, req)
 }
 
 // ForceReleaseLock calls flotilla.v1.LockService.ForceReleaseLock.
 func (c *lockServiceClient) ForceReleaseLock(ctx context.Context, req *v1.ForceReleaseLockRequest) (*v1.ForceReleaseLockResponse, error) {
-	return unary.Call[v1.ForceReleaseLockResponse](ctx, c.forceReleaseLock, req)
+	return c.forceReleaseLock.Call(ctx, req)
 }
 
 // LockServiceHandler is an implementation of the flotilla.v1.LockService service.

@@ -136,125 +136,108 @@ func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 	baseURL = strings.TrimRight(baseURL, "/")
 	queueServiceMethods := v1.File_flotilla_v1_queue_proto.Services().ByName("QueueService").Methods()
 	return &queueServiceClient{
-		sendMessages: unary.NewClient(
-			(*v1.SendMessagesResponse)(nil),
+		sendMessages: unary.NewClient[v1.SendMessagesRequest, v1.SendMessagesResponse](
 			httpClient,
 			baseURL+QueueServiceSendMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("SendMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		receiveMessages: unary.NewClient(
-			(*v1.ReceiveMessagesResponse)(nil),
+		receiveMessages: unary.NewClient[v1.ReceiveMessagesRequest, v1.ReceiveMessagesResponse](
 			httpClient,
 			baseURL+QueueServiceReceiveMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ReceiveMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitMessages: unary.NewClient(
-			(*v1.AwaitMessagesResponse)(nil),
+		awaitMessages: unary.NewClient[v1.AwaitMessagesRequest, v1.AwaitMessagesResponse](
 			httpClient,
 			baseURL+QueueServiceAwaitMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("AwaitMessages")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		ackMessages: unary.NewClient(
-			(*v1.AckMessagesResponse)(nil),
+		ackMessages: unary.NewClient[v1.AckMessagesRequest, v1.AckMessagesResponse](
 			httpClient,
 			baseURL+QueueServiceAckMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("AckMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		nackMessages: unary.NewClient(
-			(*v1.NackMessagesResponse)(nil),
+		nackMessages: unary.NewClient[v1.NackMessagesRequest, v1.NackMessagesResponse](
 			httpClient,
 			baseURL+QueueServiceNackMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("NackMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		extendMessages: unary.NewClient(
-			(*v1.ExtendMessagesResponse)(nil),
+		extendMessages: unary.NewClient[v1.ExtendMessagesRequest, v1.ExtendMessagesResponse](
 			httpClient,
 			baseURL+QueueServiceExtendMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ExtendMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		setQueue: unary.NewClient(
-			(*v1.SetQueueResponse)(nil),
+		setQueue: unary.NewClient[v1.SetQueueRequest, v1.SetQueueResponse](
 			httpClient,
 			baseURL+QueueServiceSetQueueProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("SetQueue")),
 			connect.WithClientOptions(opts...),
 		),
-		getQueue: unary.NewClient(
-			(*v1.GetQueueResponse)(nil),
+		getQueue: unary.NewClient[v1.GetQueueRequest, v1.GetQueueResponse](
 			httpClient,
 			baseURL+QueueServiceGetQueueProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("GetQueue")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listQueues: unary.NewClient(
-			(*v1.ListQueuesResponse)(nil),
+		listQueues: unary.NewClient[v1.ListQueuesRequest, v1.ListQueuesResponse](
 			httpClient,
 			baseURL+QueueServiceListQueuesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ListQueues")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		peekMessages: unary.NewClient(
-			(*v1.PeekMessagesResponse)(nil),
+		peekMessages: unary.NewClient[v1.PeekMessagesRequest, v1.PeekMessagesResponse](
 			httpClient,
 			baseURL+QueueServicePeekMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("PeekMessages")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		purgeQueue: unary.NewClient(
-			(*v1.PurgeQueueResponse)(nil),
+		purgeQueue: unary.NewClient[v1.PurgeQueueRequest, v1.PurgeQueueResponse](
 			httpClient,
 			baseURL+QueueServicePurgeQueueProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("PurgeQueue")),
 			connect.WithClientOptions(opts...),
 		),
-		redriveMessages: unary.NewClient(
-			(*v1.RedriveMessagesResponse)(nil),
+		redriveMessages: unary.NewClient[v1.RedriveMessagesRequest, v1.RedriveMessagesResponse](
 			httpClient,
 			baseURL+QueueServiceRedriveMessagesProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("RedriveMessages")),
 			connect.WithClientOptions(opts...),
 		),
-		resumeGroup: unary.NewClient(
-			(*v1.ResumeGroupResponse)(nil),
+		resumeGroup: unary.NewClient[v1.ResumeGroupRequest, v1.ResumeGroupResponse](
 			httpClient,
 			baseURL+QueueServiceResumeGroupProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("ResumeGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		getMessage: unary.NewClient(
-			(*v1.GetMessageResponse)(nil),
+		getMessage: unary.NewClient[v1.GetMessageRequest, v1.GetMessageResponse](
 			httpClient,
 			baseURL+QueueServiceGetMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("GetMessage")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		cancelMessage: unary.NewClient(
-			(*v1.CancelMessageResponse)(nil),
+		cancelMessage: unary.NewClient[v1.CancelMessageRequest, v1.CancelMessageResponse](
 			httpClient,
 			baseURL+QueueServiceCancelMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("CancelMessage")),
 			connect.WithClientOptions(opts...),
 		),
-		rescheduleMessage: unary.NewClient(
-			(*v1.RescheduleMessageResponse)(nil),
+		rescheduleMessage: unary.NewClient[v1.RescheduleMessageRequest, v1.RescheduleMessageResponse](
 			httpClient,
 			baseURL+QueueServiceRescheduleMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("RescheduleMessage")),
 			connect.WithClientOptions(opts...),
 		),
-		redriveMessage: unary.NewClient(
-			(*v1.RedriveMessageResponse)(nil),
+		redriveMessage: unary.NewClient[v1.RedriveMessageRequest, v1.RedriveMessageResponse](
 			httpClient,
 			baseURL+QueueServiceRedriveMessageProcedure,
 			connect.WithSchema(queueServiceMethods.ByName("RedriveMessage")),
@@ -265,108 +248,108 @@ func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // queueServiceClient implements QueueServiceClient.
 type queueServiceClient struct {
-	sendMessages      *unary.Client
-	receiveMessages   *unary.Client
-	awaitMessages     *unary.Client
-	ackMessages       *unary.Client
-	nackMessages      *unary.Client
-	extendMessages    *unary.Client
-	setQueue          *unary.Client
-	getQueue          *unary.Client
-	listQueues        *unary.Client
-	peekMessages      *unary.Client
-	purgeQueue        *unary.Client
-	redriveMessages   *unary.Client
-	resumeGroup       *unary.Client
-	getMessage        *unary.Client
-	cancelMessage     *unary.Client
-	rescheduleMessage *unary.Client
-	redriveMessage    *unary.Client
+	sendMessages      *unary.Client[v1.SendMessagesRequest, v1.SendMessagesResponse]
+	receiveMessages   *unary.Client[v1.ReceiveMessagesRequest, v1.ReceiveMessagesResponse]
+	awaitMessages     *unary.Client[v1.AwaitMessagesRequest, v1.AwaitMessagesResponse]
+	ackMessages       *unary.Client[v1.AckMessagesRequest, v1.AckMessagesResponse]
+	nackMessages      *unary.Client[v1.NackMessagesRequest, v1.NackMessagesResponse]
+	extendMessages    *unary.Client[v1.ExtendMessagesRequest, v1.ExtendMessagesResponse]
+	setQueue          *unary.Client[v1.SetQueueRequest, v1.SetQueueResponse]
+	getQueue          *unary.Client[v1.GetQueueRequest, v1.GetQueueResponse]
+	listQueues        *unary.Client[v1.ListQueuesRequest, v1.ListQueuesResponse]
+	peekMessages      *unary.Client[v1.PeekMessagesRequest, v1.PeekMessagesResponse]
+	purgeQueue        *unary.Client[v1.PurgeQueueRequest, v1.PurgeQueueResponse]
+	redriveMessages   *unary.Client[v1.RedriveMessagesRequest, v1.RedriveMessagesResponse]
+	resumeGroup       *unary.Client[v1.ResumeGroupRequest, v1.ResumeGroupResponse]
+	getMessage        *unary.Client[v1.GetMessageRequest, v1.GetMessageResponse]
+	cancelMessage     *unary.Client[v1.CancelMessageRequest, v1.CancelMessageResponse]
+	rescheduleMessage *unary.Client[v1.RescheduleMessageRequest, v1.RescheduleMessageResponse]
+	redriveMessage    *unary.Client[v1.RedriveMessageRequest, v1.RedriveMessageResponse]
 }
 
 // SendMessages calls flotilla.v1.QueueService.SendMessages.
 func (c *queueServiceClient) SendMessages(ctx context.Context, req *v1.SendMessagesRequest) (*v1.SendMessagesResponse, error) {
-	return unary.Call[v1.SendMessagesResponse](ctx, c.sendMessages, req)
+	return c.sendMessages.Call(ctx, req)
 }
 
 // ReceiveMessages calls flotilla.v1.QueueService.ReceiveMessages.
 func (c *queueServiceClient) ReceiveMessages(ctx context.Context, req *v1.ReceiveMessagesRequest) (*v1.ReceiveMessagesResponse, error) {
-	return unary.Call[v1.ReceiveMessagesResponse](ctx, c.receiveMessages, req)
+	return c.receiveMessages.Call(ctx, req)
 }
 
 // AwaitMessages calls flotilla.v1.QueueService.AwaitMessages.
 func (c *queueServiceClient) AwaitMessages(ctx context.Context, req *v1.AwaitMessagesRequest) (*v1.AwaitMessagesResponse, error) {
-	return unary.Call[v1.AwaitMessagesResponse](ctx, c.awaitMessages, req)
+	return c.awaitMessages.Call(ctx, req)
 }
 
 // AckMessages calls flotilla.v1.QueueService.AckMessages.
 func (c *queueServiceClient) AckMessages(ctx context.Context, req *v1.AckMessagesRequest) (*v1.AckMessagesResponse, error) {
-	return unary.Call[v1.AckMessagesResponse](ctx, c.ackMessages, req)
+	return c.ackMessages.Call(ctx, req)
 }
 
 // NackMessages calls flotilla.v1.QueueService.NackMessages.
 func (c *queueServiceClient) NackMessages(ctx context.Context, req *v1.NackMessagesRequest) (*v1.NackMessagesResponse, error) {
-	return unary.Call[v1.NackMessagesResponse](ctx, c.nackMessages, req)
+	return c.nackMessages.Call(ctx, req)
 }
 
 // ExtendMessages calls flotilla.v1.QueueService.ExtendMessages.
 func (c *queueServiceClient) ExtendMessages(ctx context.Context, req *v1.ExtendMessagesRequest) (*v1.ExtendMessagesResponse, error) {
-	return unary.Call[v1.ExtendMessagesResponse](ctx, c.extendMessages, req)
+	return c.extendMessages.Call(ctx, req)
 }
 
 // SetQueue calls flotilla.v1.QueueService.SetQueue.
 func (c *queueServiceClient) SetQueue(ctx context.Context, req *v1.SetQueueRequest) (*v1.SetQueueResponse, error) {
-	return unary.Call[v1.SetQueueResponse](ctx, c.setQueue, req)
+	return c.setQueue.Call(ctx, req)
 }
 
 // GetQueue calls flotilla.v1.QueueService.GetQueue.
 func (c *queueServiceClient) GetQueue(ctx context.Context, req *v1.GetQueueRequest) (*v1.GetQueueResponse, error) {
-	return unary.Call[v1.GetQueueResponse](ctx, c.getQueue, req)
+	return c.getQueue.Call(ctx, req)
 }
 
 // ListQueues calls flotilla.v1.QueueService.ListQueues.
 func (c *queueServiceClient) ListQueues(ctx context.Context, req *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error) {
-	return unary.Call[v1.ListQueuesResponse](ctx, c.listQueues, req)
+	return c.listQueues.Call(ctx, req)
 }
 
 // PeekMessages calls flotilla.v1.QueueService.PeekMessages.
 func (c *queueServiceClient) PeekMessages(ctx context.Context, req *v1.PeekMessagesRequest) (*v1.PeekMessagesResponse, error) {
-	return unary.Call[v1.PeekMessagesResponse](ctx, c.peekMessages, req)
+	return c.peekMessages.Call(ctx, req)
 }
 
 // PurgeQueue calls flotilla.v1.QueueService.PurgeQueue.
 func (c *queueServiceClient) PurgeQueue(ctx context.Context, req *v1.PurgeQueueRequest) (*v1.PurgeQueueResponse, error) {
-	return unary.Call[v1.PurgeQueueResponse](ctx, c.purgeQueue, req)
+	return c.purgeQueue.Call(ctx, req)
 }
 
 // RedriveMessages calls flotilla.v1.QueueService.RedriveMessages.
 func (c *queueServiceClient) RedriveMessages(ctx context.Context, req *v1.RedriveMessagesRequest) (*v1.RedriveMessagesResponse, error) {
-	return unary.Call[v1.RedriveMessagesResponse](ctx, c.redriveMessages, req)
+	return c.redriveMessages.Call(ctx, req)
 }
 
 // ResumeGroup calls flotilla.v1.QueueService.ResumeGroup.
 func (c *queueServiceClient) ResumeGroup(ctx context.Context, req *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error) {
-	return unary.Call[v1.ResumeGroupResponse](ctx, c.resumeGroup, req)
+	return c.resumeGroup.Call(ctx, req)
 }
 
 // GetMessage calls flotilla.v1.QueueService.GetMessage.
 func (c *queueServiceClient) GetMessage(ctx context.Context, req *v1.GetMessageRequest) (*v1.GetMessageResponse, error) {
-	return unary.Call[v1.GetMessageResponse](ctx, c.getMessage, req)
+	return c.getMessage.Call(ctx, req)
 }
 
 // CancelMessage calls flotilla.v1.QueueService.CancelMessage.
 func (c *queueServiceClient) CancelMessage(ctx context.Context, req *v1.CancelMessageRequest) (*v1.CancelMessageResponse, error) {
-	return unary.Call[v1.CancelMessageResponse](ctx, c.cancelMessage, req)
+	return c.cancelMessage.Call(ctx, req)
 }
 
 // RescheduleMessage calls flotilla.v1.QueueService.RescheduleMessage.
 func (c *queueServiceClient) RescheduleMessage(ctx context.Context, req *v1.RescheduleMessageRequest) (*v1.RescheduleMessageResponse, error) {
-	return unary.Call[v1.RescheduleMessageResponse](ctx, c.rescheduleMessage, req)
+	return c.rescheduleMessage.Call(ctx, req)
 }
 
 // RedriveMessage calls flotilla.v1.QueueService.RedriveMessage.
 func (c *queueServiceClient) RedriveMessage(ctx context.Context, req *v1.RedriveMessageRequest) (*v1.RedriveMessageResponse, error) {
-	return unary.Call[v1.RedriveMessageResponse](ctx, c.redriveMessage, req)
+	return c.redriveMessage.Call(ctx, req)
 }
 
 // QueueServiceHandler is an implementation of the flotilla.v1.QueueService service.

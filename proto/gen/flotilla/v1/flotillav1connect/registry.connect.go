@@ -93,37 +93,32 @@ func NewRegistryServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 	baseURL = strings.TrimRight(baseURL, "/")
 	registryServiceMethods := v1.File_flotilla_v1_registry_proto.Services().ByName("RegistryService").Methods()
 	return &registryServiceClient{
-		registerInstance: unary.NewClient(
-			(*v1.RegisterInstanceResponse)(nil),
+		registerInstance: unary.NewClient[v1.RegisterInstanceRequest, v1.RegisterInstanceResponse](
 			httpClient,
 			baseURL+RegistryServiceRegisterInstanceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("RegisterInstance")),
 			connect.WithClientOptions(opts...),
 		),
-		setHealth: unary.NewClient(
-			(*v1.SetHealthResponse)(nil),
+		setHealth: unary.NewClient[v1.SetHealthRequest, v1.SetHealthResponse](
 			httpClient,
 			baseURL+RegistryServiceSetHealthProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("SetHealth")),
 			connect.WithClientOptions(opts...),
 		),
-		deregisterInstance: unary.NewClient(
-			(*v1.DeregisterInstanceResponse)(nil),
+		deregisterInstance: unary.NewClient[v1.DeregisterInstanceRequest, v1.DeregisterInstanceResponse](
 			httpClient,
 			baseURL+RegistryServiceDeregisterInstanceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("DeregisterInstance")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitInstance: unary.NewClient(
-			(*v1.AwaitInstanceResponse)(nil),
+		awaitInstance: unary.NewClient[v1.AwaitInstanceRequest, v1.AwaitInstanceResponse](
 			httpClient,
 			baseURL+RegistryServiceAwaitInstanceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("AwaitInstance")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		resolveService: unary.NewClient(
-			(*v1.ResolveServiceResponse)(nil),
+		resolveService: unary.NewClient[v1.ResolveServiceRequest, v1.ResolveServiceResponse](
 			httpClient,
 			baseURL+RegistryServiceResolveServiceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("ResolveService")),
@@ -136,16 +131,14 @@ func NewRegistryServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(registryServiceMethods.ByName("ObserveService")),
 			connect.WithClientOptions(opts...),
 		),
-		listServices: unary.NewClient(
-			(*v1.ListServicesResponse)(nil),
+		listServices: unary.NewClient[v1.ListServicesRequest, v1.ListServicesResponse](
 			httpClient,
 			baseURL+RegistryServiceListServicesProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("ListServices")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		setService: unary.NewClient(
-			(*v1.SetServiceResponse)(nil),
+		setService: unary.NewClient[v1.SetServiceRequest, v1.SetServiceResponse](
 			httpClient,
 			baseURL+RegistryServiceSetServiceProcedure,
 			connect.WithSchema(registryServiceMethods.ByName("SetService")),
@@ -156,39 +149,39 @@ func NewRegistryServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // registryServiceClient implements RegistryServiceClient.
 type registryServiceClient struct {
-	registerInstance   *unary.Client
-	setHealth          *unary.Client
-	deregisterInstance *unary.Client
-	awaitInstance      *unary.Client
-	resolveService     *unary.Client
+	registerInstance   *unary.Client[v1.RegisterInstanceRequest, v1.RegisterInstanceResponse]
+	setHealth          *unary.Client[v1.SetHealthRequest, v1.SetHealthResponse]
+	deregisterInstance *unary.Client[v1.DeregisterInstanceRequest, v1.DeregisterInstanceResponse]
+	awaitInstance      *unary.Client[v1.AwaitInstanceRequest, v1.AwaitInstanceResponse]
+	resolveService     *unary.Client[v1.ResolveServiceRequest, v1.ResolveServiceResponse]
 	observeService     *connect.Client[v1.ObserveServiceRequest, v1.ObserveServiceResponse]
-	listServices       *unary.Client
-	setService         *unary.Client
+	listServices       *unary.Client[v1.ListServicesRequest, v1.ListServicesResponse]
+	setService         *unary.Client[v1.SetServiceRequest, v1.SetServiceResponse]
 }
 
 // RegisterInstance calls flotilla.v1.RegistryService.RegisterInstance.
 func (c *registryServiceClient) RegisterInstance(ctx context.Context, req *v1.RegisterInstanceRequest) (*v1.RegisterInstanceResponse, error) {
-	return unary.Call[v1.RegisterInstanceResponse](ctx, c.registerInstance, req)
+	return c.registerInstance.Call(ctx, req)
 }
 
 // SetHealth calls flotilla.v1.RegistryService.SetHealth.
 func (c *registryServiceClient) SetHealth(ctx context.Context, req *v1.SetHealthRequest) (*v1.SetHealthResponse, error) {
-	return unary.Call[v1.SetHealthResponse](ctx, c.setHealth, req)
+	return c.setHealth.Call(ctx, req)
 }
 
 // DeregisterInstance calls flotilla.v1.RegistryService.DeregisterInstance.
 func (c *registryServiceClient) DeregisterInstance(ctx context.Context, req *v1.DeregisterInstanceRequest) (*v1.DeregisterInstanceResponse, error) {
-	return unary.Call[v1.DeregisterInstanceResponse](ctx, c.deregisterInstance, req)
+	return c.deregisterInstance.Call(ctx, req)
 }
 
 // AwaitInstance calls flotilla.v1.RegistryService.AwaitInstance.
 func (c *registryServiceClient) AwaitInstance(ctx context.Context, req *v1.AwaitInstanceRequest) (*v1.AwaitInstanceResponse, error) {
-	return unary.Call[v1.AwaitInstanceResponse](ctx, c.awaitInstance, req)
+	return c.awaitInstance.Call(ctx, req)
 }
 
 // ResolveService calls flotilla.v1.RegistryService.ResolveService.
 func (c *registryServiceClient) ResolveService(ctx context.Context, req *v1.ResolveServiceRequest) (*v1.ResolveServiceResponse, error) {
-	return unary.Call[v1.ResolveServiceResponse](ctx, c.resolveService, req)
+	return c.resolveService.Call(ctx, req)
 }
 
 // ObserveService calls flotilla.v1.RegistryService.ObserveService.
@@ -198,12 +191,12 @@ func (c *registryServiceClient) ObserveService(ctx context.Context, req *v1.Obse
 
 // ListServices calls flotilla.v1.RegistryService.ListServices.
 func (c *registryServiceClient) ListServices(ctx context.Context, req *v1.ListServicesRequest) (*v1.ListServicesResponse, error) {
-	return unary.Call[v1.ListServicesResponse](ctx, c.listServices, req)
+	return c.listServices.Call(ctx, req)
 }
 
 // SetService calls flotilla.v1.RegistryService.SetService.
 func (c *registryServiceClient) SetService(ctx context.Context, req *v1.SetServiceRequest) (*v1.SetServiceResponse, error) {
-	return unary.Call[v1.SetServiceResponse](ctx, c.setService, req)
+	return c.setService.Call(ctx, req)
 }
 
 // RegistryServiceHandler is an implementation of the flotilla.v1.RegistryService service.

@@ -89,53 +89,46 @@ func NewScheduleServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 	baseURL = strings.TrimRight(baseURL, "/")
 	scheduleServiceMethods := v1.File_flotilla_v1_schedule_proto.Services().ByName("ScheduleService").Methods()
 	return &scheduleServiceClient{
-		putSchedule: unary.NewClient(
-			(*v1.PutScheduleResponse)(nil),
+		putSchedule: unary.NewClient[v1.PutScheduleRequest, v1.PutScheduleResponse](
 			httpClient,
 			baseURL+ScheduleServicePutScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("PutSchedule")),
 			connect.WithClientOptions(opts...),
 		),
-		getSchedule: unary.NewClient(
-			(*v1.GetScheduleResponse)(nil),
+		getSchedule: unary.NewClient[v1.GetScheduleRequest, v1.GetScheduleResponse](
 			httpClient,
 			baseURL+ScheduleServiceGetScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("GetSchedule")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listSchedules: unary.NewClient(
-			(*v1.ListSchedulesResponse)(nil),
+		listSchedules: unary.NewClient[v1.ListSchedulesRequest, v1.ListSchedulesResponse](
 			httpClient,
 			baseURL+ScheduleServiceListSchedulesProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("ListSchedules")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listRuns: unary.NewClient(
-			(*v1.ListRunsResponse)(nil),
+		listRuns: unary.NewClient[v1.ListRunsRequest, v1.ListRunsResponse](
 			httpClient,
 			baseURL+ScheduleServiceListRunsProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("ListRuns")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		pauseSchedule: unary.NewClient(
-			(*v1.PauseScheduleResponse)(nil),
+		pauseSchedule: unary.NewClient[v1.PauseScheduleRequest, v1.PauseScheduleResponse](
 			httpClient,
 			baseURL+ScheduleServicePauseScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("PauseSchedule")),
 			connect.WithClientOptions(opts...),
 		),
-		runSchedule: unary.NewClient(
-			(*v1.RunScheduleResponse)(nil),
+		runSchedule: unary.NewClient[v1.RunScheduleRequest, v1.RunScheduleResponse](
 			httpClient,
 			baseURL+ScheduleServiceRunScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("RunSchedule")),
 			connect.WithClientOptions(opts...),
 		),
-		deleteSchedule: unary.NewClient(
-			(*v1.DeleteScheduleResponse)(nil),
+		deleteSchedule: unary.NewClient[v1.DeleteScheduleRequest, v1.DeleteScheduleResponse](
 			httpClient,
 			baseURL+ScheduleServiceDeleteScheduleProcedure,
 			connect.WithSchema(scheduleServiceMethods.ByName("DeleteSchedule")),
@@ -146,48 +139,48 @@ func NewScheduleServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // scheduleServiceClient implements ScheduleServiceClient.
 type scheduleServiceClient struct {
-	putSchedule    *unary.Client
-	getSchedule    *unary.Client
-	listSchedules  *unary.Client
-	listRuns       *unary.Client
-	pauseSchedule  *unary.Client
-	runSchedule    *unary.Client
-	deleteSchedule *unary.Client
+	putSchedule    *unary.Client[v1.PutScheduleRequest, v1.PutScheduleResponse]
+	getSchedule    *unary.Client[v1.GetScheduleRequest, v1.GetScheduleResponse]
+	listSchedules  *unary.Client[v1.ListSchedulesRequest, v1.ListSchedulesResponse]
+	listRuns       *unary.Client[v1.ListRunsRequest, v1.ListRunsResponse]
+	pauseSchedule  *unary.Client[v1.PauseScheduleRequest, v1.PauseScheduleResponse]
+	runSchedule    *unary.Client[v1.RunScheduleRequest, v1.RunScheduleResponse]
+	deleteSchedule *unary.Client[v1.DeleteScheduleRequest, v1.DeleteScheduleResponse]
 }
 
 // PutSchedule calls flotilla.v1.ScheduleService.PutSchedule.
 func (c *scheduleServiceClient) PutSchedule(ctx context.Context, req *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error) {
-	return unary.Call[v1.PutScheduleResponse](ctx, c.putSchedule, req)
+	return c.putSchedule.Call(ctx, req)
 }
 
 // GetSchedule calls flotilla.v1.ScheduleService.GetSchedule.
 func (c *scheduleServiceClient) GetSchedule(ctx context.Context, req *v1.GetScheduleRequest) (*v1.GetScheduleResponse, error) {
-	return unary.Call[v1.GetScheduleResponse](ctx, c.getSchedule, req)
+	return c.getSchedule.Call(ctx, req)
 }
 
 // ListSchedules calls flotilla.v1.ScheduleService.ListSchedules.
 func (c *scheduleServiceClient) ListSchedules(ctx context.Context, req *v1.ListSchedulesRequest) (*v1.ListSchedulesResponse, error) {
-	return unary.Call[v1.ListSchedulesResponse](ctx, c.listSchedules, req)
+	return c.listSchedules.Call(ctx, req)
 }
 
 // ListRuns calls flotilla.v1.ScheduleService.ListRuns.
 func (c *scheduleServiceClient) ListRuns(ctx context.Context, req *v1.ListRunsRequest) (*v1.ListRunsResponse, error) {
-	return unary.Call[v1.ListRunsResponse](ctx, c.listRuns, req)
+	return c.listRuns.Call(ctx, req)
 }
 
 // PauseSchedule calls flotilla.v1.ScheduleService.PauseSchedule.
 func (c *scheduleServiceClient) PauseSchedule(ctx context.Context, req *v1.PauseScheduleRequest) (*v1.PauseScheduleResponse, error) {
-	return unary.Call[v1.PauseScheduleResponse](ctx, c.pauseSchedule, req)
+	return c.pauseSchedule.Call(ctx, req)
 }
 
 // RunSchedule calls flotilla.v1.ScheduleService.RunSchedule.
 func (c *scheduleServiceClient) RunSchedule(ctx context.Context, req *v1.RunScheduleRequest) (*v1.RunScheduleResponse, error) {
-	return unary.Call[v1.RunScheduleResponse](ctx, c.runSchedule, req)
+	return c.runSchedule.Call(ctx, req)
 }
 
 // DeleteSchedule calls flotilla.v1.ScheduleService.DeleteSchedule.
 func (c *scheduleServiceClient) DeleteSchedule(ctx context.Context, req *v1.DeleteScheduleRequest) (*v1.DeleteScheduleResponse, error) {
-	return unary.Call[v1.DeleteScheduleResponse](ctx, c.deleteSchedule, req)
+	return c.deleteSchedule.Call(ctx, req)
 }
 
 // ScheduleServiceHandler is an implementation of the flotilla.v1.ScheduleService service.

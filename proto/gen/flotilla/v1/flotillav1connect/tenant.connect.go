@@ -125,104 +125,90 @@ func NewTenantServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 	baseURL = strings.TrimRight(baseURL, "/")
 	tenantServiceMethods := v1.File_flotilla_v1_tenant_proto.Services().ByName("TenantService").Methods()
 	return &tenantServiceClient{
-		getLimits: unary.NewClient(
-			(*v1.GetLimitsResponse)(nil),
+		getLimits: unary.NewClient[v1.GetLimitsRequest, v1.GetLimitsResponse](
 			httpClient,
 			baseURL+TenantServiceGetLimitsProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("GetLimits")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		getUsage: unary.NewClient(
-			(*v1.GetUsageResponse)(nil),
+		getUsage: unary.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
 			httpClient,
 			baseURL+TenantServiceGetUsageProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("GetUsage")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		createNamespaces: unary.NewClient(
-			(*v1.CreateNamespacesResponse)(nil),
+		createNamespaces: unary.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
 			httpClient,
 			baseURL+TenantServiceCreateNamespacesProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("CreateNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		listNamespaces: unary.NewClient(
-			(*v1.ListNamespacesResponse)(nil),
+		listNamespaces: unary.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
 			httpClient,
 			baseURL+TenantServiceListNamespacesProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListNamespaces")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteNamespaces: unary.NewClient(
-			(*v1.DeleteNamespacesResponse)(nil),
+		deleteNamespaces: unary.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
 			httpClient,
 			baseURL+TenantServiceDeleteNamespacesProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("DeleteNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		createAPIKey: unary.NewClient(
-			(*v1.CreateAPIKeyResponse)(nil),
+		createAPIKey: unary.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
 			httpClient,
 			baseURL+TenantServiceCreateAPIKeyProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("CreateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		listAPIKeys: unary.NewClient(
-			(*v1.ListAPIKeysResponse)(nil),
+		listAPIKeys: unary.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
 			httpClient,
 			baseURL+TenantServiceListAPIKeysProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListAPIKeys")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		rotateAPIKey: unary.NewClient(
-			(*v1.RotateAPIKeyResponse)(nil),
+		rotateAPIKey: unary.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
 			httpClient,
 			baseURL+TenantServiceRotateAPIKeyProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("RotateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		revokeAPIKey: unary.NewClient(
-			(*v1.RevokeAPIKeyResponse)(nil),
+		revokeAPIKey: unary.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
 			httpClient,
 			baseURL+TenantServiceRevokeAPIKeyProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("RevokeAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		setIssuer: unary.NewClient(
-			(*v1.SetIssuerResponse)(nil),
+		setIssuer: unary.NewClient[v1.SetIssuerRequest, v1.SetIssuerResponse](
 			httpClient,
 			baseURL+TenantServiceSetIssuerProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("SetIssuer")),
 			connect.WithClientOptions(opts...),
 		),
-		listIssuers: unary.NewClient(
-			(*v1.ListIssuersResponse)(nil),
+		listIssuers: unary.NewClient[v1.ListIssuersRequest, v1.ListIssuersResponse](
 			httpClient,
 			baseURL+TenantServiceListIssuersProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListIssuers")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteIssuer: unary.NewClient(
-			(*v1.DeleteIssuerResponse)(nil),
+		deleteIssuer: unary.NewClient[v1.DeleteIssuerRequest, v1.DeleteIssuerResponse](
 			httpClient,
 			baseURL+TenantServiceDeleteIssuerProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("DeleteIssuer")),
 			connect.WithClientOptions(opts...),
 		),
-		setOrigins: unary.NewClient(
-			(*v1.SetOriginsResponse)(nil),
+		setOrigins: unary.NewClient[v1.SetOriginsRequest, v1.SetOriginsResponse](
 			httpClient,
 			baseURL+TenantServiceSetOriginsProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("SetOrigins")),
 			connect.WithClientOptions(opts...),
 		),
-		listOrigins: unary.NewClient(
-			(*v1.ListOriginsResponse)(nil),
+		listOrigins: unary.NewClient[v1.ListOriginsRequest, v1.ListOriginsResponse](
 			httpClient,
 			baseURL+TenantServiceListOriginsProcedure,
 			connect.WithSchema(tenantServiceMethods.ByName("ListOrigins")),
@@ -234,90 +220,90 @@ func NewTenantServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // tenantServiceClient implements TenantServiceClient.
 type tenantServiceClient struct {
-	getLimits        *unary.Client
-	getUsage         *unary.Client
-	createNamespaces *unary.Client
-	listNamespaces   *unary.Client
-	deleteNamespaces *unary.Client
-	createAPIKey     *unary.Client
-	listAPIKeys      *unary.Client
-	rotateAPIKey     *unary.Client
-	revokeAPIKey     *unary.Client
-	setIssuer        *unary.Client
-	listIssuers      *unary.Client
-	deleteIssuer     *unary.Client
-	setOrigins       *unary.Client
-	listOrigins      *unary.Client
+	getLimits        *unary.Client[v1.GetLimitsRequest, v1.GetLimitsResponse]
+	getUsage         *unary.Client[v1.GetUsageRequest, v1.GetUsageResponse]
+	createNamespaces *unary.Client[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse]
+	listNamespaces   *unary.Client[v1.ListNamespacesRequest, v1.ListNamespacesResponse]
+	deleteNamespaces *unary.Client[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse]
+	createAPIKey     *unary.Client[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse]
+	listAPIKeys      *unary.Client[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse]
+	rotateAPIKey     *unary.Client[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse]
+	revokeAPIKey     *unary.Client[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse]
+	setIssuer        *unary.Client[v1.SetIssuerRequest, v1.SetIssuerResponse]
+	listIssuers      *unary.Client[v1.ListIssuersRequest, v1.ListIssuersResponse]
+	deleteIssuer     *unary.Client[v1.DeleteIssuerRequest, v1.DeleteIssuerResponse]
+	setOrigins       *unary.Client[v1.SetOriginsRequest, v1.SetOriginsResponse]
+	listOrigins      *unary.Client[v1.ListOriginsRequest, v1.ListOriginsResponse]
 }
 
 // GetLimits calls flotilla.v1.TenantService.GetLimits.
 func (c *tenantServiceClient) GetLimits(ctx context.Context, req *v1.GetLimitsRequest) (*v1.GetLimitsResponse, error) {
-	return unary.Call[v1.GetLimitsResponse](ctx, c.getLimits, req)
+	return c.getLimits.Call(ctx, req)
 }
 
 // GetUsage calls flotilla.v1.TenantService.GetUsage.
 func (c *tenantServiceClient) GetUsage(ctx context.Context, req *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
-	return unary.Call[v1.GetUsageResponse](ctx, c.getUsage, req)
+	return c.getUsage.Call(ctx, req)
 }
 
 // CreateNamespaces calls flotilla.v1.TenantService.CreateNamespaces.
 func (c *tenantServiceClient) CreateNamespaces(ctx context.Context, req *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error) {
-	return unary.Call[v1.CreateNamespacesResponse](ctx, c.createNamespaces, req)
+	return c.createNamespaces.Call(ctx, req)
 }
 
 // ListNamespaces calls flotilla.v1.TenantService.ListNamespaces.
 func (c *tenantServiceClient) ListNamespaces(ctx context.Context, req *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error) {
-	return unary.Call[v1.ListNamespacesResponse](ctx, c.listNamespaces, req)
+	return c.listNamespaces.Call(ctx, req)
 }
 
 // DeleteNamespaces calls flotilla.v1.TenantService.DeleteNamespaces.
 func (c *tenantServiceClient) DeleteNamespaces(ctx context.Context, req *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error) {
-	return unary.Call[v1.DeleteNamespacesResponse](ctx, c.deleteNamespaces, req)
+	return c.deleteNamespaces.Call(ctx, req)
 }
 
 // CreateAPIKey calls flotilla.v1.TenantService.CreateAPIKey.
 func (c *tenantServiceClient) CreateAPIKey(ctx context.Context, req *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error) {
-	return unary.Call[v1.CreateAPIKeyResponse](ctx, c.createAPIKey, req)
+	return c.createAPIKey.Call(ctx, req)
 }
 
 // ListAPIKeys calls flotilla.v1.TenantService.ListAPIKeys.
 func (c *tenantServiceClient) ListAPIKeys(ctx context.Context, req *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error) {
-	return unary.Call[v1.ListAPIKeysResponse](ctx, c.listAPIKeys, req)
+	return c.listAPIKeys.Call(ctx, req)
 }
 
 // RotateAPIKey calls flotilla.v1.TenantService.RotateAPIKey.
 func (c *tenantServiceClient) RotateAPIKey(ctx context.Context, req *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error) {
-	return unary.Call[v1.RotateAPIKeyResponse](ctx, c.rotateAPIKey, req)
+	return c.rotateAPIKey.Call(ctx, req)
 }
 
 // RevokeAPIKey calls flotilla.v1.TenantService.RevokeAPIKey.
 func (c *tenantServiceClient) RevokeAPIKey(ctx context.Context, req *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error) {
-	return unary.Call[v1.RevokeAPIKeyResponse](ctx, c.revokeAPIKey, req)
+	return c.revokeAPIKey.Call(ctx, req)
 }
 
 // SetIssuer calls flotilla.v1.TenantService.SetIssuer.
 func (c *tenantServiceClient) SetIssuer(ctx context.Context, req *v1.SetIssuerRequest) (*v1.SetIssuerResponse, error) {
-	return unary.Call[v1.SetIssuerResponse](ctx, c.setIssuer, req)
+	return c.setIssuer.Call(ctx, req)
 }
 
 // ListIssuers calls flotilla.v1.TenantService.ListIssuers.
 func (c *tenantServiceClient) ListIssuers(ctx context.Context, req *v1.ListIssuersRequest) (*v1.ListIssuersResponse, error) {
-	return unary.Call[v1.ListIssuersResponse](ctx, c.listIssuers, req)
+	return c.listIssuers.Call(ctx, req)
 }
 
 // DeleteIssuer calls flotilla.v1.TenantService.DeleteIssuer.
 func (c *tenantServiceClient) DeleteIssuer(ctx context.Context, req *v1.DeleteIssuerRequest) (*v1.DeleteIssuerResponse, error) {
-	return unary.Call[v1.DeleteIssuerResponse](ctx, c.deleteIssuer, req)
+	return c.deleteIssuer.Call(ctx, req)
 }
 
 // SetOrigins calls flotilla.v1.TenantService.SetOrigins.
 func (c *tenantServiceClient) SetOrigins(ctx context.Context, req *v1.SetOriginsRequest) (*v1.SetOriginsResponse, error) {
-	return unary.Call[v1.SetOriginsResponse](ctx, c.setOrigins, req)
+	return c.setOrigins.Call(ctx, req)
 }
 
 // ListOrigins calls flotilla.v1.TenantService.ListOrigins.
 func (c *tenantServiceClient) ListOrigins(ctx context.Context, req *v1.ListOriginsRequest) (*v1.ListOriginsResponse, error) {
-	return unary.Call[v1.ListOriginsResponse](ctx, c.listOrigins, req)
+	return c.listOrigins.Call(ctx, req)
 }
 
 // TenantServiceHandler is an implementation of the flotilla.v1.TenantService service.

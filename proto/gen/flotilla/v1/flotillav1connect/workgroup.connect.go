@@ -102,22 +102,19 @@ func NewWorkGroupServiceClient(httpClient connect.HTTPClient, baseURL string, op
 	baseURL = strings.TrimRight(baseURL, "/")
 	workGroupServiceMethods := v1.File_flotilla_v1_workgroup_proto.Services().ByName("WorkGroupService").Methods()
 	return &workGroupServiceClient{
-		setWorkGroup: unary.NewClient(
-			(*v1.SetWorkGroupResponse)(nil),
+		setWorkGroup: unary.NewClient[v1.SetWorkGroupRequest, v1.SetWorkGroupResponse](
 			httpClient,
 			baseURL+WorkGroupServiceSetWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("SetWorkGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		joinWorkGroup: unary.NewClient(
-			(*v1.JoinWorkGroupResponse)(nil),
+		joinWorkGroup: unary.NewClient[v1.JoinWorkGroupRequest, v1.JoinWorkGroupResponse](
 			httpClient,
 			baseURL+WorkGroupServiceJoinWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("JoinWorkGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitAssignment: unary.NewClient(
-			(*v1.AwaitAssignmentResponse)(nil),
+		awaitAssignment: unary.NewClient[v1.AwaitAssignmentRequest, v1.AwaitAssignmentResponse](
 			httpClient,
 			baseURL+WorkGroupServiceAwaitAssignmentProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("AwaitAssignment")),
@@ -130,45 +127,39 @@ func NewWorkGroupServiceClient(httpClient connect.HTTPClient, baseURL string, op
 			connect.WithSchema(workGroupServiceMethods.ByName("ObserveAssignment")),
 			connect.WithClientOptions(opts...),
 		),
-		releasePartitions: unary.NewClient(
-			(*v1.ReleasePartitionsResponse)(nil),
+		releasePartitions: unary.NewClient[v1.ReleasePartitionsRequest, v1.ReleasePartitionsResponse](
 			httpClient,
 			baseURL+WorkGroupServiceReleasePartitionsProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("ReleasePartitions")),
 			connect.WithClientOptions(opts...),
 		),
-		reportProgress: unary.NewClient(
-			(*v1.ReportProgressResponse)(nil),
+		reportProgress: unary.NewClient[v1.ReportProgressRequest, v1.ReportProgressResponse](
 			httpClient,
 			baseURL+WorkGroupServiceReportProgressProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("ReportProgress")),
 			connect.WithClientOptions(opts...),
 		),
-		leaveWorkGroup: unary.NewClient(
-			(*v1.LeaveWorkGroupResponse)(nil),
+		leaveWorkGroup: unary.NewClient[v1.LeaveWorkGroupRequest, v1.LeaveWorkGroupResponse](
 			httpClient,
 			baseURL+WorkGroupServiceLeaveWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("LeaveWorkGroup")),
 			connect.WithClientOptions(opts...),
 		),
-		getWorkGroup: unary.NewClient(
-			(*v1.GetWorkGroupResponse)(nil),
+		getWorkGroup: unary.NewClient[v1.GetWorkGroupRequest, v1.GetWorkGroupResponse](
 			httpClient,
 			baseURL+WorkGroupServiceGetWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("GetWorkGroup")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listWorkGroups: unary.NewClient(
-			(*v1.ListWorkGroupsResponse)(nil),
+		listWorkGroups: unary.NewClient[v1.ListWorkGroupsRequest, v1.ListWorkGroupsResponse](
 			httpClient,
 			baseURL+WorkGroupServiceListWorkGroupsProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("ListWorkGroups")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteWorkGroup: unary.NewClient(
-			(*v1.DeleteWorkGroupResponse)(nil),
+		deleteWorkGroup: unary.NewClient[v1.DeleteWorkGroupRequest, v1.DeleteWorkGroupResponse](
 			httpClient,
 			baseURL+WorkGroupServiceDeleteWorkGroupProcedure,
 			connect.WithSchema(workGroupServiceMethods.ByName("DeleteWorkGroup")),
@@ -179,31 +170,31 @@ func NewWorkGroupServiceClient(httpClient connect.HTTPClient, baseURL string, op
 
 // workGroupServiceClient implements WorkGroupServiceClient.
 type workGroupServiceClient struct {
-	setWorkGroup      *unary.Client
-	joinWorkGroup     *unary.Client
-	awaitAssignment   *unary.Client
+	setWorkGroup      *unary.Client[v1.SetWorkGroupRequest, v1.SetWorkGroupResponse]
+	joinWorkGroup     *unary.Client[v1.JoinWorkGroupRequest, v1.JoinWorkGroupResponse]
+	awaitAssignment   *unary.Client[v1.AwaitAssignmentRequest, v1.AwaitAssignmentResponse]
 	observeAssignment *connect.Client[v1.ObserveAssignmentRequest, v1.ObserveAssignmentResponse]
-	releasePartitions *unary.Client
-	reportProgress    *unary.Client
-	leaveWorkGroup    *unary.Client
-	getWorkGroup      *unary.Client
-	listWorkGroups    *unary.Client
-	deleteWorkGroup   *unary.Client
+	releasePartitions *unary.Client[v1.ReleasePartitionsRequest, v1.ReleasePartitionsResponse]
+	reportProgress    *unary.Client[v1.ReportProgressRequest, v1.ReportProgressResponse]
+	leaveWorkGroup    *unary.Client[v1.LeaveWorkGroupRequest, v1.LeaveWorkGroupResponse]
+	getWorkGroup      *unary.Client[v1.GetWorkGroupRequest, v1.GetWorkGroupResponse]
+	listWorkGroups    *unary.Client[v1.ListWorkGroupsRequest, v1.ListWorkGroupsResponse]
+	deleteWorkGroup   *unary.Client[v1.DeleteWorkGroupRequest, v1.DeleteWorkGroupResponse]
 }
 
 // SetWorkGroup calls flotilla.v1.WorkGroupService.SetWorkGroup.
 func (c *workGroupServiceClient) SetWorkGroup(ctx context.Context, req *v1.SetWorkGroupRequest) (*v1.SetWorkGroupResponse, error) {
-	return unary.Call[v1.SetWorkGroupResponse](ctx, c.setWorkGroup, req)
+	return c.setWorkGroup.Call(ctx, req)
 }
 
 // JoinWorkGroup calls flotilla.v1.WorkGroupService.JoinWorkGroup.
 func (c *workGroupServiceClient) JoinWorkGroup(ctx context.Context, req *v1.JoinWorkGroupRequest) (*v1.JoinWorkGroupResponse, error) {
-	return unary.Call[v1.JoinWorkGroupResponse](ctx, c.joinWorkGroup, req)
+	return c.joinWorkGroup.Call(ctx, req)
 }
 
 // AwaitAssignment calls flotilla.v1.WorkGroupService.AwaitAssignment.
 func (c *workGroupServiceClient) AwaitAssignment(ctx context.Context, req *v1.AwaitAssignmentRequest) (*v1.AwaitAssignmentResponse, error) {
-	return unary.Call[v1.AwaitAssignmentResponse](ctx, c.awaitAssignment, req)
+	return c.awaitAssignment.Call(ctx, req)
 }
 
 // ObserveAssignment calls flotilla.v1.WorkGroupService.ObserveAssignment.
@@ -213,32 +204,32 @@ func (c *workGroupServiceClient) ObserveAssignment(ctx context.Context, req *v1.
 
 // ReleasePartitions calls flotilla.v1.WorkGroupService.ReleasePartitions.
 func (c *workGroupServiceClient) ReleasePartitions(ctx context.Context, req *v1.ReleasePartitionsRequest) (*v1.ReleasePartitionsResponse, error) {
-	return unary.Call[v1.ReleasePartitionsResponse](ctx, c.releasePartitions, req)
+	return c.releasePartitions.Call(ctx, req)
 }
 
 // ReportProgress calls flotilla.v1.WorkGroupService.ReportProgress.
 func (c *workGroupServiceClient) ReportProgress(ctx context.Context, req *v1.ReportProgressRequest) (*v1.ReportProgressResponse, error) {
-	return unary.Call[v1.ReportProgressResponse](ctx, c.reportProgress, req)
+	return c.reportProgress.Call(ctx, req)
 }
 
 // LeaveWorkGroup calls flotilla.v1.WorkGroupService.LeaveWorkGroup.
 func (c *workGroupServiceClient) LeaveWorkGroup(ctx context.Context, req *v1.LeaveWorkGroupRequest) (*v1.LeaveWorkGroupResponse, error) {
-	return unary.Call[v1.LeaveWorkGroupResponse](ctx, c.leaveWorkGroup, req)
+	return c.leaveWorkGroup.Call(ctx, req)
 }
 
 // GetWorkGroup calls flotilla.v1.WorkGroupService.GetWorkGroup.
 func (c *workGroupServiceClient) GetWorkGroup(ctx context.Context, req *v1.GetWorkGroupRequest) (*v1.GetWorkGroupResponse, error) {
-	return unary.Call[v1.GetWorkGroupResponse](ctx, c.getWorkGroup, req)
+	return c.getWorkGroup.Call(ctx, req)
 }
 
 // ListWorkGroups calls flotilla.v1.WorkGroupService.ListWorkGroups.
 func (c *workGroupServiceClient) ListWorkGroups(ctx context.Context, req *v1.ListWorkGroupsRequest) (*v1.ListWorkGroupsResponse, error) {
-	return unary.Call[v1.ListWorkGroupsResponse](ctx, c.listWorkGroups, req)
+	return c.listWorkGroups.Call(ctx, req)
 }
 
 // DeleteWorkGroup calls flotilla.v1.WorkGroupService.DeleteWorkGroup.
 func (c *workGroupServiceClient) DeleteWorkGroup(ctx context.Context, req *v1.DeleteWorkGroupRequest) (*v1.DeleteWorkGroupResponse, error) {
-	return unary.Call[v1.DeleteWorkGroupResponse](ctx, c.deleteWorkGroup, req)
+	return c.deleteWorkGroup.Call(ctx, req)
 }
 
 // WorkGroupServiceHandler is an implementation of the flotilla.v1.WorkGroupService service.

@@ -328,377 +328,325 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 	baseURL = strings.TrimRight(baseURL, "/")
 	adminServiceMethods := v1.File_flotilla_admin_v1_admin_proto.Services().ByName("AdminService").Methods()
 	return &adminServiceClient{
-		createTenants: unary.NewClient(
-			(*v1.CreateTenantsResponse)(nil),
+		createTenants: unary.NewClient[v1.CreateTenantsRequest, v1.CreateTenantsResponse](
 			httpClient,
 			baseURL+AdminServiceCreateTenantsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateTenants")),
 			connect.WithClientOptions(opts...),
 		),
-		listTenants: unary.NewClient(
-			(*v1.ListTenantsResponse)(nil),
+		listTenants: unary.NewClient[v1.ListTenantsRequest, v1.ListTenantsResponse](
 			httpClient,
 			baseURL+AdminServiceListTenantsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListTenants")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		getTenant: unary.NewClient(
-			(*v1.GetTenantResponse)(nil),
+		getTenant: unary.NewClient[v1.GetTenantRequest, v1.GetTenantResponse](
 			httpClient,
 			baseURL+AdminServiceGetTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("GetTenant")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		setTenantLimits: unary.NewClient(
-			(*v1.SetTenantLimitsResponse)(nil),
+		setTenantLimits: unary.NewClient[v1.SetTenantLimitsRequest, v1.SetTenantLimitsResponse](
 			httpClient,
 			baseURL+AdminServiceSetTenantLimitsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SetTenantLimits")),
 			connect.WithClientOptions(opts...),
 		),
-		suspendTenant: unary.NewClient(
-			(*v1.SuspendTenantResponse)(nil),
+		suspendTenant: unary.NewClient[v1.SuspendTenantRequest, v1.SuspendTenantResponse](
 			httpClient,
 			baseURL+AdminServiceSuspendTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SuspendTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		resumeTenant: unary.NewClient(
-			(*v1.ResumeTenantResponse)(nil),
+		resumeTenant: unary.NewClient[v1.ResumeTenantRequest, v1.ResumeTenantResponse](
 			httpClient,
 			baseURL+AdminServiceResumeTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ResumeTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		deleteTenant: unary.NewClient(
-			(*v1.DeleteTenantResponse)(nil),
+		deleteTenant: unary.NewClient[v1.DeleteTenantRequest, v1.DeleteTenantResponse](
 			httpClient,
 			baseURL+AdminServiceDeleteTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		createNamespaces: unary.NewClient(
-			(*v1.CreateNamespacesResponse)(nil),
+		createNamespaces: unary.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
 			httpClient,
 			baseURL+AdminServiceCreateNamespacesProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		listNamespaces: unary.NewClient(
-			(*v1.ListNamespacesResponse)(nil),
+		listNamespaces: unary.NewClient[v1.ListNamespacesRequest, v1.ListNamespacesResponse](
 			httpClient,
 			baseURL+AdminServiceListNamespacesProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListNamespaces")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteNamespaces: unary.NewClient(
-			(*v1.DeleteNamespacesResponse)(nil),
+		deleteNamespaces: unary.NewClient[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse](
 			httpClient,
 			baseURL+AdminServiceDeleteNamespacesProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteNamespaces")),
 			connect.WithClientOptions(opts...),
 		),
-		createAPIKey: unary.NewClient(
-			(*v1.CreateAPIKeyResponse)(nil),
+		createAPIKey: unary.NewClient[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse](
 			httpClient,
 			baseURL+AdminServiceCreateAPIKeyProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		listAPIKeys: unary.NewClient(
-			(*v1.ListAPIKeysResponse)(nil),
+		listAPIKeys: unary.NewClient[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse](
 			httpClient,
 			baseURL+AdminServiceListAPIKeysProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListAPIKeys")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		rotateAPIKey: unary.NewClient(
-			(*v1.RotateAPIKeyResponse)(nil),
+		rotateAPIKey: unary.NewClient[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse](
 			httpClient,
 			baseURL+AdminServiceRotateAPIKeyProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RotateAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		revokeAPIKey: unary.NewClient(
-			(*v1.RevokeAPIKeyResponse)(nil),
+		revokeAPIKey: unary.NewClient[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse](
 			httpClient,
 			baseURL+AdminServiceRevokeAPIKeyProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RevokeAPIKey")),
 			connect.WithClientOptions(opts...),
 		),
-		getUsage: unary.NewClient(
-			(*v1.GetUsageResponse)(nil),
+		getUsage: unary.NewClient[v1.GetUsageRequest, v1.GetUsageResponse](
 			httpClient,
 			baseURL+AdminServiceGetUsageProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("GetUsage")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listRemovedTenants: unary.NewClient(
-			(*v1.ListRemovedTenantsResponse)(nil),
+		listRemovedTenants: unary.NewClient[v1.ListRemovedTenantsRequest, v1.ListRemovedTenantsResponse](
 			httpClient,
 			baseURL+AdminServiceListRemovedTenantsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListRemovedTenants")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listAudit: unary.NewClient(
-			(*v1.ListAuditResponse)(nil),
+		listAudit: unary.NewClient[v1.ListAuditRequest, v1.ListAuditResponse](
 			httpClient,
 			baseURL+AdminServiceListAuditProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListAudit")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		createOperator: unary.NewClient(
-			(*v1.CreateOperatorResponse)(nil),
+		createOperator: unary.NewClient[v1.CreateOperatorRequest, v1.CreateOperatorResponse](
 			httpClient,
 			baseURL+AdminServiceCreateOperatorProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CreateOperator")),
 			connect.WithClientOptions(opts...),
 		),
-		listOperators: unary.NewClient(
-			(*v1.ListOperatorsResponse)(nil),
+		listOperators: unary.NewClient[v1.ListOperatorsRequest, v1.ListOperatorsResponse](
 			httpClient,
 			baseURL+AdminServiceListOperatorsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListOperators")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		deleteOperator: unary.NewClient(
-			(*v1.DeleteOperatorResponse)(nil),
+		deleteOperator: unary.NewClient[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse](
 			httpClient,
 			baseURL+AdminServiceDeleteOperatorProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteOperator")),
 			connect.WithClientOptions(opts...),
 		),
-		removeNode: unary.NewClient(
-			(*v1.RemoveNodeResponse)(nil),
+		removeNode: unary.NewClient[v1.RemoveNodeRequest, v1.RemoveNodeResponse](
 			httpClient,
 			baseURL+AdminServiceRemoveNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RemoveNode")),
 			connect.WithClientOptions(opts...),
 		),
-		getPlacement: unary.NewClient(
-			(*v1.GetPlacementResponse)(nil),
+		getPlacement: unary.NewClient[v1.GetPlacementRequest, v1.GetPlacementResponse](
 			httpClient,
 			baseURL+AdminServiceGetPlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("GetPlacement")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		planPlacement: unary.NewClient(
-			(*v1.PlanPlacementResponse)(nil),
+		planPlacement: unary.NewClient[v1.PlanPlacementRequest, v1.PlanPlacementResponse](
 			httpClient,
 			baseURL+AdminServicePlanPlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("PlanPlacement")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listPlacementSteps: unary.NewClient(
-			(*v1.ListPlacementStepsResponse)(nil),
+		listPlacementSteps: unary.NewClient[v1.ListPlacementStepsRequest, v1.ListPlacementStepsResponse](
 			httpClient,
 			baseURL+AdminServiceListPlacementStepsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ListPlacementSteps")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		pausePlacement: unary.NewClient(
-			(*v1.PausePlacementResponse)(nil),
+		pausePlacement: unary.NewClient[v1.PausePlacementRequest, v1.PausePlacementResponse](
 			httpClient,
 			baseURL+AdminServicePausePlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("PausePlacement")),
 			connect.WithClientOptions(opts...),
 		),
-		applyPlacement: unary.NewClient(
-			(*v1.ApplyPlacementResponse)(nil),
+		applyPlacement: unary.NewClient[v1.ApplyPlacementRequest, v1.ApplyPlacementResponse](
 			httpClient,
 			baseURL+AdminServiceApplyPlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ApplyPlacement")),
 			connect.WithClientOptions(opts...),
 		),
-		resumePlacement: unary.NewClient(
-			(*v1.ResumePlacementResponse)(nil),
+		resumePlacement: unary.NewClient[v1.ResumePlacementRequest, v1.ResumePlacementResponse](
 			httpClient,
 			baseURL+AdminServiceResumePlacementProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ResumePlacement")),
 			connect.WithClientOptions(opts...),
 		),
-		drainNode: unary.NewClient(
-			(*v1.DrainNodeResponse)(nil),
+		drainNode: unary.NewClient[v1.DrainNodeRequest, v1.DrainNodeResponse](
 			httpClient,
 			baseURL+AdminServiceDrainNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DrainNode")),
 			connect.WithClientOptions(opts...),
 		),
-		undrainNode: unary.NewClient(
-			(*v1.UndrainNodeResponse)(nil),
+		undrainNode: unary.NewClient[v1.UndrainNodeRequest, v1.UndrainNodeResponse](
 			httpClient,
 			baseURL+AdminServiceUndrainNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("UndrainNode")),
 			connect.WithClientOptions(opts...),
 		),
-		moveReplica: unary.NewClient(
-			(*v1.MoveReplicaResponse)(nil),
+		moveReplica: unary.NewClient[v1.MoveReplicaRequest, v1.MoveReplicaResponse](
 			httpClient,
 			baseURL+AdminServiceMoveReplicaProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("MoveReplica")),
 			connect.WithClientOptions(opts...),
 		),
-		setShardReplicas: unary.NewClient(
-			(*v1.SetShardReplicasResponse)(nil),
+		setShardReplicas: unary.NewClient[v1.SetShardReplicasRequest, v1.SetShardReplicasResponse](
 			httpClient,
 			baseURL+AdminServiceSetShardReplicasProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SetShardReplicas")),
 			connect.WithClientOptions(opts...),
 		),
-		transferLeader: unary.NewClient(
-			(*v1.TransferLeaderResponse)(nil),
+		transferLeader: unary.NewClient[v1.TransferLeaderRequest, v1.TransferLeaderResponse](
 			httpClient,
 			baseURL+AdminServiceTransferLeaderProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("TransferLeader")),
 			connect.WithClientOptions(opts...),
 		),
-		moveNamespace: unary.NewClient(
-			(*v1.MoveNamespaceResponse)(nil),
+		moveNamespace: unary.NewClient[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse](
 			httpClient,
 			baseURL+AdminServiceMoveNamespaceProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("MoveNamespace")),
 			connect.WithClientOptions(opts...),
 		),
-		addShards: unary.NewClient(
-			(*v1.AddShardsResponse)(nil),
+		addShards: unary.NewClient[v1.AddShardsRequest, v1.AddShardsResponse](
 			httpClient,
 			baseURL+AdminServiceAddShardsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("AddShards")),
 			connect.WithClientOptions(opts...),
 		),
-		removeShard: unary.NewClient(
-			(*v1.RemoveShardResponse)(nil),
+		removeShard: unary.NewClient[v1.RemoveShardRequest, v1.RemoveShardResponse](
 			httpClient,
 			baseURL+AdminServiceRemoveShardProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RemoveShard")),
 			connect.WithClientOptions(opts...),
 		),
-		keepShard: unary.NewClient(
-			(*v1.KeepShardResponse)(nil),
+		keepShard: unary.NewClient[v1.KeepShardRequest, v1.KeepShardResponse](
 			httpClient,
 			baseURL+AdminServiceKeepShardProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("KeepShard")),
 			connect.WithClientOptions(opts...),
 		),
-		cancelNamespaceMove: unary.NewClient(
-			(*v1.CancelNamespaceMoveResponse)(nil),
+		cancelNamespaceMove: unary.NewClient[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse](
 			httpClient,
 			baseURL+AdminServiceCancelNamespaceMoveProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CancelNamespaceMove")),
 			connect.WithClientOptions(opts...),
 		),
-		snapshotShard: unary.NewClient(
-			(*v1.SnapshotShardResponse)(nil),
+		snapshotShard: unary.NewClient[v1.SnapshotShardRequest, v1.SnapshotShardResponse](
 			httpClient,
 			baseURL+AdminServiceSnapshotShardProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("SnapshotShard")),
 			connect.WithClientOptions(opts...),
 		),
-		inspectNode: unary.NewClient(
-			(*v1.InspectNodeResponse)(nil),
+		inspectNode: unary.NewClient[v1.InspectNodeRequest, v1.InspectNodeResponse](
 			httpClient,
 			baseURL+AdminServiceInspectNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("InspectNode")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		beginBackup: unary.NewClient(
-			(*v1.BeginBackupResponse)(nil),
+		beginBackup: unary.NewClient[v1.BeginBackupRequest, v1.BeginBackupResponse](
 			httpClient,
 			baseURL+AdminServiceBeginBackupProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("BeginBackup")),
 			connect.WithClientOptions(opts...),
 		),
-		readBackup: unary.NewClient(
-			(*v1.ReadBackupResponse)(nil),
+		readBackup: unary.NewClient[v1.ReadBackupRequest, v1.ReadBackupResponse](
 			httpClient,
 			baseURL+AdminServiceReadBackupProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ReadBackup")),
 			connect.WithClientOptions(opts...),
 		),
-		endBackup: unary.NewClient(
-			(*v1.EndBackupResponse)(nil),
+		endBackup: unary.NewClient[v1.EndBackupRequest, v1.EndBackupResponse](
 			httpClient,
 			baseURL+AdminServiceEndBackupProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("EndBackup")),
 			connect.WithClientOptions(opts...),
 		),
-		beginRestore: unary.NewClient(
-			(*v1.BeginRestoreResponse)(nil),
+		beginRestore: unary.NewClient[v1.BeginRestoreRequest, v1.BeginRestoreResponse](
 			httpClient,
 			baseURL+AdminServiceBeginRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("BeginRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		writeRestore: unary.NewClient(
-			(*v1.WriteRestoreResponse)(nil),
+		writeRestore: unary.NewClient[v1.WriteRestoreRequest, v1.WriteRestoreResponse](
 			httpClient,
 			baseURL+AdminServiceWriteRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("WriteRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		completeRestore: unary.NewClient(
-			(*v1.CompleteRestoreResponse)(nil),
+		completeRestore: unary.NewClient[v1.CompleteRestoreRequest, v1.CompleteRestoreResponse](
 			httpClient,
 			baseURL+AdminServiceCompleteRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("CompleteRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		alignRestore: unary.NewClient(
-			(*v1.AlignRestoreResponse)(nil),
+		alignRestore: unary.NewClient[v1.AlignRestoreRequest, v1.AlignRestoreResponse](
 			httpClient,
 			baseURL+AdminServiceAlignRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("AlignRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		endRestore: unary.NewClient(
-			(*v1.EndRestoreResponse)(nil),
+		endRestore: unary.NewClient[v1.EndRestoreRequest, v1.EndRestoreResponse](
 			httpClient,
 			baseURL+AdminServiceEndRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("EndRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		exportTenant: unary.NewClient(
-			(*v1.ExportTenantResponse)(nil),
+		exportTenant: unary.NewClient[v1.ExportTenantRequest, v1.ExportTenantResponse](
 			httpClient,
 			baseURL+AdminServiceExportTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ExportTenant")),
 			connect.WithClientOptions(opts...),
 		),
-		beginTenantRestore: unary.NewClient(
-			(*v1.BeginTenantRestoreResponse)(nil),
+		beginTenantRestore: unary.NewClient[v1.BeginTenantRestoreRequest, v1.BeginTenantRestoreResponse](
 			httpClient,
 			baseURL+AdminServiceBeginTenantRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("BeginTenantRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		endTenantRestore: unary.NewClient(
-			(*v1.EndTenantRestoreResponse)(nil),
+		endTenantRestore: unary.NewClient[v1.EndTenantRestoreRequest, v1.EndTenantRestoreResponse](
 			httpClient,
 			baseURL+AdminServiceEndTenantRestoreProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("EndTenantRestore")),
 			connect.WithClientOptions(opts...),
 		),
-		exportOperators: unary.NewClient(
-			(*v1.ExportOperatorsResponse)(nil),
+		exportOperators: unary.NewClient[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse](
 			httpClient,
 			baseURL+AdminServiceExportOperatorsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("ExportOperators")),
 			connect.WithClientOptions(opts...),
 		),
-		restoreOperators: unary.NewClient(
-			(*v1.RestoreOperatorsResponse)(nil),
+		restoreOperators: unary.NewClient[v1.RestoreOperatorsRequest, v1.RestoreOperatorsResponse](
 			httpClient,
 			baseURL+AdminServiceRestoreOperatorsProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RestoreOperators")),
@@ -709,318 +657,318 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // adminServiceClient implements AdminServiceClient.
 type adminServiceClient struct {
-	createTenants       *unary.Client
-	listTenants         *unary.Client
-	getTenant           *unary.Client
-	setTenantLimits     *unary.Client
-	suspendTenant       *unary.Client
-	resumeTenant        *unary.Client
-	deleteTenant        *unary.Client
-	createNamespaces    *unary.Client
-	listNamespaces      *unary.Client
-	deleteNamespaces    *unary.Client
-	createAPIKey        *unary.Client
-	listAPIKeys         *unary.Client
-	rotateAPIKey        *unary.Client
-	revokeAPIKey        *unary.Client
-	getUsage            *unary.Client
-	listRemovedTenants  *unary.Client
-	listAudit           *unary.Client
-	createOperator      *unary.Client
-	listOperators       *unary.Client
-	deleteOperator      *unary.Client
-	removeNode          *unary.Client
-	getPlacement        *unary.Client
-	planPlacement       *unary.Client
-	listPlacementSteps  *unary.Client
-	pausePlacement      *unary.Client
-	applyPlacement      *unary.Client
-	resumePlacement     *unary.Client
-	drainNode           *unary.Client
-	undrainNode         *unary.Client
-	moveReplica         *unary.Client
-	setShardReplicas    *unary.Client
-	transferLeader      *unary.Client
-	moveNamespace       *unary.Client
-	addShards           *unary.Client
-	removeShard         *unary.Client
-	keepShard           *unary.Client
-	cancelNamespaceMove *unary.Client
-	snapshotShard       *unary.Client
-	inspectNode         *unary.Client
-	beginBackup         *unary.Client
-	readBackup          *unary.Client
-	endBackup           *unary.Client
-	beginRestore        *unary.Client
-	writeRestore        *unary.Client
-	completeRestore     *unary.Client
-	alignRestore        *unary.Client
-	endRestore          *unary.Client
-	exportTenant        *unary.Client
-	beginTenantRestore  *unary.Client
-	endTenantRestore    *unary.Client
-	exportOperators     *unary.Client
-	restoreOperators    *unary.Client
+	createTenants       *unary.Client[v1.CreateTenantsRequest, v1.CreateTenantsResponse]
+	listTenants         *unary.Client[v1.ListTenantsRequest, v1.ListTenantsResponse]
+	getTenant           *unary.Client[v1.GetTenantRequest, v1.GetTenantResponse]
+	setTenantLimits     *unary.Client[v1.SetTenantLimitsRequest, v1.SetTenantLimitsResponse]
+	suspendTenant       *unary.Client[v1.SuspendTenantRequest, v1.SuspendTenantResponse]
+	resumeTenant        *unary.Client[v1.ResumeTenantRequest, v1.ResumeTenantResponse]
+	deleteTenant        *unary.Client[v1.DeleteTenantRequest, v1.DeleteTenantResponse]
+	createNamespaces    *unary.Client[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse]
+	listNamespaces      *unary.Client[v1.ListNamespacesRequest, v1.ListNamespacesResponse]
+	deleteNamespaces    *unary.Client[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse]
+	createAPIKey        *unary.Client[v1.CreateAPIKeyRequest, v1.CreateAPIKeyResponse]
+	listAPIKeys         *unary.Client[v1.ListAPIKeysRequest, v1.ListAPIKeysResponse]
+	rotateAPIKey        *unary.Client[v1.RotateAPIKeyRequest, v1.RotateAPIKeyResponse]
+	revokeAPIKey        *unary.Client[v1.RevokeAPIKeyRequest, v1.RevokeAPIKeyResponse]
+	getUsage            *unary.Client[v1.GetUsageRequest, v1.GetUsageResponse]
+	listRemovedTenants  *unary.Client[v1.ListRemovedTenantsRequest, v1.ListRemovedTenantsResponse]
+	listAudit           *unary.Client[v1.ListAuditRequest, v1.ListAuditResponse]
+	createOperator      *unary.Client[v1.CreateOperatorRequest, v1.CreateOperatorResponse]
+	listOperators       *unary.Client[v1.ListOperatorsRequest, v1.ListOperatorsResponse]
+	deleteOperator      *unary.Client[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse]
+	removeNode          *unary.Client[v1.RemoveNodeRequest, v1.RemoveNodeResponse]
+	getPlacement        *unary.Client[v1.GetPlacementRequest, v1.GetPlacementResponse]
+	planPlacement       *unary.Client[v1.PlanPlacementRequest, v1.PlanPlacementResponse]
+	listPlacementSteps  *unary.Client[v1.ListPlacementStepsRequest, v1.ListPlacementStepsResponse]
+	pausePlacement      *unary.Client[v1.PausePlacementRequest, v1.PausePlacementResponse]
+	applyPlacement      *unary.Client[v1.ApplyPlacementRequest, v1.ApplyPlacementResponse]
+	resumePlacement     *unary.Client[v1.ResumePlacementRequest, v1.ResumePlacementResponse]
+	drainNode           *unary.Client[v1.DrainNodeRequest, v1.DrainNodeResponse]
+	undrainNode         *unary.Client[v1.UndrainNodeRequest, v1.UndrainNodeResponse]
+	moveReplica         *unary.Client[v1.MoveReplicaRequest, v1.MoveReplicaResponse]
+	setShardReplicas    *unary.Client[v1.SetShardReplicasRequest, v1.SetShardReplicasResponse]
+	transferLeader      *unary.Client[v1.TransferLeaderRequest, v1.TransferLeaderResponse]
+	moveNamespace       *unary.Client[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse]
+	addShards           *unary.Client[v1.AddShardsRequest, v1.AddShardsResponse]
+	removeShard         *unary.Client[v1.RemoveShardRequest, v1.RemoveShardResponse]
+	keepShard           *unary.Client[v1.KeepShardRequest, v1.KeepShardResponse]
+	cancelNamespaceMove *unary.Client[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse]
+	snapshotShard       *unary.Client[v1.SnapshotShardRequest, v1.SnapshotShardResponse]
+	inspectNode         *unary.Client[v1.InspectNodeRequest, v1.InspectNodeResponse]
+	beginBackup         *unary.Client[v1.BeginBackupRequest, v1.BeginBackupResponse]
+	readBackup          *unary.Client[v1.ReadBackupRequest, v1.ReadBackupResponse]
+	endBackup           *unary.Client[v1.EndBackupRequest, v1.EndBackupResponse]
+	beginRestore        *unary.Client[v1.BeginRestoreRequest, v1.BeginRestoreResponse]
+	writeRestore        *unary.Client[v1.WriteRestoreRequest, v1.WriteRestoreResponse]
+	completeRestore     *unary.Client[v1.CompleteRestoreRequest, v1.CompleteRestoreResponse]
+	alignRestore        *unary.Client[v1.AlignRestoreRequest, v1.AlignRestoreResponse]
+	endRestore          *unary.Client[v1.EndRestoreRequest, v1.EndRestoreResponse]
+	exportTenant        *unary.Client[v1.ExportTenantRequest, v1.ExportTenantResponse]
+	beginTenantRestore  *unary.Client[v1.BeginTenantRestoreRequest, v1.BeginTenantRestoreResponse]
+	endTenantRestore    *unary.Client[v1.EndTenantRestoreRequest, v1.EndTenantRestoreResponse]
+	exportOperators     *unary.Client[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse]
+	restoreOperators    *unary.Client[v1.RestoreOperatorsRequest, v1.RestoreOperatorsResponse]
 }
 
 // CreateTenants calls flotilla.admin.v1.AdminService.CreateTenants.
 func (c *adminServiceClient) CreateTenants(ctx context.Context, req *v1.CreateTenantsRequest) (*v1.CreateTenantsResponse, error) {
-	return unary.Call[v1.CreateTenantsResponse](ctx, c.createTenants, req)
+	return c.createTenants.Call(ctx, req)
 }
 
 // ListTenants calls flotilla.admin.v1.AdminService.ListTenants.
 func (c *adminServiceClient) ListTenants(ctx context.Context, req *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error) {
-	return unary.Call[v1.ListTenantsResponse](ctx, c.listTenants, req)
+	return c.listTenants.Call(ctx, req)
 }
 
 // GetTenant calls flotilla.admin.v1.AdminService.GetTenant.
 func (c *adminServiceClient) GetTenant(ctx context.Context, req *v1.GetTenantRequest) (*v1.GetTenantResponse, error) {
-	return unary.Call[v1.GetTenantResponse](ctx, c.getTenant, req)
+	return c.getTenant.Call(ctx, req)
 }
 
 // SetTenantLimits calls flotilla.admin.v1.AdminService.SetTenantLimits.
 func (c *adminServiceClient) SetTenantLimits(ctx context.Context, req *v1.SetTenantLimitsRequest) (*v1.SetTenantLimitsResponse, error) {
-	return unary.Call[v1.SetTenantLimitsResponse](ctx, c.setTenantLimits, req)
+	return c.setTenantLimits.Call(ctx, req)
 }
 
 // SuspendTenant calls flotilla.admin.v1.AdminService.SuspendTenant.
 func (c *adminServiceClient) SuspendTenant(ctx context.Context, req *v1.SuspendTenantRequest) (*v1.SuspendTenantResponse, error) {
-	return unary.Call[v1.SuspendTenantResponse](ctx, c.suspendTenant, req)
+	return c.suspendTenant.Call(ctx, req)
 }
 
 // ResumeTenant calls flotilla.admin.v1.AdminService.ResumeTenant.
 func (c *adminServiceClient) ResumeTenant(ctx context.Context, req *v1.ResumeTenantRequest) (*v1.ResumeTenantResponse, error) {
-	return unary.Call[v1.ResumeTenantResponse](ctx, c.resumeTenant, req)
+	return c.resumeTenant.Call(ctx, req)
 }
 
 // DeleteTenant calls flotilla.admin.v1.AdminService.DeleteTenant.
 func (c *adminServiceClient) DeleteTenant(ctx context.Context, req *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error) {
-	return unary.Call[v1.DeleteTenantResponse](ctx, c.deleteTenant, req)
+	return c.deleteTenant.Call(ctx, req)
 }
 
 // CreateNamespaces calls flotilla.admin.v1.AdminService.CreateNamespaces.
 func (c *adminServiceClient) CreateNamespaces(ctx context.Context, req *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error) {
-	return unary.Call[v1.CreateNamespacesResponse](ctx, c.createNamespaces, req)
+	return c.createNamespaces.Call(ctx, req)
 }
 
 // ListNamespaces calls flotilla.admin.v1.AdminService.ListNamespaces.
 func (c *adminServiceClient) ListNamespaces(ctx context.Context, req *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error) {
-	return unary.Call[v1.ListNamespacesResponse](ctx, c.listNamespaces, req)
+	return c.listNamespaces.Call(ctx, req)
 }
 
 // DeleteNamespaces calls flotilla.admin.v1.AdminService.DeleteNamespaces.
 func (c *adminServiceClient) DeleteNamespaces(ctx context.Context, req *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error) {
-	return unary.Call[v1.DeleteNamespacesResponse](ctx, c.deleteNamespaces, req)
+	return c.deleteNamespaces.Call(ctx, req)
 }
 
 // CreateAPIKey calls flotilla.admin.v1.AdminService.CreateAPIKey.
 func (c *adminServiceClient) CreateAPIKey(ctx context.Context, req *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error) {
-	return unary.Call[v1.CreateAPIKeyResponse](ctx, c.createAPIKey, req)
+	return c.createAPIKey.Call(ctx, req)
 }
 
 // ListAPIKeys calls flotilla.admin.v1.AdminService.ListAPIKeys.
 func (c *adminServiceClient) ListAPIKeys(ctx context.Context, req *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error) {
-	return unary.Call[v1.ListAPIKeysResponse](ctx, c.listAPIKeys, req)
+	return c.listAPIKeys.Call(ctx, req)
 }
 
 // RotateAPIKey calls flotilla.admin.v1.AdminService.RotateAPIKey.
 func (c *adminServiceClient) RotateAPIKey(ctx context.Context, req *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error) {
-	return unary.Call[v1.RotateAPIKeyResponse](ctx, c.rotateAPIKey, req)
+	return c.rotateAPIKey.Call(ctx, req)
 }
 
 // RevokeAPIKey calls flotilla.admin.v1.AdminService.RevokeAPIKey.
 func (c *adminServiceClient) RevokeAPIKey(ctx context.Context, req *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error) {
-	return unary.Call[v1.RevokeAPIKeyResponse](ctx, c.revokeAPIKey, req)
+	return c.revokeAPIKey.Call(ctx, req)
 }
 
 // GetUsage calls flotilla.admin.v1.AdminService.GetUsage.
 func (c *adminServiceClient) GetUsage(ctx context.Context, req *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
-	return unary.Call[v1.GetUsageResponse](ctx, c.getUsage, req)
+	return c.getUsage.Call(ctx, req)
 }
 
 // ListRemovedTenants calls flotilla.admin.v1.AdminService.ListRemovedTenants.
 func (c *adminServiceClient) ListRemovedTenants(ctx context.Context, req *v1.ListRemovedTenantsRequest) (*v1.ListRemovedTenantsResponse, error) {
-	return unary.Call[v1.ListRemovedTenantsResponse](ctx, c.listRemovedTenants, req)
+	return c.listRemovedTenants.Call(ctx, req)
 }
 
 // ListAudit calls flotilla.admin.v1.AdminService.ListAudit.
 func (c *adminServiceClient) ListAudit(ctx context.Context, req *v1.ListAuditRequest) (*v1.ListAuditResponse, error) {
-	return unary.Call[v1.ListAuditResponse](ctx, c.listAudit, req)
+	return c.listAudit.Call(ctx, req)
 }
 
 // CreateOperator calls flotilla.admin.v1.AdminService.CreateOperator.
 func (c *adminServiceClient) CreateOperator(ctx context.Context, req *v1.CreateOperatorRequest) (*v1.CreateOperatorResponse, error) {
-	return unary.Call[v1.CreateOperatorResponse](ctx, c.createOperator, req)
+	return c.createOperator.Call(ctx, req)
 }
 
 // ListOperators calls flotilla.admin.v1.AdminService.ListOperators.
 func (c *adminServiceClient) ListOperators(ctx context.Context, req *v1.ListOperatorsRequest) (*v1.ListOperatorsResponse, error) {
-	return unary.Call[v1.ListOperatorsResponse](ctx, c.listOperators, req)
+	return c.listOperators.Call(ctx, req)
 }
 
 // DeleteOperator calls flotilla.admin.v1.AdminService.DeleteOperator.
 func (c *adminServiceClient) DeleteOperator(ctx context.Context, req *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error) {
-	return unary.Call[v1.DeleteOperatorResponse](ctx, c.deleteOperator, req)
+	return c.deleteOperator.Call(ctx, req)
 }
 
 // RemoveNode calls flotilla.admin.v1.AdminService.RemoveNode.
 func (c *adminServiceClient) RemoveNode(ctx context.Context, req *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
-	return unary.Call[v1.RemoveNodeResponse](ctx, c.removeNode, req)
+	return c.removeNode.Call(ctx, req)
 }
 
 // GetPlacement calls flotilla.admin.v1.AdminService.GetPlacement.
 func (c *adminServiceClient) GetPlacement(ctx context.Context, req *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error) {
-	return unary.Call[v1.GetPlacementResponse](ctx, c.getPlacement, req)
+	return c.getPlacement.Call(ctx, req)
 }
 
 // PlanPlacement calls flotilla.admin.v1.AdminService.PlanPlacement.
 func (c *adminServiceClient) PlanPlacement(ctx context.Context, req *v1.PlanPlacementRequest) (*v1.PlanPlacementResponse, error) {
-	return unary.Call[v1.PlanPlacementResponse](ctx, c.planPlacement, req)
+	return c.planPlacement.Call(ctx, req)
 }
 
 // ListPlacementSteps calls flotilla.admin.v1.AdminService.ListPlacementSteps.
 func (c *adminServiceClient) ListPlacementSteps(ctx context.Context, req *v1.ListPlacementStepsRequest) (*v1.ListPlacementStepsResponse, error) {
-	return unary.Call[v1.ListPlacementStepsResponse](ctx, c.listPlacementSteps, req)
+	return c.listPlacementSteps.Call(ctx, req)
 }
 
 // PausePlacement calls flotilla.admin.v1.AdminService.PausePlacement.
 func (c *adminServiceClient) PausePlacement(ctx context.Context, req *v1.PausePlacementRequest) (*v1.PausePlacementResponse, error) {
-	return unary.Call[v1.PausePlacementResponse](ctx, c.pausePlacement, req)
+	return c.pausePlacement.Call(ctx, req)
 }
 
 // ApplyPlacement calls flotilla.admin.v1.AdminService.ApplyPlacement.
 func (c *adminServiceClient) ApplyPlacement(ctx context.Context, req *v1.ApplyPlacementRequest) (*v1.ApplyPlacementResponse, error) {
-	return unary.Call[v1.ApplyPlacementResponse](ctx, c.applyPlacement, req)
+	return c.applyPlacement.Call(ctx, req)
 }
 
 // ResumePlacement calls flotilla.admin.v1.AdminService.ResumePlacement.
 func (c *adminServiceClient) ResumePlacement(ctx context.Context, req *v1.ResumePlacementRequest) (*v1.ResumePlacementResponse, error) {
-	return unary.Call[v1.ResumePlacementResponse](ctx, c.resumePlacement, req)
+	return c.resumePlacement.Call(ctx, req)
 }
 
 // DrainNode calls flotilla.admin.v1.AdminService.DrainNode.
 func (c *adminServiceClient) DrainNode(ctx context.Context, req *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error) {
-	return unary.Call[v1.DrainNodeResponse](ctx, c.drainNode, req)
+	return c.drainNode.Call(ctx, req)
 }
 
 // UndrainNode calls flotilla.admin.v1.AdminService.UndrainNode.
 func (c *adminServiceClient) UndrainNode(ctx context.Context, req *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error) {
-	return unary.Call[v1.UndrainNodeResponse](ctx, c.undrainNode, req)
+	return c.undrainNode.Call(ctx, req)
 }
 
 // MoveReplica calls flotilla.admin.v1.AdminService.MoveReplica.
 func (c *adminServiceClient) MoveReplica(ctx context.Context, req *v1.MoveReplicaRequest) (*v1.MoveReplicaResponse, error) {
-	return unary.Call[v1.MoveReplicaResponse](ctx, c.moveReplica, req)
+	return c.moveReplica.Call(ctx, req)
 }
 
 // SetShardReplicas calls flotilla.admin.v1.AdminService.SetShardReplicas.
 func (c *adminServiceClient) SetShardReplicas(ctx context.Context, req *v1.SetShardReplicasRequest) (*v1.SetShardReplicasResponse, error) {
-	return unary.Call[v1.SetShardReplicasResponse](ctx, c.setShardReplicas, req)
+	return c.setShardReplicas.Call(ctx, req)
 }
 
 // TransferLeader calls flotilla.admin.v1.AdminService.TransferLeader.
 func (c *adminServiceClient) TransferLeader(ctx context.Context, req *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
-	return unary.Call[v1.TransferLeaderResponse](ctx, c.transferLeader, req)
+	return c.transferLeader.Call(ctx, req)
 }
 
 // MoveNamespace calls flotilla.admin.v1.AdminService.MoveNamespace.
 func (c *adminServiceClient) MoveNamespace(ctx context.Context, req *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error) {
-	return unary.Call[v1.MoveNamespaceResponse](ctx, c.moveNamespace, req)
+	return c.moveNamespace.Call(ctx, req)
 }
 
 // AddShards calls flotilla.admin.v1.AdminService.AddShards.
 func (c *adminServiceClient) AddShards(ctx context.Context, req *v1.AddShardsRequest) (*v1.AddShardsResponse, error) {
-	return unary.Call[v1.AddShardsResponse](ctx, c.addShards, req)
+	return c.addShards.Call(ctx, req)
 }
 
 // RemoveShard calls flotilla.admin.v1.AdminService.RemoveShard.
 func (c *adminServiceClient) RemoveShard(ctx context.Context, req *v1.RemoveShardRequest) (*v1.RemoveShardResponse, error) {
-	return unary.Call[v1.RemoveShardResponse](ctx, c.removeShard, req)
+	return c.removeShard.Call(ctx, req)
 }
 
 // KeepShard calls flotilla.admin.v1.AdminService.KeepShard.
 func (c *adminServiceClient) KeepShard(ctx context.Context, req *v1.KeepShardRequest) (*v1.KeepShardResponse, error) {
-	return unary.Call[v1.KeepShardResponse](ctx, c.keepShard, req)
+	return c.keepShard.Call(ctx, req)
 }
 
 // CancelNamespaceMove calls flotilla.admin.v1.AdminService.CancelNamespaceMove.
 func (c *adminServiceClient) CancelNamespaceMove(ctx context.Context, req *v1.CancelNamespaceMoveRequest) (*v1.CancelNamespaceMoveResponse, error) {
-	return unary.Call[v1.CancelNamespaceMoveResponse](ctx, c.cancelNamespaceMove, req)
+	return c.cancelNamespaceMove.Call(ctx, req)
 }
 
 // SnapshotShard calls flotilla.admin.v1.AdminService.SnapshotShard.
 func (c *adminServiceClient) SnapshotShard(ctx context.Context, req *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error) {
-	return unary.Call[v1.SnapshotShardResponse](ctx, c.snapshotShard, req)
+	return c.snapshotShard.Call(ctx, req)
 }
 
 // InspectNode calls flotilla.admin.v1.AdminService.InspectNode.
 func (c *adminServiceClient) InspectNode(ctx context.Context, req *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error) {
-	return unary.Call[v1.InspectNodeResponse](ctx, c.inspectNode, req)
+	return c.inspectNode.Call(ctx, req)
 }
 
 // BeginBackup calls flotilla.admin.v1.AdminService.BeginBackup.
 func (c *adminServiceClient) BeginBackup(ctx context.Context, req *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error) {
-	return unary.Call[v1.BeginBackupResponse](ctx, c.beginBackup, req)
+	return c.beginBackup.Call(ctx, req)
 }
 
 // ReadBackup calls flotilla.admin.v1.AdminService.ReadBackup.
 func (c *adminServiceClient) ReadBackup(ctx context.Context, req *v1.ReadBackupRequest) (*v1.ReadBackupResponse, error) {
-	return unary.Call[v1.ReadBackupResponse](ctx, c.readBackup, req)
+	return c.readBackup.Call(ctx, req)
 }
 
 // EndBackup calls flotilla.admin.v1.AdminService.EndBackup.
 func (c *adminServiceClient) EndBackup(ctx context.Context, req *v1.EndBackupRequest) (*v1.EndBackupResponse, error) {
-	return unary.Call[v1.EndBackupResponse](ctx, c.endBackup, req)
+	return c.endBackup.Call(ctx, req)
 }
 
 // BeginRestore calls flotilla.admin.v1.AdminService.BeginRestore.
 func (c *adminServiceClient) BeginRestore(ctx context.Context, req *v1.BeginRestoreRequest) (*v1.BeginRestoreResponse, error) {
-	return unary.Call[v1.BeginRestoreResponse](ctx, c.beginRestore, req)
+	return c.beginRestore.Call(ctx, req)
 }
 
 // WriteRestore calls flotilla.admin.v1.AdminService.WriteRestore.
 func (c *adminServiceClient) WriteRestore(ctx context.Context, req *v1.WriteRestoreRequest) (*v1.WriteRestoreResponse, error) {
-	return unary.Call[v1.WriteRestoreResponse](ctx, c.writeRestore, req)
+	return c.writeRestore.Call(ctx, req)
 }
 
 // CompleteRestore calls flotilla.admin.v1.AdminService.CompleteRestore.
 func (c *adminServiceClient) CompleteRestore(ctx context.Context, req *v1.CompleteRestoreRequest) (*v1.CompleteRestoreResponse, error) {
-	return unary.Call[v1.CompleteRestoreResponse](ctx, c.completeRestore, req)
+	return c.completeRestore.Call(ctx, req)
 }
 
 // AlignRestore calls flotilla.admin.v1.AdminService.AlignRestore.
 func (c *adminServiceClient) AlignRestore(ctx context.Context, req *v1.AlignRestoreRequest) (*v1.AlignRestoreResponse, error) {
-	return unary.Call[v1.AlignRestoreResponse](ctx, c.alignRestore, req)
+	return c.alignRestore.Call(ctx, req)
 }
 
 // EndRestore calls flotilla.admin.v1.AdminService.EndRestore.
 func (c *adminServiceClient) EndRestore(ctx context.Context, req *v1.EndRestoreRequest) (*v1.EndRestoreResponse, error) {
-	return unary.Call[v1.EndRestoreResponse](ctx, c.endRestore, req)
+	return c.endRestore.Call(ctx, req)
 }
 
 // ExportTenant calls flotilla.admin.v1.AdminService.ExportTenant.
 func (c *adminServiceClient) ExportTenant(ctx context.Context, req *v1.ExportTenantRequest) (*v1.ExportTenantResponse, error) {
-	return unary.Call[v1.ExportTenantResponse](ctx, c.exportTenant, req)
+	return c.exportTenant.Call(ctx, req)
 }
 
 // BeginTenantRestore calls flotilla.admin.v1.AdminService.BeginTenantRestore.
 func (c *adminServiceClient) BeginTenantRestore(ctx context.Context, req *v1.BeginTenantRestoreRequest) (*v1.BeginTenantRestoreResponse, error) {
-	return unary.Call[v1.BeginTenantRestoreResponse](ctx, c.beginTenantRestore, req)
+	return c.beginTenantRestore.Call(ctx, req)
 }
 
 // EndTenantRestore calls flotilla.admin.v1.AdminService.EndTenantRestore.
 func (c *adminServiceClient) EndTenantRestore(ctx context.Context, req *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error) {
-	return unary.Call[v1.EndTenantRestoreResponse](ctx, c.endTenantRestore, req)
+	return c.endTenantRestore.Call(ctx, req)
 }
 
 // ExportOperators calls flotilla.admin.v1.AdminService.ExportOperators.
 func (c *adminServiceClient) ExportOperators(ctx context.Context, req *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error) {
-	return unary.Call[v1.ExportOperatorsResponse](ctx, c.exportOperators, req)
+	return c.exportOperators.Call(ctx, req)
 }
 
 // RestoreOperators calls flotilla.admin.v1.AdminService.RestoreOperators.
 func (c *adminServiceClient) RestoreOperators(ctx context.Context, req *v1.RestoreOperatorsRequest) (*v1.RestoreOperatorsResponse, error) {
-	return unary.Call[v1.RestoreOperatorsResponse](ctx, c.restoreOperators, req)
+	return c.restoreOperators.Call(ctx, req)
 }
 
 // AdminServiceHandler is an implementation of the flotilla.admin.v1.AdminService service.
