@@ -160,7 +160,7 @@ func (o *verifyOptions) print(env *Env, report *verify.Report, prefix string, ur
 	}
 	for i, answered := range report.Answered {
 		if nodes = append(nodes, object{{"url", urls[i]}, {"answered", int(answered)}}); answered == 0 {
-			notes = append(notes, urls[i]+" answered no call: the verdict says nothing about that node")
+			notes = append(notes, urls[i]+" answered no call: nothing is known of that node")
 		}
 	}
 	if o.output.json() {

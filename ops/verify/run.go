@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/flotillakv/flotilla/ops/clock"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
 const (
@@ -131,7 +133,7 @@ type Report struct {
 	// Verdict is the worst of the findings.
 	Verdict  Verdict
 	Findings []Finding
-	// Answered is how many calls on keys each URL has answered itself; nil if keys were not checked.
+	// Answered is how many calls on keys each URL has answered itself. If one has answered none, the run is no pass.
 	Answered []int64
 }
 
@@ -144,7 +146,10 @@ func Run(ctx context.Context, target *Target, prefix string, cfg Config) (*Repor
 	for _, p := range chosen {
 		shares += p.share
 	}
-	r := &run{cfg: cfg, began: time.Now()}
+	r := &run{cfg: cfg, began: time.Now(), urls: target.cfg.URLs, reached: make([]atomic.Bool, len(target.pinned))}
+	for i, client := range target.pinned {
+		go r.reach(ctx, i, client.Namespace(prefix+chosen[0].suffix).KV)
+	}
 	for i, p := range chosen {
 		r.parts = append(r.parts, p.start(ctx, Stage{target, prefix + p.suffix, cfg.Seed + uint64(i), cfg.BoundedRate() * p.share / shares}))
 	}
@@ -158,9 +163,16 @@ func Run(ctx context.Context, target *Target, prefix string, cfg Config) (*Repor
 			report.Verdict = f.Verdict
 		}
 	}
-	if keys != nil {
-		for i := range keys.Answered {
-			report.Answered = append(report.Answered, keys.Answered[i].Load())
+	report.Answered = make([]int64, len(r.reached))
+	for i := range report.Answered {
+		if keys != nil {
+			report.Answered[i] = keys.Answered[i].Load()
+		}
+		if r.reached[i].Load() {
+			report.Answered[i]++
+		}
+		if report.Answered[i] == 0 && report.Verdict == Passed {
+			report.Verdict = Inconclusive
 		}
 	}
 	return report, nil
@@ -170,6 +182,19 @@ type run struct {
 	cfg   Config
 	began time.Time
 	parts []*Part
+	// reached is whether each of the urls has answered.
+	urls    []string
+	reached []atomic.Bool
+}
+
+// reach asks one node alone until it answers. Most callers go on to other nodes, and would not notice one that is missing.
+func (r *run) reach(ctx context.Context, node int, kv *flotilla.KV) {
+	for range clock.Every(ctx, time.Second) {
+		if _, err := kv.Get(ctx, "no such key", nil); err == nil || errors.Is(err, flotilla.ErrKeyNotFound) {
+			r.reached[node].Store(true)
+			return
+		}
+	}
 }
 
 func (r *run) progress() Progress {
@@ -195,6 +220,11 @@ func (r *run) work(ctx context.Context) {
 			}
 			if seconds > 0 && seconds%epochSeconds == 0 {
 				p.Advance()
+			}
+		}
+		for i, url := range r.urls {
+			if over && !r.reached[i].Load() {
+				now.Short = append(now.Short, url)
 			}
 		}
 		if over && len(now.Short) == 0 || failed == len(r.parts) || now.Elapsed >= r.cfg.Duration+r.cfg.Patience {

@@ -2,6 +2,7 @@ package verify
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -23,7 +24,11 @@ func StartWatches(ctx context.Context, s Stage, padding int) *Part {
 	return c.start(ctx, &Part{
 		Name: "watches", needed: watches.Needed, unit: "writes", count: load.Count, summary: load.String, check: plainly(load.Check),
 		run: func(ctx context.Context) {
-			if err := load.Run(ctx, c.halted.Done()); err != nil {
+			err := load.Run(ctx, c.halted.Done())
+			if errors.Is(err, flotilla.ErrRevisionInFuture) { // its callers know only revisions that they were told
+				err = violated("a revision that was acknowledged is gone: %w", err)
+			}
+			if err != nil {
 				c.fail(err)
 			}
 		},

@@ -100,6 +100,12 @@ func TestVerifyTellsRightFromWrong(t *testing.T) {
 	require.Equal(t, verify.Inconclusive, told.Verdict)
 	require.Contains(t, result.Stdout, "the checker ran out of time")
 
+	const nobody = "http://127.0.0.1:1"
+	result = process.NewHome(t).With("FLOTILLA_API_KEY="+c.Info.APIKey).Run(t, "verify", "--only", "configuration", "--duration", "1s", "--patience", "3s",
+		"--api-url", c.APIURLs(0)[0]+","+nobody)
+	require.Equal(t, 5, result.Code, result.Stdout)
+	require.Contains(t, result.Stdout, nobody+" answered no call")
+
 	require.Equal(t, before, namespacesOf(t, c))
 	after, err := kv.Put(t.Context(), "own", nil, nil)
 	require.NoError(t, err)
