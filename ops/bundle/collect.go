@@ -89,6 +89,9 @@ func (b *Bundle) meet(ctx context.Context, s Source) (members []member, ports []
 			status := &node.Status{}
 			if err := s.getJSON(ctx, url+"/status", answerMax, status); err != nil {
 				b.finds("%s does not answer: %v", url, err)
+				if reason, code, err := s.get(ctx, url+"/readyz", answerMax); err == nil && code == http.StatusServiceUnavailable {
+					b.add("ports/"+fileName(url)+"/ready.txt", reason) // all that a node tells while it waits for its cluster
+				}
 			} else {
 				statuses[i] = status
 			}

@@ -46,7 +46,8 @@ It holds no credentials, private keys, or keys and values of tenants. It does ho
 names of tenants, namespaces and queues, and addresses.`,
 		Example: `  $ flotilla debug bundle
   $ flotilla debug bundle case.tar.gz --ops-url https://n1:7703,https://n2:7703
-  $ flotilla debug bundle --data-dir /var/lib/flotilla`,
+  $ flotilla debug bundle --data-dir /var/lib/flotilla
+  $ flotilla debug bundle - > case.tar.gz`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, env, strings.Join(args, "")) },
 	}
@@ -73,7 +74,12 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *Env, path string) error {
 		return err
 	}
 	path = cmp.Or(path, b.Name()+".tar.gz")
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	var file *os.File
+	if path != "-" {
+		file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	} else if env.Terminal || o.output.json() {
+		err = errors.New("with - the archive goes to stdout: redirect that to a file, and leave out -o json")
+	}
 	if err != nil {
 		return usageError{err}
 	}
@@ -87,7 +93,11 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *Env, path string) error {
 		b.Collect(ctx, source)
 	}
 	wrong, missing := b.Notes()
-	err = errors.Join(b.Write(file), file.Close())
+	if file != nil {
+		err = errors.Join(b.Write(file), file.Close())
+	} else {
+		err = b.Write(env.Out)
+	}
 	switch {
 	case cmd.Context().Err() != nil:
 		err = errInterrupted
@@ -96,8 +106,11 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *Env, path string) error {
 			errors.New(strings.Join(wrong, "; ")), "Nothing was collected. Of a node that does not run: flotilla debug bundle --data-dir DIR",
 		})
 	}
+	if err != nil && file != nil {
+		err = errors.Join(err, os.Remove(path))
+	}
 	if err != nil {
-		return errors.Join(err, os.Remove(path))
+		return err
 	}
 	if o.output.json() {
 		return printJSON(env.Out, object{{"file", path}, {"wrong?", wrong}, {"missing?", missing}})
@@ -107,6 +120,9 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *Env, path string) error {
 	}
 	for _, line := range missing {
 		tell(env.Err, "missing:", line)
+	}
+	if file == nil {
+		return nil
 	}
 	return say(env.Out, path)
 }
