@@ -188,7 +188,8 @@ type run struct {
 // stall shows in all that it held up.
 func (r *run) call(ctx context.Context, operate func(context.Context) error) {
 	end := r.began.Add(r.cfg.Duration)
-	for due := time.Now(); due.Before(end) && ctx.Err() == nil; due = time.Now() {
+	// The first operation is made also if the caller begins late, or a run that was held up would measure nothing.
+	for due, first := time.Now(), true; (first || due.Before(end)) && ctx.Err() == nil; due, first = time.Now(), false {
 		if r.cfg.Rate > 0 {
 			if due = r.began.Add(time.Duration(float64(r.taken.Add(1)-1) / r.cfg.Rate * float64(time.Second))); !due.Before(end) {
 				return

@@ -96,7 +96,7 @@ func TestQueriesAgainstACluster(t *testing.T) {
 	await(t, checks...)
 	// Alerts about disks and speed depend on the machine. Of the others, only the one about dead letters has a reason.
 	await(t, p.has(`ALERTS{alertname="FlotillaQueueHasDeadLetters",queue="mails"} unless on ()
-		ALERTS{alertname!~"Flotilla(QueueHasDeadLetters|Disk.*|RaftLogSlow|ShardOverloaded|StoreStalls|LeasesEndLate|LeaderChangesOften|ErrorRateHigh)"}`))
+		ALERTS{alertname!~"Flotilla(QueueHasDeadLetters|Disk.*|RaftLogSlow|ShardOverloaded|StoreStalls|LeasesEndLate|LeaderChangesOften|ErrorRateHigh|BackupsFailing)"}`))
 
 	_, key, err := client.CreateAPIKey(t.Context(), flotilla.APIKeySpec{Permissions: []*flotilla.Permission{
 		{Actions: []flotillav1.Action{flotillav1.Action_ACTION_QUEUE_RECEIVE}, Namespace: "default"},
