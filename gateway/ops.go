@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/pprof"
@@ -24,6 +25,10 @@ type Health interface {
 	Status() any
 }
 
+// ErrReadOnly is why a node is not ready that serves all but writes. /readyz?exclude=disk leaves it out: where all disks fill up
+// together, callers still have to reach a node to read, and to delete.
+var ErrReadOnly = errors.New("read-only: the disk is nearly full")
+
 // Inspected is a Health that tells more to its own machine, at /debug/inspect.
 type Inspected interface {
 	// Inspect returns files by their names, after a profile of so many seconds.
@@ -38,8 +43,12 @@ type Inspected interface {
 func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, proxies intercept.Proxies) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "ok") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := health.Ready(); err != nil {
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		err := health.Ready()
+		if errors.Is(err, ErrReadOnly) && r.URL.Query().Get("exclude") == "disk" {
+			err = nil
+		}
+		if err != nil {
 			writeText(w, http.StatusServiceUnavailable, err.Error())
 			return
 		}

@@ -116,7 +116,7 @@ func describe(err error) string {
 	if answered, ok := errors.AsType[*connect.Error](err); ok {
 		text = strings.TrimPrefix(text, answered.Code().String()+": ")
 	}
-	if _, answered := codeOf(err); answered && strings.Contains(text, "connection refused") {
+	if _, answered := codeOf(err); answered && strings.Contains(text, "connection refused") && !strings.HasPrefix(text, notReady) {
 		text += ": nobody serves there; start a node with 'flotilla dev', or name another with --api-url or --ops-url"
 	}
 	switch {

@@ -73,6 +73,9 @@ func awaitReady(env *Env, client *portClient, request *http.Request, wait time.D
 	return err
 }
 
+// notReady comes before a node's own words, which may be about other nodes that refuse connections.
+const notReady = "the node is not ready: "
+
 func askReady(client *portClient, request *http.Request) error {
 	ctx, cancel := context.WithTimeout(request.Context(), operatorTimeout)
 	defer cancel()
@@ -90,7 +93,7 @@ func askReady(client *portClient, request *http.Request) error {
 	case http.StatusOK:
 		return nil
 	case http.StatusServiceUnavailable:
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("the node is not ready: %s", strings.TrimSpace(string(reason))))
+		return connect.NewError(connect.CodeUnavailable, errors.New(notReady+strings.TrimSpace(string(reason))))
 	default:
 		return usageError{fmt.Errorf("%s answers %s: --ops-url takes the operators' port", request.URL.Host, response.Status)}
 	}

@@ -19,7 +19,7 @@ func TestNodeReadySaysWhyNotAndWaits(t *testing.T) {
 		case r.URL.Path != "/readyz":
 			http.NotFound(w, r)
 		case refusals.Add(-1) >= 0:
-			http.Error(w, "shard 3 has no leader", http.StatusServiceUnavailable)
+			http.Error(w, "n2: connection refused", http.StatusServiceUnavailable)
 		}
 	}))
 	defer node.Close()
@@ -31,10 +31,10 @@ func TestNodeReadySaysWhyNotAndWaits(t *testing.T) {
 	refusals.Store(4)
 	code, told := ready(node.URL)
 	require.Equal(t, exitTryAgain, code)
-	require.Equal(t, "flotilla: the node is not ready: shard 3 has no leader\n", told)
+	require.Equal(t, "flotilla: the node is not ready: n2: connection refused\n", told)
 	code, told = ready(node.URL, "--wait", "1h")
 	require.Equal(t, exitDone, code)
-	require.Equal(t, 1, strings.Count(told, "waiting: the node is not ready: shard 3 has no leader"), told)
+	require.Equal(t, 1, strings.Count(told, "waiting: the node is not ready: n2: connection refused"), told)
 
 	code, _ = ready(node.URL+"/other", "--wait", "1h")
 	require.Equal(t, exitUsage, code, "no wait makes it the operators' port")

@@ -33,7 +33,7 @@ func (n *Node) gather(ctx context.Context) (id string, err error) {
 		answers := n.askListed(ctx)
 		var found []*internalv1.HelloResponse
 		for _, a := range answers {
-			if a.member != nil {
+			if isAdmitted(a.member) {
 				found = append(found, a.member)
 			}
 		}
@@ -103,6 +103,8 @@ func decide(name, bootID string, expect int, shown []string, answers []listed) (
 	var silent []string
 	for _, a := range answers {
 		switch {
+		case a.empty == nil && a.member != nil:
+			silent = append(silent, a.address+" (it is making or joining a cluster)")
 		case a.empty == nil:
 			silent = append(silent, fmt.Sprintf("%s (%s)", a.address, status.Convert(a.err).Message()))
 		case !slices.ContainsFunc(nodes, func(known *internalv1.GatherResponse) bool { return known.GetBootId() == a.empty.GetBootId() }):

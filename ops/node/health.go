@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/ops/clock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -24,14 +25,15 @@ func (n *Node) Ready() error {
 	if err := n.settled(); err != nil {
 		return err
 	}
-	if n.host != nil && n.host.ReadOnly() {
-		return errors.New("read-only: the disk is nearly full")
-	}
 	if n.host != nil && !n.filled.Load() {
-		if shard, waits := awaitedBy(n.directory.Records(), n.dir.Identity().NodeID); waits {
+		records := n.directory.Records()
+		if shard, waits := awaitedBy(records, n.dir.Identity().NodeID); waits {
 			return fmt.Errorf("shard %d lacks a replica, and the node is ready once it has been copied: do not stop another node before", shard)
 		}
-		n.filled.Store(true)
+		n.filled.Store(len(records.GetNodes()) >= n.cfg.BootstrapExpect) // shards get their replicas once there are enough nodes
+	}
+	if n.host != nil && n.host.ReadOnly() {
+		return gateway.ErrReadOnly // last, as a probe may leave it out
 	}
 	return nil
 }

@@ -57,6 +57,9 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	if err != nil {
 		n.cfg.Log.Warn("the others are found by --join alone", "err", err)
 	}
+	if known && err == nil && n.cfg.BootstrapExpect > 0 && neverJoined(dir, directory) {
+		return n.beginAnew(ctx) // the cluster that it was about to join may have been recovered since, or lost
+	}
 	n.directory.Seed(directory)
 	if err := n.checkOthers(ctx, known); err != nil {
 		return nil, errors.Join(err, dir.Close())
@@ -64,11 +67,7 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	if known && n.cfg.BootstrapExpect > 0 && isRetired(n.met, dir.Identity()) {
 		n.cfg.Log.Warn("the node was removed from the cluster and other nodes have all its replicas: it empties its data directory and joins as a new node",
 			"node", dir.Identity().NodeID, "data_dir", dir.Path())
-		if err := errors.Join(dir.Discard(), dir.Close()); err != nil {
-			return nil, err
-		}
-		n.dir = nil
-		return n.takeDirectory(ctx)
+		return n.beginAnew(ctx)
 	}
 	n.tellOfRenaming()
 	// Later than the last start, also if the clock has been set back since.
@@ -78,6 +77,27 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	// a cluster: then its replicas were moved away.
 	n.bootstraps = n.bootstraps || (n.cfg.Bootstrap || dir.IsFounding()) && len(dir.Replicas()) == 0 && n.directory.ClusterID() == ""
 	return dir.Close, nil
+}
+
+// beginAnew empties the data directory, and takes it as a new one.
+func (n *Node) beginAnew(ctx context.Context) (func() error, error) {
+	if err := errors.Join(n.dir.Discard(), n.dir.Close()); err != nil {
+		return nil, err
+	}
+	n.dir = nil
+	return n.takeDirectory(ctx)
+}
+
+// neverJoined reports whether a directory has nothing but an identity. A node keeps the cluster's records, and gets replicas, only once
+// it was admitted.
+func neverJoined(dir *datadir.Dir, kept *internalv1.Directory) bool {
+	return len(kept.GetNodes()) == 0 && len(dir.Replicas())+len(dir.Outdated()) == 0 && !dir.IsFounding()
+}
+
+// isAdmitted reports whether a node that answers is on record in its cluster. One that is not only has the id of the
+// cluster that it tries to join, and does not show that there still is such a cluster.
+func isAdmitted(other *internalv1.HelloResponse) bool {
+	return other.GetDirectory().GetNodes()[other.GetNodeId()] != nil
 }
 
 // isRetired reports whether another node knows that this one was removed from their cluster, and that
@@ -157,6 +177,7 @@ func (n *Node) checkCluster(ctx context.Context) error {
 		switch {
 		case other.GetClusterId() == recorded:
 			n.directory.Seed(other.GetDirectory())
+		case !isAdmitted(other):
 		case isGivenUp(n.directory.Records(), other.GetNodeId()):
 			n.cfg.Log.Warn("a node still runs on its data of before the recovery, as another cluster: stop it, and start it with an empty data directory",
 				"node", other.GetNode().GetName(), "address", other.GetNode().GetPeerAddress())

@@ -65,9 +65,7 @@ func (n *Node) noteClock(there *internalv1.HelloResponse, sent time.Time) time.D
 	}
 	trip := time.Since(sent)
 	skew := time.UnixMicro(int64(there.GetTimeUs())).Sub(sent.Round(0).Add(trip / 2))
-	if skew.Abs() < trip/2 {
-		skew = 0
-	}
+	skew -= max(-trip/2, min(trip/2, skew)) // what is certain of it
 	if n.skews.note(there.GetNodeId(), skew, n.directory.Nodes()) {
 		n.cfg.Log.Warn("the clocks of two nodes are far apart: check that both are set by NTP",
 			"node", cmp.Or(there.GetNode().GetName(), n.directory.Node(there.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", skewMax,

@@ -1,8 +1,13 @@
 package e2e
 
 import (
+	"compress/gzip"
+	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -32,6 +37,13 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 	n1.Launch(t)
 	n1.WaitOutput(t, "waiting for "+c.PeerAddress(2))
 	require.Empty(t, recordedCluster(t, n1))
+	bundled := c.Home.Run(t, "debug", "bundle", "-", "--ops-url", c.OpsURL(0))
+	require.Zero(t, bundled.Code, bundled.Stderr)
+	archive, err := gzip.NewReader(strings.NewReader(bundled.Stdout))
+	require.NoError(t, err)
+	files, err := io.ReadAll(archive)
+	require.NoError(t, err)
+	require.Contains(t, string(files), "waiting for "+c.PeerAddress(2))
 
 	n3.Launch(t)
 	for _, p := range c.Nodes {
@@ -58,6 +70,67 @@ func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
 	listed := c.Home.Run(t, "operator", "list", "--ops-url", c.OpsURL(0), "--operator-token-file", token)
 	require.Zero(t, listed.Code, listed.Stderr)
 	require.Contains(t, listed.Stdout, "ada")
+}
+
+// TestEmptyNodesDoNotHinderARecovery: nodes that have lost their disks try to join the last one, which has no quorum. The id of
+// the old cluster, which they have taken from it, must not count once that node is recovered.
+func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
+	t.Parallel()
+	c := process.NewAlike(t, 3, "--bootstrap-expect", "3", "--data-shards", "1")
+	last, lost := c.Nodes[0], c.Nodes[1:]
+	for _, p := range c.Nodes {
+		p.Launch(t)
+	}
+	for _, p := range c.Nodes {
+		p.WaitReady(t)
+	}
+	c.WaitReplicated(t, 0, 3, time.Minute)
+	require.Zero(t, c.Operate(t, 0, "tenant", "create", "kept").Code)
+	old := recordedCluster(t, last)
+	for _, p := range lost {
+		p.Kill(t)
+	}
+	for _, p := range lost {
+		p.Wipe(t)
+		p.Launch(t)
+		require.Eventually(t, func() bool { return recordedCluster(t, p) == old }, time.Minute, 10*time.Millisecond)
+	}
+	for _, p := range c.Nodes {
+		p.Kill(t)
+	}
+	recovered := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
+	require.Zero(t, recovered.Code, recovered.Stderr)
+
+	for _, p := range lost {
+		p.Launch(t)
+		p.WaitOutput(t, "waiting for "+c.PeerAddress(0))
+	}
+	last.Start(t)
+	for _, p := range lost {
+		p.WaitReady(t)
+		require.Equal(t, recordedCluster(t, last), recordedCluster(t, p))
+	}
+	require.Contains(t, c.Operate(t, 2, "tenant", "list").Stdout, "kept")
+}
+
+// TestFullDiskCanBeLeftOutOfReadiness, for load balancers that have no other node.
+func TestFullDiskCanBeLeftOutOfReadiness(t *testing.T) {
+	t.Parallel()
+	c := process.NewCluster(t, 1, "--data-shards", "1")
+	free, err := datadir.FreeBytes(c.Nodes[0].DataDir)
+	require.NoError(t, err)
+	c.Nodes[0].Stop(t)
+	c.Nodes[0].Start(t, "--disk-reserve-bytes", strconv.FormatUint(2*free, 10))
+	ask := func(path string) string {
+		response, err := http.Get(c.OpsURL(0) + path)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		require.NoError(t, err)
+		return fmt.Sprint(response.StatusCode, " ", strings.TrimSpace(string(text)))
+	}
+	require.Equal(t, "503 read-only: the disk is nearly full", ask("/readyz"))
+	require.Equal(t, "200 ready", ask("/readyz?exclude=disk"))
 }
 
 func TestMakingAClusterGoesOnAfterACrash(t *testing.T) {

@@ -155,8 +155,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # The disks of all pods fill up together, and callers then still have to read and to delete.
           readinessProbe:
-            httpGet: {path: /readyz, port: ops, scheme: HTTPS}
+            httpGet: {path: "/readyz?exclude=disk", port: ops, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
