@@ -2,6 +2,7 @@ package soak
 
 import (
 	"crypto/tls"
+	"errors"
 	"math/big"
 	"os"
 	"os/exec"
@@ -101,13 +102,16 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 			if free <= left {
 				return
 			}
-			_, err = filler.Write(block)
+			if _, err = filler.Write(block); errors.Is(err, syscall.ENOSPC) { // the node has taken it meanwhile
+				return
+			}
 			require.NoError(t, err)
 		}
 	}
 	fillTo(reserveBytes / 2)
 	r.awaitMetric(t, victim, readOnly, 1)
-	for deadline := time.Now().Add(settled); strings.Count(p.Output(), writesNothing) == said; <-time.After(100 * time.Millisecond) {
+	r.endure(t) // the node shortens its logs now, which is what the reserve is for
+	for deadline := time.Now().Add(settled); strings.Count(p.Output(), writesNothing) == said && !p.HasEnded(); <-time.After(100 * time.Millisecond) {
 		require.True(t, time.Now().Before(deadline), "the node does not say that it has stopped writing")
 		fillTo(reserveBytes/8 - mib) // again, because the node frees what it can
 	}
