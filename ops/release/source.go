@@ -1,6 +1,7 @@
 package main
 
 import (
+	"archive/tar"
 	"bytes"
 	"compress/gzip"
 	"context"
@@ -162,7 +163,8 @@ func (s *source) manual(ctx context.Context) (fs.FS, error) {
 	return os.DirFS(dir), err
 }
 
-// npmPackage is the TypeScript SDK as a tar file. npm dates its files by itself, but how it compresses depends on the version of Node.
+// npmPackage is the TypeScript SDK as a tar file. It is packed again, as the modes of its files depend on the umask, and
+// how npm compresses on the version of Node.
 func (s *source) npmPackage(ctx context.Context) ([]byte, error) {
 	sdk := filepath.Join(s.root, "sdk", "ts")
 	for _, args := range [][]string{{"ci", "--no-audit", "--no-fund"}, {"run", "build"}, {"pack", "--pack-destination", s.work}} {
@@ -179,7 +181,21 @@ func (s *source) npmPackage(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(unpacked)
+	var files []file
+	for archive := tar.NewReader(unpacked); ; {
+		header, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return s.tar(files)
+		}
+		if err != nil {
+			return nil, err
+		}
+		data, err := io.ReadAll(archive)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, file{header.Name, modeText, data})
+	}
 }
 
 // output runs a program with further variables, and returns what it has printed.
