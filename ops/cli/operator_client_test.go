@@ -39,7 +39,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dataDirDefault, devFile), info, 0o600))
 
 	lines := map[string]string{
-		"audit": "list", "backup": "create acme backups", "key": "list --tenant acme", "namespace": "list --tenant acme", "node": "list",
+		"audit": "list", "backup": "create acme backups", "debug": "bundle", "key": "list --tenant acme", "namespace": "list --tenant acme", "node": "list",
 		"operator": "list", "placement": "status", "shard": "list", "tenant": "list",
 	}
 	for _, noun := range New(&Env{}).Commands() {
@@ -59,7 +59,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 			if credential != "" {
 				want = "Bearer " + credential
 			}
-			if got := <-asked; noun != "node" && noun != "shard" { // these need none
+			if got := <-asked; noun != "node" && noun != "shard" && noun != "debug" { // their first request needs none
 				require.Equal(t, want, got, noun)
 			}
 			for len(asked) > 0 {
