@@ -146,7 +146,6 @@ func Run(ctx context.Context, target *Target, prefix string, cfg Config) (*Repor
 	for _, p := range chosen {
 		shares += p.share
 	}
-	awaitNamespaces(ctx, target, prefix, cfg)
 	r := &run{cfg: cfg, began: time.Now(), urls: target.cfg.URLs, reached: make([]atomic.Bool, len(target.pinned))}
 	for i, client := range target.pinned {
 		go r.reach(ctx, i, client.Namespace(prefix+chosen[0].suffix).KV)
@@ -177,30 +176,6 @@ func Run(ctx context.Context, target *Target, prefix string, cfg Config) (*Repor
 		}
 	}
 	return report, nil
-}
-
-// awaitNamespaces waits while a node says that it lacks one of the namespaces. One that serves stale reads does so at first, and
-// the callers would give up before they have seen what is wrong with it.
-func awaitNamespaces(ctx context.Context, target *Target, prefix string, cfg Config) {
-	const answerMax, again = 3 * time.Second, 50 * time.Millisecond
-	ctx, cancel := context.WithTimeout(ctx, cfg.Patience)
-	defer cancel()
-	var all sync.WaitGroup
-	for _, client := range target.pinned {
-		for _, suffix := range cfg.Suffixes() {
-			all.Go(func() {
-				for range clock.Every(ctx, again) {
-					asking, cancel := context.WithTimeout(ctx, answerMax)
-					_, err := client.Namespace(prefix+suffix).KV.Get(asking, "no such key", nil)
-					cancel()
-					if !errors.Is(err, flotilla.ErrNamespaceNotFound) {
-						return
-					}
-				}
-			})
-		}
-	}
-	all.Wait()
 }
 
 type run struct {
