@@ -31,7 +31,7 @@ var ErrReadOnly = errors.New("read-only: the disk is nearly full")
 
 // Inspected is a Health that tells more to its own machine, at /debug/inspect.
 type Inspected interface {
-	// Inspect returns files by their names, after a profile of so many seconds.
+	// Inspect profiles the node for profileSeconds, and returns its diagnostic files by name.
 	Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte
 }
 

@@ -43,7 +43,7 @@ type Config struct {
 	Loads *placement.Loads
 	// ShortenLog has a node's replica of a shard make its state durable, and shorten its log.
 	ShortenLog func(ctx context.Context, node string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error)
-	// Inspect has a node tell of itself, in files by their names.
+	// Inspect returns a node's diagnostic files by name.
 	Inspect func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
 	// Policy is that of placement, for what PlanPlacement tells.
 	Policy plan.Policy

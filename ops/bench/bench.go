@@ -43,7 +43,7 @@ type Config struct {
 	Rate float64
 }
 
-// Validate tells what is wrong.
+// Validate reports the first invalid setting.
 func (c Config) Validate() error {
 	switch {
 	case c.Callers < 1 || c.Callers > callersMax:

@@ -127,7 +127,7 @@ func (b *Bundle) meet(ctx context.Context, s Source) (members []member, ports []
 	return members, ports
 }
 
-// inspect has a node tell of itself: to its own machine it does so without a credential, which a node that starts cannot check.
+// inspect fetches a node's diagnostic files. Its own machine gets them without a credential, which a node that starts cannot check.
 func (s Source) inspect(ctx context.Context, m member, ports []string) (files map[string][]byte, err error) {
 	long := answerMax + time.Duration(s.ProfileSeconds)*time.Second
 	if m.url != "" {

@@ -11,11 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
-const (
-	listedMax = 20_000
-	// freeBytesLeast is the reserve under which a node refuses writes, unless it is told another.
-	freeBytesLeast = 512 << 20
-)
+const listedMax = 20_000
 
 // AddDirectory lists a data directory, which a node may be using. It reads no file but the node's identity, and writes none.
 func (b *Bundle) AddDirectory(ctx context.Context, path string) {
@@ -27,7 +23,7 @@ func (b *Bundle) AddDirectory(ctx context.Context, path string) {
 		fmt.Fprintf(&list, "A process holds it since %s.\n", since.UTC().Format(time.RFC3339))
 	}
 	if free, err := datadir.FreeBytes(path); err == nil {
-		if fmt.Fprintf(&list, "%d bytes are free.\n\n", free); free < freeBytesLeast {
+		if fmt.Fprintf(&list, "%d bytes are free.\n\n", free); free < (datadir.Watermark{}).WithDefaults().LowBytes {
 			b.finds("the disk of %s has only %d MiB free", path, free>>20)
 		}
 	}
@@ -53,7 +49,7 @@ func (b *Bundle) AddDirectory(ctx context.Context, path string) {
 	case err != nil:
 		b.finds("%v", err)
 	case !ok:
-		b.finds("%s has no identity.json: it is no node's data directory, or has lost that file", path)
+		b.finds("%s has no identity.json: it is not a node's data directory, or it has lost that file", path)
 	default:
 		b.addJSON("data-dir/identity.json", identity)
 	}

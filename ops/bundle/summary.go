@@ -13,10 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-const (
-	certificateSoon = 30 * 24 * time.Hour
-	skewSecondsMax  = 2
-)
+const skewSecondsMax = 2
 
 // judgeNode notes what looks wrong in the files of a node.
 func (b *Bundle) judgeNode(name string, files map[string][]byte) {
@@ -29,7 +26,7 @@ func (b *Bundle) judgeNode(name string, files map[string][]byte) {
 	var certificates []node.Certificate
 	_ = json.Unmarshal(files["certificates.json"], &certificates) // it may be missing
 	for _, c := range certificates {
-		if c.Ends.Sub(b.made) < certificateSoon {
+		if c.Ends.Sub(b.made) < node.CertificatesWarn {
 			b.finds("the certificate of %s (%s) ends at %s", name, c.Subject, c.Ends.UTC().Format(time.RFC3339))
 		}
 	}

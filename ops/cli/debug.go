@@ -67,7 +67,7 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *Env, path string) error {
 	}
 	b, dir := bundle.New(), o.dataDir
 	if info, err := os.Stat(dir); dir != "" && (err != nil || !info.IsDir()) {
-		return usageError{fmt.Errorf("--data-dir: %s is no directory", dir)}
+		return usageError{fmt.Errorf("--data-dir: %s is not a directory", dir)}
 	}
 	source, err := o.source(cmd, env, b)
 	if err != nil {
@@ -155,7 +155,7 @@ func (o *bundleOptions) source(cmd *cobra.Command, env *Env, b *bundle.Bundle) (
 		defer telling.Unlock()
 		tell(env.Err, "flotilla:", step)
 	}}
-	for _, url := range strings.FieldsFunc(o.opsURL, func(r rune) bool { return r == ',' || r == ' ' }) {
+	for _, url := range splitURLs(o.opsURL) {
 		s.URLs = append(s.URLs, strings.TrimRight(url, "/"))
 	}
 	if token != "" {

@@ -19,9 +19,14 @@ type anyNode struct {
 	turn  atomic.Int64
 }
 
+// splitURLs splits the value of --ops-url.
+func splitURLs(urls string) []string {
+	return strings.FieldsFunc(urls, func(r rune) bool { return r == ',' || r == ' ' })
+}
+
 // reachAny reads base URLs that are separated by commas. Requests go to the first one, and the transport to another one while that is away.
 func reachAny(urls string, transport http.RoundTripper) (first string, _ http.RoundTripper, err error) {
-	list := strings.FieldsFunc(urls, func(r rune) bool { return r == ',' || r == ' ' })
+	list := splitURLs(urls)
 	if len(list) <= 1 {
 		return strings.TrimRight(strings.TrimSpace(urls), "/"), transport, nil
 	}

@@ -89,7 +89,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
 // annotationChanges marks a command that changes something, though others of its name do not.
 const annotationChanges = "changes"
 
-// verbOf is what tells whether a command changes something: see changesNothing.
+// verbOf returns the verb that changesNothing judges a command by.
 func verbOf(cmd *cobra.Command) string { return cmp.Or(cmd.Annotations[annotationChanges], cmd.Name()) }
 
 // settings are a command's flags, those of its parents included.

@@ -64,7 +64,7 @@ func (o *verifyOptions) run(ctx context.Context, env *Env) error {
 		return usageError{err}
 	}
 	if info, err := os.Stat(o.historyDir); err != nil || !info.IsDir() {
-		return usageError{fmt.Errorf("--history-dir: %s is no directory", o.historyDir)}
+		return usageError{fmt.Errorf("--history-dir: %s is not a directory", o.historyDir)}
 	}
 	cfg, err := o.config()
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 const (
 	// certificatesLook is how often it is looked when certificates end.
 	certificatesLook = time.Hour
-	// certificatesWarn is how long before that a node begins to warn, and certificatesRemind how often it does.
-	certificatesWarn   = 30 * 24 * time.Hour
+	// CertificatesWarn is how long before a certificate ends a node begins to warn, and certificatesRemind how often it does.
+	CertificatesWarn   = 30 * 24 * time.Hour
 	certificatesRemind = 24 * time.Hour
 )
 
@@ -58,7 +58,7 @@ func (e *endings) register(metrics prometheus.Registerer) {
 func (e *endings) look(now time.Time) {
 	for port, ends := range e.byPort {
 		end := ends()
-		if end.Sub(now) > certificatesWarn || now.Sub(e.warned[port]) < certificatesRemind {
+		if end.Sub(now) > CertificatesWarn || now.Sub(e.warned[port]) < certificatesRemind {
 			continue
 		}
 		e.warned[port] = now

@@ -34,7 +34,7 @@ type Config struct {
 	// Bootstrap makes a new cluster of this node, if the data directory is new.
 	Bootstrap bool
 	// BootstrapExpect has the nodes of Join make a new cluster if none of them has
-	// one, and they are at least so many with this one. 0 makes none.
+	// one, and there are at least this many, counting this node. 0 makes none.
 	BootstrapExpect int
 	// FirstOperatorFile has the credential that the first operator of a new cluster
 	// gets. Default: one is made, and kept in the data directory.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"os"
 	"reflect"
 	"runtime"
@@ -13,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/prometheus/common/expfmt"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -61,7 +60,7 @@ func (n *Node) Inspect(ctx context.Context, profileSeconds uint32) map[string][]
 	_ = pprof.Lookup("heap").WriteTo(&heap, 0)
 	texts := map[string]string{
 		"version.txt": fmt.Sprintf("flotilla %s %s %s/%s, %d processors\n", version.String(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU()),
-		"ready.txt":   ready + "\n", "settings.txt": settings.String(), "status.json": indented(n.Status()), "metrics.txt": n.metricsText(ctx),
+		"ready.txt":   ready + "\n", "settings.txt": settings.String(), "status.json": indented(n.Status()), "metrics.txt": n.metricsText(),
 		"log.txt": n.recent.String(), "certificates.json": indented(n.certificates()), "goroutines.txt": goroutines.String(),
 	}
 	files := map[string][]byte{"heap.pprof": heap.Bytes()}
@@ -135,24 +134,14 @@ func (n *Node) certificates() []Certificate {
 }
 
 // metricsText is what /metrics answers.
-func (n *Node) metricsText(ctx context.Context) string {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "/metrics", http.NoBody)
-	if err != nil {
-		return err.Error()
+func (n *Node) metricsText() string {
+	families, _ := n.metrics.Gather() // it returns all others if a collector fails
+	var text strings.Builder
+	for _, family := range families {
+		_, _ = expfmt.MetricFamilyToText(&text, family) // a builder takes everything
 	}
-	var answer keptAnswer
-	promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(&answer, req)
-	return answer.String()
+	return text.String()
 }
-
-// keptAnswer is an http.ResponseWriter that keeps the body.
-type keptAnswer struct{ bytes.Buffer }
-
-// Header implements http.ResponseWriter.
-func (*keptAnswer) Header() http.Header { return http.Header{} }
-
-// WriteHeader implements http.ResponseWriter.
-func (*keptAnswer) WriteHeader(int) {}
 
 // Inspect implements internalv1grpc.MembershipServiceServer.
 func (m *membership) Inspect(ctx context.Context, req *internalv1.InspectRequest) (*internalv1.InspectResponse, error) {
@@ -162,7 +151,7 @@ func (m *membership) Inspect(ctx context.Context, req *internalv1.InspectRequest
 	return &internalv1.InspectResponse{Files: m.node.Inspect(ctx, req.GetProfileSeconds())}, nil
 }
 
-// inspectionOf has a node tell of itself.
+// inspectionOf asks a node for the files of Inspect.
 func (n *Node) inspectionOf(ctx context.Context, id string, profileSeconds uint32) (map[string][]byte, error) {
 	if id == n.dir.Identity().NodeID {
 		return n.Inspect(ctx, profileSeconds), nil

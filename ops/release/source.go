@@ -32,7 +32,7 @@ func parsePlatforms(names []string) (platforms []platform, err error) {
 		var p platform
 		p.os, p.arch, _ = strings.Cut(strings.TrimSpace(name), "/")
 		if p.os != "linux" && p.os != "darwin" || p.arch != "amd64" && p.arch != "arm64" {
-			return nil, fmt.Errorf("%q is no platform of a release: there are linux and darwin, each with /amd64 and /arm64", name)
+			return nil, fmt.Errorf("%q is not a release platform: there are linux and darwin, each with /amd64 and /arm64", name)
 		}
 		platforms = append(platforms, p)
 	}

@@ -73,7 +73,7 @@ func TestLineCheckerRefuses(t *testing.T) {
 		"a release is refused":        {Exclusive, []call{first, do(leaves, 1, false)}, false},
 		"an old token writes":         {Exclusive, []call{first, second, end(1), await(2, holding), do(writes, 1, true)}, false},
 		"an old token is refused":     {Exclusive, []call{first, second, end(1), await(2, holding), do(writes, 1, false)}, true},
-		"who waits writes":            {Exclusive, []call{first, second, do(writes, 2, true)}, false},
+		"a waiter writes":             {Exclusive, []call{first, second, do(writes, 2, true)}, false},
 		"a holder may not write":      {Exclusive, []call{first, do(writes, 1, false)}, false},
 		"a wrong number waits":        {Exclusive, []call{first, second, join(3, 8, waiting, 0)}, false},
 		"the line is seen":            {Exclusive, []call{first, second, look([]uint64{5}, []uint64{7})}, true},

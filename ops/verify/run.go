@@ -91,7 +91,7 @@ type Progress struct {
 	Short, Ending []string
 }
 
-// Validate tells what is wrong.
+// Validate reports the first invalid setting.
 func (c Config) Validate() error {
 	for _, name := range c.Only {
 		if !slices.Contains(Primitives(), name) {
@@ -133,7 +133,7 @@ type Report struct {
 	// Verdict is the worst of the findings.
 	Verdict  Verdict
 	Findings []Finding
-	// Answered is how many calls on keys each URL has answered itself. If one has answered none, the run is no pass.
+	// Answered is how many calls on keys each URL has answered itself. If one has answered none, the run does not pass.
 	Answered []int64
 }
 

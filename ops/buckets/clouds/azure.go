@@ -35,7 +35,7 @@ func openAzure(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 func azureContainer(service azureblob.ServiceURL, name azureblob.ContainerName, account, key string) (*container.Client, error) {
 	credential, err := container.NewSharedKeyCredential(account, key)
 	if err != nil {
-		return nil, fmt.Errorf("AZURE_STORAGE_KEY is no key of an account: %w", err)
+		return nil, fmt.Errorf("AZURE_STORAGE_KEY is not an account key: %w", err)
 	}
 	at, err := url.JoinPath(string(service), string(name))
 	if err != nil {
