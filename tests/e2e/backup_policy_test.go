@@ -52,10 +52,11 @@ func TestClusterBacksItselfUp(t *testing.T) {
 		if round == 0 {
 			c.Nodes[acts].Kill(t)
 		}
+		// A node that dies in the middle of a backup keeps others from that namespace for a minute.
 		require.Eventually(t, func() bool {
 			last = c.Home.Run(t, "backup", "list", place).Stdout
 			return strings.Count(last, "_cluster.") > strings.Count(before, "_cluster.")+1
-		}, time.Minute, 50*time.Millisecond)
+		}, 3*time.Minute, 200*time.Millisecond)
 		if round == 0 {
 			c.Nodes[acts].Start(t)
 		}
