@@ -83,6 +83,22 @@ func (h *authHandler) ExchangeToken(ctx context.Context, req *flotillav1.Exchang
 	return &flotillav1.ExchangeTokenResponse{Token: token, ExpireTime: timestamppb.New(claims.Expire)}, nil
 }
 
+// WhoAmI implements AuthService.
+func (h *authHandler) WhoAmI(ctx context.Context, _ *flotillav1.WhoAmIRequest) (*flotillav1.WhoAmIResponse, error) {
+	principal, ok := tenancy.FromContext(ctx)
+	if !ok {
+		return nil, tenancy.ErrUnauthenticated
+	}
+	if _, err := h.kv.Meter().Admit(ctx, principal, 1, 0); err != nil {
+		return nil, err
+	}
+	told := &flotillav1.WhoAmIResponse{Tenant: string(principal.Tenant), Actor: principal.Actor(), Permissions: principal.Permissions.Proto()}
+	if !principal.Expire.IsZero() {
+		told.ExpireTime = timestamppb.New(principal.Expire)
+	}
+	return told, nil
+}
+
 // signingKey is the key to sign with.
 func (h *authHandler) signingKey(ctx context.Context) (*catalog.TokenKey, error) {
 	h.mu.Lock()

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Action is what may be done, as a set: ActionRead|ActionWrite is both. No
+// Action is what may be done, as a set: ActionRead|ActionWrite is both. No single
 // action includes another.
 type Action uint16
 
@@ -42,9 +42,14 @@ const (
 	ActionConfigRead
 	// ActionWorkGroup is to take part in work groups, and to see to them, by name.
 	ActionWorkGroup
+	// ActionInspect is to look at what the actions of inspected are for, by name, and to change nothing.
+	ActionInspect
 )
 
-// AllActions is every action.
+// inspected are the actions that allow to look and to change alike.
+const inspected = ActionLock | ActionQueueSend | ActionQueueReceive | ActionWorkGroup
+
+// AllActions allows everything. ActionInspect would add nothing to it, and credentials that are stored do not name it.
 const AllActions = ActionWorkGroup<<1 - 1
 
 // actionNames are the actions' names in their order.
@@ -52,7 +57,7 @@ const AllActions = ActionWorkGroup<<1 - 1
 //nolint:gochecknoglobals // a constant in all but its type
 var actionNames = [...]string{
 	"read", "write", "watch", "lease", "lock", "queue-send", "queue-receive", "admin",
-	"service-register", "service-resolve", "config-publish", "config-read", "work-group",
+	"service-register", "service-resolve", "config-publish", "config-read", "work-group", "inspect",
 }
 
 // String names the actions, as in "read|write".

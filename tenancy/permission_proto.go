@@ -112,10 +112,14 @@ func (ps Permissions) Proto() []*flotillav1.Permission {
 }
 
 // Within reports whether others allow all that these do, each of these within one of
-// the others for each of its actions.
+// the others for each of its actions. Who may use all that ActionInspect shows may pass that on.
 func (ps Permissions) Within(others Permissions) bool {
 	for _, p := range ps {
-		if !others.Allow(p.Actions, p.Namespace, KeysWith(p.Prefix)) {
+		actions, keys := p.Actions, KeysWith(p.Prefix)
+		if actions&ActionInspect != 0 && !others.Allow(ActionInspect, p.Namespace, keys) {
+			actions = actions&^ActionInspect | inspected
+		}
+		if !others.Allow(actions, p.Namespace, keys) {
 			return false
 		}
 	}

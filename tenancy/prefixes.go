@@ -9,11 +9,11 @@ import (
 // and none begins with another. An empty prefix selects every key, an empty list none.
 type Prefixes [][]byte
 
-// Prefixes is the keys of a namespace on which the permissions allow a single action.
-func (ps Permissions) Prefixes(action Action, namespace string) Prefixes {
+// Prefixes is the keys of a namespace on which the permissions allow one of the actions.
+func (ps Permissions) Prefixes(actions Action, namespace string) Prefixes {
 	var all [][]byte
 	for i := range ps {
-		if p := &ps[i]; p.Actions&action == action && (p.Namespace == "" || p.Namespace == namespace) {
+		if p := &ps[i]; p.Actions&actions != 0 && (p.Namespace == "" || p.Namespace == namespace) {
 			all = append(all, p.Prefix)
 		}
 	}

@@ -33,6 +33,8 @@ const adminBytesMax = 8 << 20
 // Config is what AdminService is served with.
 type Config struct {
 	Catalog *catalog.Catalog
+	// ClusterID is the cluster's UUID, which operators' tokens name.
+	ClusterID string
 	// Operators checks the credentials of operators. Default those of the catalog.
 	Operators intercept.Operators
 	// KV reaches the shards, and what was counted.
@@ -64,10 +66,11 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 		&operatorHandler{
 			administration: administration{catalog: cfg.Catalog, kv: cfg.KV, now: cfg.Now},
 			steering:       placement.NewSteering(cfg.Catalog, cfg.Loads, cfg.Now), leader: cfg.Leader, policy: cfg.Policy,
-			loads: cfg.Loads, shortenLog: cfg.ShortenLog, inspect: cfg.Inspect,
+			loads: cfg.Loads, shortenLog: cfg.ShortenLog, inspect: cfg.Inspect, clusterID: cfg.ClusterID,
 		},
 		connect.WithHandlerOptions(intercept.OperatorChain(intercept.OperatorConfig{
-			Operators: cfg.Operators, Role: roleOf, Guard: cfg.Guard, Metrics: cfg.Metrics, Log: cfg.Log, Now: cfg.Now,
+			Operators: cfg.Operators, TokenKeys: cfg.Catalog, ClusterID: cfg.ClusterID,
+			Role: roleOf, Guard: cfg.Guard, Metrics: cfg.Metrics, Log: cfg.Log, Now: cfg.Now,
 		}), connect.WithReadMaxBytes(adminBytesMax), intercept.StrictJSON()),
 	)
 }
@@ -97,6 +100,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceCreateOperatorProcedure:      catalog.RoleOwner,
 	adminv1connect.AdminServiceListOperatorsProcedure:       catalog.RoleOwner,
 	adminv1connect.AdminServiceDeleteOperatorProcedure:      catalog.RoleOwner,
+	adminv1connect.AdminServiceExchangeTokenProcedure:       catalog.RoleViewer,
 	adminv1connect.AdminServiceRemoveNodeProcedure:          catalog.RoleOwner,
 	adminv1connect.AdminServiceGetPlacementProcedure:        catalog.RoleViewer,
 	adminv1connect.AdminServicePlanPlacementProcedure:       catalog.RoleViewer,
@@ -144,7 +148,8 @@ type operatorHandler struct {
 	leader   func(shards.ShardID) string
 	policy   plan.Policy
 	loads    *placement.Loads
-	// inspect and shortenLog are those of Config.
+	// clusterID, inspect and shortenLog are those of Config.
+	clusterID  string
 	inspect    func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
 	shortenLog func(ctx context.Context, node string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error)
 }
@@ -241,6 +246,24 @@ func (h *operatorHandler) ListOperators(ctx context.Context, _ *adminv1.ListOper
 // DeleteOperator implements AdminService.
 func (h *operatorHandler) DeleteOperator(ctx context.Context, req *adminv1.DeleteOperatorRequest) (*adminv1.DeleteOperatorResponse, error) {
 	return &adminv1.DeleteOperatorResponse{}, h.catalog.DeleteOperator(ctx, req.GetName())
+}
+
+// ExchangeToken implements AdminService.
+func (h *operatorHandler) ExchangeToken(ctx context.Context, _ *adminv1.ExchangeTokenRequest) (*adminv1.ExchangeTokenResponse, error) {
+	operator := intercept.OperatorFrom(ctx)
+	if operator.FromToken {
+		return nil, tenancy.ErrPermissionDenied
+	}
+	key, err := h.catalog.SigningKey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	claims := auth.OperatorClaims{Name: operator.Name, Created: operator.CreateTime}
+	token, expire, err := auth.SignOperatorToken(key.TokenKey, intercept.TokenIssuer(h.clusterID), claims, h.now())
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.ExchangeTokenResponse{Token: token, ExpireTime: timestamppb.New(expire)}, nil
 }
 
 // RemoveNode implements AdminService.

@@ -2,6 +2,8 @@ package intercept
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,6 +25,11 @@ type Operators interface {
 // OperatorConfig is what the layers around operators' calls need.
 type OperatorConfig struct {
 	Operators Operators
+	// TokenKeys finds the keys that sign tokens, and ClusterID is the cluster that these name.
+	TokenKeys interface {
+		TokenKey(ctx context.Context, id string) (*catalog.TokenKey, error)
+	}
+	ClusterID string
 	// Role is the least role that a procedure takes; none for those that do not
 	// exist.
 	Role func(procedure string) catalog.Role
@@ -50,13 +57,7 @@ func OperatorChain(cfg OperatorConfig) connect.Option {
 // operate lets only operators through whose role suffices.
 func operate(cfg OperatorConfig) layer {
 	return func(ctx context.Context, c call, next func(context.Context) error) error {
-		key, malformed := auth.ParseOperatorBearer(c.header.Get("Authorization"))
-		operator, err := guarded(cfg.Guard, c.peer, key.Name(), func() (*catalog.Operator, error) {
-			if malformed != nil {
-				return nil, malformed
-			}
-			return operatorOf(ctx, cfg, key)
-		})
+		operator, err := callingOperator(ctx, cfg, c)
 		if errors.Is(err, tenancy.ErrUnauthenticated) {
 			return fmt.Errorf("%w: %w", catalog.ErrNoOperator, err)
 		}
@@ -67,32 +68,87 @@ func operate(cfg OperatorConfig) layer {
 		if least := cfg.Role(c.procedure); least == 0 || operator.Role < least {
 			return &catalog.RoleError{Least: least}
 		}
-		ctx = context.WithValue(ctx, roleKey{}, operator.Role)
+		ctx = context.WithValue(ctx, operatorKey{}, operator)
 		return next(withAct(ctx, c, "operator:"+operator.Name))
 	}
 }
 
-type roleKey struct{}
+// An Operator is who makes a call, with the role that holds for it.
+type Operator struct {
+	catalog.Operator
+
+	// FromToken says that the credential is a token, which cannot be exchanged for another.
+	FromToken bool
+}
+
+type operatorKey struct{}
+
+// OperatorFrom returns the operator who makes a call; one without a role if it is no operator's.
+func OperatorFrom(ctx context.Context) Operator {
+	operator, _ := ctx.Value(operatorKey{}).(Operator)
+	return operator
+}
 
 // RoleFrom returns the role of the operator who makes a call; none if it is no operator's.
-func RoleFrom(ctx context.Context) catalog.Role {
-	role, _ := ctx.Value(roleKey{}).(catalog.Role)
-	return role
+func RoleFrom(ctx context.Context) catalog.Role { return OperatorFrom(ctx).Role }
+
+// callingOperator finds who makes a call, by a credential or by a token for one.
+func callingOperator(ctx context.Context, cfg OperatorConfig, c call) (Operator, error) {
+	header := c.header.Get("Authorization")
+	if text, _ := auth.Bearer(header); auth.IsToken(text) {
+		hash := sha256.Sum256([]byte(text))
+		return guarded(cfg.Guard, c.peer, string(hash[:]), func() (Operator, error) { return operatorOfToken(ctx, cfg, text) })
+	}
+	key, malformed := auth.ParseOperatorBearer(header)
+	return guarded(cfg.Guard, c.peer, key.Name(), func() (Operator, error) {
+		if malformed != nil {
+			return Operator{}, malformed
+		}
+		return operatorOf(ctx, cfg, key)
+	})
+}
+
+// operatorOfToken finds the operator that a token was given to, as a viewer: tokens lie in browsers and stand in links.
+func operatorOfToken(ctx context.Context, cfg OperatorConfig, text string) (Operator, error) {
+	claims, err := auth.VerifyOperatorToken(text, TokenIssuer(cfg.ClusterID), cfg.Now(), func(id string) (ed25519.PublicKey, error) {
+		key, err := cfg.TokenKeys.TokenKey(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		return key.Public(), nil
+	})
+	if err != nil {
+		return Operator{}, err
+	}
+	record, err := cfg.Operators.Operator(ctx, claims.Name)
+	if err != nil {
+		return Operator{}, err
+	}
+	if !record.CreateTime.Equal(claims.Created) || hasEnded(record, cfg.Now()) {
+		return Operator{}, auth.ErrBadToken
+	}
+	viewer := Operator{Operator: *record, FromToken: true}
+	viewer.Role = catalog.RoleViewer
+	return viewer, nil
+}
+
+func hasEnded(o *catalog.Operator, now time.Time) bool {
+	return !o.Expire.IsZero() && !now.Before(o.Expire)
 }
 
 // operatorOf finds the operator that a credential stands for. Its error is
 // tenancy.ErrUnauthenticated if there is none, and tells nothing more.
-func operatorOf(ctx context.Context, cfg OperatorConfig, key auth.OperatorKey) (*catalog.Operator, error) {
+func operatorOf(ctx context.Context, cfg OperatorConfig, key auth.OperatorKey) (Operator, error) {
 	record, err := cfg.Operators.Operator(ctx, key.Name())
 	if errors.Is(err, tenancy.ErrUnauthenticated) {
 		key.Matches(make([]byte, auth.HashBytes)) // takes as long as for one that exists
-		return nil, tenancy.ErrUnauthenticated
+		return Operator{}, tenancy.ErrUnauthenticated
 	}
 	if err != nil {
-		return nil, err
+		return Operator{}, err
 	}
-	if !key.Matches(record.SecretHash) || !record.Expire.IsZero() && !cfg.Now().Before(record.Expire) {
-		return nil, tenancy.ErrUnauthenticated
+	if !key.Matches(record.SecretHash) || hasEnded(record, cfg.Now()) {
+		return Operator{}, tenancy.ErrUnauthenticated
 	}
-	return record, nil
+	return Operator{Operator: *record}, nil
 }

@@ -186,7 +186,11 @@ func (a *admitted) restrictSending(level uint32) {
 	if !a.op.Sends { // transactions have none of these
 		return
 	}
-	names := a.allowed.Prefixes(tenancy.ActionQueueSend, a.namespace)
+	actions := tenancy.ActionQueueSend
+	if a.op.Inspects {
+		actions |= tenancy.ActionInspect
+	}
+	names := a.allowed.Prefixes(actions, a.namespace)
 	switch {
 	case names.All():
 	case a.call != nil:

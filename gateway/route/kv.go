@@ -55,6 +55,9 @@ func (kv *KV) Meter() *meter.Meter { return kv.meter }
 func (kv *KV) CheckActions(permissions tenancy.Permissions) error {
 	level := kv.router.cfg.Level()
 	for _, p := range permissions {
+		if p.Actions&tenancy.ActionInspect != 0 && level < machine.LevelInspect {
+			return &shards.LevelError{Needs: machine.LevelInspect, Has: level}
+		}
 		if p.Actions != tenancy.AllActions && p.Actions > tenancy.ActionAdmin<<1-1 && level < machine.LevelServices {
 			return &shards.LevelError{Needs: machine.LevelServices, Has: level}
 		}

@@ -54,7 +54,9 @@ func (a *allowFlag) bind(f *pflag.FlagSet) {
 }
 
 // actionNames are the actions that --allow takes.
-func actionNames() string { return strings.ReplaceAll(tenancy.AllActions.String(), "|", ", ") }
+func actionNames() string {
+	return strings.ReplaceAll((tenancy.AllActions | tenancy.ActionInspect).String(), "|", ", ")
+}
 
 func (k *keySpecFlags) request() (*flotillav1.CreateAPIKeyRequest, error) {
 	expire, err := expiry(k.expires)

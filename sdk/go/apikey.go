@@ -30,6 +30,7 @@ const (
 	ActionConfigPublish   = flotillav1.Action_ACTION_CONFIG_PUBLISH
 	ActionConfigRead      = flotillav1.Action_ACTION_CONFIG_READ
 	ActionWorkGroup       = flotillav1.Action_ACTION_WORK_GROUP
+	ActionInspect         = flotillav1.Action_ACTION_INSPECT
 )
 
 // APIKeySpec says what an API key shall be.

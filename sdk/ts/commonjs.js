@@ -3,7 +3,7 @@ import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { build } from "esbuild";
 
-const files = (await readdir("src", { recursive: true })).filter((file) => file.endsWith(".ts"));
+const files = (await readdir("src", { recursive: true })).filter((file) => file.endsWith(".ts") && !file.includes("/admin/"));
 const made = await build({
   entryPoints: files.map((file) => `src/${file}`),
   outdir: "dist/cjs",

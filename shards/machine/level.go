@@ -70,6 +70,9 @@ const LevelBeginnings = 9
 // LevelAdd is from which level on numbers can be added to.
 const LevelAdd = 9
 
+// LevelInspect is from which level on credentials can name the action `inspect`.
+const LevelInspect = 9
+
 // LevelValuesApart is from which level on nodes keep values apart from keys on disk. Versions before it cannot open
 // such a store, and are not let in.
 const LevelValuesApart = 9

@@ -52,3 +52,12 @@ func AllowEach(p *tenancy.Principal, namespace string, touched []Access) error {
 	}
 	return nil
 }
+
+func mayInspect(p *tenancy.Principal, namespace string, touched []Access) bool {
+	for _, access := range touched {
+		if !p.Permissions.Allow(tenancy.ActionInspect, namespace, access.Names) {
+			return false
+		}
+	}
+	return true
+}

@@ -52,6 +52,8 @@ type Declaration[R proto.Message] struct {
 	// FreesSpace lets it in on a node that is short of disk, and in a namespace that holds as
 	// much as it may.
 	FreesSpace bool
+	// Inspects says that it only shows how things are: tenancy.ActionInspect on the same names allows it too.
+	Inspects bool
 	// Sends says that it sends to a queue that the request does not name, or shows what is to be sent there: so it
 	// takes the permission for that, which Caller tells.
 	Sends bool
@@ -126,12 +128,18 @@ func (d Declaration[R]) FreeingSpace() Declaration[R] {
 	return d
 }
 
+// Inspecting is the declaration with Inspects set.
+func (d Declaration[R]) Inspecting() Declaration[R] {
+	d.Inspects = true
+	return d
+}
+
 // Op is one operation. Its functions take requests of its own type alone.
 type Op struct {
 	Level      uint32
 	FreesSpace bool
-	// Sends is Declaration.Sends.
-	Sends bool
+	// Inspects and Sends are those of the Declaration.
+	Inspects, Sends bool
 	// Key returns the single key that a request touches, nil if there is none or may be several.
 	Key func(proto.Message) []byte
 	// Fill is nil if there is nothing to fill in.
@@ -284,7 +292,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	var request R
 	var answer A
 	op := &Op{
-		Level: d.Level, FreesSpace: d.FreesSpace, Sends: d.Sends, number: uint32(d.Number),
+		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, number: uint32(d.Number),
 		IsCall: true, Tells: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },
 		Check:   func(req proto.Message) error { return d.Check(typed[R](req)) },
@@ -368,7 +376,11 @@ func (o *Op) Request() proto.Message { return o.request.New().Interface() }
 // Allow refuses a principal that may not do all that a request does.
 func (o *Op) Allow(p *tenancy.Principal, namespace string, req proto.Message) error {
 	if o.access != nil {
-		return AllowEach(p, namespace, o.access(req))
+		touched := o.access(req)
+		if o.Inspects && mayInspect(p, namespace, touched) {
+			return nil
+		}
+		return AllowEach(p, namespace, touched)
 	}
 	action := o.action
 	// Who watches sees what was there before in any case.

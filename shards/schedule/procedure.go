@@ -34,9 +34,9 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(sending(declare(2, checkNamed[*flotillav1.PauseScheduleRequest])), pause),
 			procedure.Write(running, runNow),
 			procedure.Write(declare(4, checkNamed[*flotillav1.DeleteScheduleRequest]).FreeingSpace(), remove),
-			procedure.Read(sending(declare(5, checkGet)), get),
-			procedure.Read(sending(declare(6, checkNamed[*flotillav1.ListRunsRequest])), runs),
-			procedure.Read(sending(procedure.OfPage(7, level, sends, checkList)), list),
+			procedure.Read(sending(declare(5, checkGet)).Inspecting(), get),
+			procedure.Read(sending(declare(6, checkNamed[*flotillav1.ListRunsRequest])).Inspecting(), runs),
+			procedure.Read(sending(procedure.OfPage(7, level, sends, checkList)).Inspecting(), list),
 		},
 		Wake: wake,
 	}

@@ -28,8 +28,8 @@ func Procedure() *procedure.Procedure {
 			procedure.Wait(declare(7, checkAwait), func(req *flotillav1.AwaitAssignmentRequest) []byte {
 				return workerName(req.GetName(), req.GetToken())
 			}, assignment),
-			procedure.Read(declare(8, checkNamed[*flotillav1.GetWorkGroupRequest]), get),
-			procedure.Read(procedure.OfPage(9, level, tenancy.ActionWorkGroup, checkList), list),
+			procedure.Read(declare(8, checkNamed[*flotillav1.GetWorkGroupRequest]).Inspecting(), get),
+			procedure.Read(procedure.OfPage(9, level, tenancy.ActionWorkGroup, checkList).Inspecting(), list),
 		},
 		OnLease:    tenancy.ActionWorkGroup,
 		Fence:      checkFence,

@@ -96,11 +96,8 @@ type tokenPermission struct {
 // that is let in.
 func SignToken(key TokenKey, issuer string, c Claims) (string, error) {
 	claims := tokenClaims{
-		RegisteredClaims: jwt.RegisteredClaims{
-			Issuer: issuer, Subject: c.KeyID, Audience: jwt.ClaimStrings{TokenAudience},
-			IssuedAt: jwt.NewNumericDate(c.Issued), NotBefore: jwt.NewNumericDate(c.Issued), ExpiresAt: jwt.NewNumericDate(c.Expire),
-		},
-		Tenant: string(c.Tenant),
+		RegisteredClaims: registered(issuer, c.KeyID, TokenAudience, c.Issued, c.Expire),
+		Tenant:           string(c.Tenant),
 	}
 	if c.Events {
 		claims.Audience = jwt.ClaimStrings{EventsAudience}
@@ -108,11 +105,9 @@ func SignToken(key TokenKey, issuer string, c Claims) (string, error) {
 	for _, p := range c.Permissions {
 		claims.Permissions = append(claims.Permissions, tokenPermission(p))
 	}
-	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims)
-	token.Header["kid"] = key.ID
-	text, err := token.SignedString(key.Private)
+	text, err := key.sign(claims)
 	if err != nil {
-		return "", fmt.Errorf("sign a token: %w", err)
+		return "", err
 	}
 	if len(text) > tokenBytesMax {
 		return "", &tenancy.InvalidPermissionError{Message: fmt.Sprintf("with them the token has more than %d bytes", tokenBytesMax)}
@@ -125,12 +120,46 @@ func SignToken(key TokenKey, issuer string, c Claims) (string, error) {
 // error is returned as it is unless it is tenancy.ErrUnauthenticated; all others wrap
 // ErrBadToken.
 func VerifyToken(text, issuer string, now time.Time, find func(id string) (ed25519.PublicKey, error)) (Claims, error) {
-	if len(text) > tokenBytesMax {
+	var claims tokenClaims
+	if err := verify(text, &claims, issuer, now, find, TokenAudience, EventsAudience); err != nil {
+		return Claims{}, err
+	}
+	if !ValidID(claims.Subject) || tenancy.ValidateName("tenant", claims.Tenant) != nil {
 		return Claims{}, ErrBadToken
 	}
+	c := Claims{
+		Tenant: tenancy.TenantID(claims.Tenant), KeyID: claims.Subject, Events: slices.Contains(claims.Audience, EventsAudience), Issued: claims.IssuedAt.Time, Expire: claims.ExpiresAt.Time,
+	}
+	for _, p := range claims.Permissions {
+		c.Permissions = append(c.Permissions, tenancy.Permission(p))
+	}
+	return c, nil
+}
+
+func registered(issuer, subject, audience string, issued, expire time.Time) jwt.RegisteredClaims {
+	return jwt.RegisteredClaims{
+		Issuer: issuer, Subject: subject, Audience: jwt.ClaimStrings{audience},
+		IssuedAt: jwt.NewNumericDate(issued), NotBefore: jwt.NewNumericDate(issued), ExpiresAt: jwt.NewNumericDate(expire),
+	}
+}
+
+func (k TokenKey) sign(claims jwt.Claims) (string, error) {
+	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims)
+	token.Header["kid"] = k.ID
+	text, err := token.SignedString(k.Private)
+	if err != nil {
+		return "", fmt.Errorf("sign a token: %w", err)
+	}
+	return text, nil
+}
+
+// verify reads the claims of a token that the cluster has signed for one of the audiences: see VerifyToken.
+func verify(text string, claims jwt.Claims, issuer string, now time.Time, find func(id string) (ed25519.PublicKey, error), audiences ...string) error {
+	if len(text) > tokenBytesMax {
+		return ErrBadToken
+	}
 	var unknown error
-	var claims tokenClaims
-	_, err := jwt.ParseWithClaims(text, &claims, func(token *jwt.Token) (any, error) {
+	_, err := jwt.ParseWithClaims(text, claims, func(token *jwt.Token) (any, error) {
 		id, _ := token.Header["kid"].(string)
 		if !ValidID(id) || isCritical(token) {
 			return nil, ErrBadToken
@@ -141,25 +170,21 @@ func VerifyToken(text, issuer string, now time.Time, find func(id string) (ed255
 		}
 		return key, err
 	},
-		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}), jwt.WithIssuer(issuer), jwt.WithAudience(TokenAudience, EventsAudience),
+		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}), jwt.WithIssuer(issuer), jwt.WithAudience(audiences...),
 		jwt.WithExpirationRequired(), jwt.WithIssuedAt(), jwt.WithLeeway(tokenSkew), jwt.WithTimeFunc(func() time.Time { return now }),
 	)
 	if unknown != nil {
-		return Claims{}, unknown
+		return unknown
 	}
-	if err != nil || claims.IssuedAt == nil || !ValidID(claims.Subject) || tenancy.ValidateName("tenant", claims.Tenant) != nil {
-		return Claims{}, ErrBadToken // what was wrong is nobody's business
+	if err != nil {
+		return ErrBadToken // what was wrong is nobody's business
 	}
-	if claims.ExpiresAt.Sub(claims.IssuedAt.Time) > TokenTTLMax {
-		return Claims{}, ErrBadToken // not one of ours, whoever signed it
+	issued, _ := claims.GetIssuedAt() // registered claims have no errors
+	expire, _ := claims.GetExpirationTime()
+	if issued == nil || expire.Sub(issued.Time) > TokenTTLMax {
+		return ErrBadToken // not one of ours, whoever signed it
 	}
-	c := Claims{
-		Tenant: tenancy.TenantID(claims.Tenant), KeyID: claims.Subject, Events: slices.Contains(claims.Audience, EventsAudience), Issued: claims.IssuedAt.Time, Expire: claims.ExpiresAt.Time,
-	}
-	for _, p := range claims.Permissions {
-		c.Permissions = append(c.Permissions, tenancy.Permission(p))
-	}
-	return c, nil
+	return nil
 }
 
 // isCritical reports whether a token has extensions that must be understood, and none is

@@ -65,6 +65,7 @@ func script(mark string) []step {
 		call("TenantService.RotateAPIKey", &flotillav1.RotateAPIKeyRequest{Id: noSuchID}),
 		call("TenantService.RevokeAPIKey", &flotillav1.RevokeAPIKeyRequest{Id: noSuchID}),
 		call("AuthService.ExchangeToken", &flotillav1.ExchangeTokenRequest{}),
+		call("AuthService.WhoAmI", &flotillav1.WhoAmIRequest{}),
 
 		call("LeaseService.GrantLease", &flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(time.Hour)}),
 		call("LeaseService.GrantLease", &flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(time.Hour)}),

@@ -37,6 +37,7 @@ func walkAdmin() map[string]catalog.Role {
 		"AdminService.CreateOperator":      owner,
 		"AdminService.ListOperators":       owner,
 		"AdminService.DeleteOperator":      owner,
+		"AdminService.ExchangeToken":       viewer,
 		"AdminService.RemoveNode":          owner,
 		"AdminService.GetPlacement":        viewer,
 		"AdminService.PlanPlacement":       viewer,

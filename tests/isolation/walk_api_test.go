@@ -127,6 +127,7 @@ func walkAPI() map[string]walked {
 		"TenantService.ListOrigins":  administers(&flotillav1.ListOriginsRequest{}),
 
 		"AuthService.ExchangeToken": {request: always(&flotillav1.ExchangeTokenRequest{}), needs: read, anybody: "a token allows no more than its key"},
+		"AuthService.WhoAmI":        {request: always(&flotillav1.WhoAmIRequest{}), needs: read, anybody: "it tells of the credential alone"},
 	}
 	for _, method := range methodsOf("flotilla.v1") {
 		if op := operationOf(method); op != nil {

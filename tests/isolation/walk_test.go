@@ -2,6 +2,8 @@ package isolation
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -137,5 +139,22 @@ func (w *walker) permissions(t *testing.T, c caller, method protoreflect.MethodD
 		for i, credential := range w.credentials(t, permissions) {
 			requireVerdict(t, denied, c, method, kinds[i]+" "+name, credential, row.request())
 		}
+	}
+	for _, prefix := range []string{"", walkPrefix, "elsewhere/"} {
+		want := denied
+		if slices.Contains(inspecting(), string(method.Name())) && prefix != "elsewhere/" {
+			want = served
+		}
+		for i, credential := range w.credentials(t, tenancy.Permissions{{Actions: tenancy.ActionInspect, Prefix: []byte(prefix)}}) {
+			requireVerdict(t, want, c, method, kinds[i]+" inspect on "+strconv.Quote(prefix), credential, row.request())
+		}
+	}
+}
+
+// inspecting are all procedures that the action `inspect` allows.
+func inspecting() []string {
+	return []string{
+		"GetLock", "ListLocks", "Leader", "Observe", "GetQueue", "ListQueues", "PeekMessages", "GetMessage",
+		"GetSchedule", "ListSchedules", "ListRuns", "GetWorkGroup", "ListWorkGroups",
 	}
 }

@@ -33,6 +33,7 @@ const actions = {
   "config-publish": Action.CONFIG_PUBLISH,
   "config-read": Action.CONFIG_READ,
   "work-group": Action.WORK_GROUP,
+  inspect: Action.INSPECT,
 } as const satisfies Record<ActionName, Action>;
 
 /** permissionMessage is a permission as requests have it. */

@@ -146,6 +146,116 @@ func (x *ExchangeTokenResponse) GetExpireTime() *timestamppb.Timestamp {
 	return nil
 }
 
+// WhoAmIRequest is empty.
+type WhoAmIRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WhoAmIRequest) Reset() {
+	*x = WhoAmIRequest{}
+	mi := &file_flotilla_v1_auth_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WhoAmIRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WhoAmIRequest) ProtoMessage() {}
+
+func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_auth_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
+func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_auth_proto_rawDescGZIP(), []int{2}
+}
+
+// WhoAmIResponse is what a credential stands for.
+type WhoAmIResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant's name.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Who acts, as the audit log names it: "key:<tenant>/<key id>" or "issuer:<tenant>/<name>".
+	Actor string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
+	// What the credential allows, never empty: one that allows everything has all actions.
+	Permissions []*Permission `protobuf:"bytes,3,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	// When the credential ends; absent if it does not.
+	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WhoAmIResponse) Reset() {
+	*x = WhoAmIResponse{}
+	mi := &file_flotilla_v1_auth_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WhoAmIResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WhoAmIResponse) ProtoMessage() {}
+
+func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_auth_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
+func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_auth_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *WhoAmIResponse) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetActor() string {
+	if x != nil {
+		return x.Actor
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetPermissions() []*Permission {
+	if x != nil {
+		return x.Permissions
+	}
+	return nil
+}
+
+func (x *WhoAmIResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
 var File_flotilla_v1_auth_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_auth_proto_rawDesc = "" +
@@ -158,9 +268,17 @@ const file_flotilla_v1_auth_proto_rawDesc = "" +
 	"\x15ExchangeTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12;\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTime2e\n" +
+	"expireTime\"\x0f\n" +
+	"\rWhoAmIRequest\"\xb6\x01\n" +
+	"\x0eWhoAmIResponse\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05actor\x18\x02 \x01(\tR\x05actor\x129\n" +
+	"\vpermissions\x18\x03 \x03(\v2\x17.flotilla.v1.PermissionR\vpermissions\x12;\n" +
+	"\vexpire_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime2\xad\x01\n" +
 	"\vAuthService\x12V\n" +
-	"\rExchangeToken\x12!.flotilla.v1.ExchangeTokenRequest\x1a\".flotilla.v1.ExchangeTokenResponseB\xaa\x01\n" +
+	"\rExchangeToken\x12!.flotilla.v1.ExchangeTokenRequest\x1a\".flotilla.v1.ExchangeTokenResponse\x12F\n" +
+	"\x06WhoAmI\x12\x1a.flotilla.v1.WhoAmIRequest\x1a\x1b.flotilla.v1.WhoAmIResponse\"\x03\x90\x02\x01B\xaa\x01\n" +
 	"\x0fcom.flotilla.v1B\tAuthProtoP\x01Z?github.com/flotillakv/flotilla/proto/gen/flotilla/v1;flotillav1\xa2\x02\x03FXX\xaa\x02\vFlotilla.V1\xca\x02\vFlotilla\\V1\xe2\x02\x17Flotilla\\V1\\GPBMetadata\xea\x02\fFlotilla::V1b\x06proto3"
 
 var (
@@ -175,25 +293,31 @@ func file_flotilla_v1_auth_proto_rawDescGZIP() []byte {
 	return file_flotilla_v1_auth_proto_rawDescData
 }
 
-var file_flotilla_v1_auth_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_flotilla_v1_auth_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_flotilla_v1_auth_proto_goTypes = []any{
 	(*ExchangeTokenRequest)(nil),  // 0: flotilla.v1.ExchangeTokenRequest
 	(*ExchangeTokenResponse)(nil), // 1: flotilla.v1.ExchangeTokenResponse
-	(*durationpb.Duration)(nil),   // 2: google.protobuf.Duration
-	(*Permission)(nil),            // 3: flotilla.v1.Permission
-	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
+	(*WhoAmIRequest)(nil),         // 2: flotilla.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),        // 3: flotilla.v1.WhoAmIResponse
+	(*durationpb.Duration)(nil),   // 4: google.protobuf.Duration
+	(*Permission)(nil),            // 5: flotilla.v1.Permission
+	(*timestamppb.Timestamp)(nil), // 6: google.protobuf.Timestamp
 }
 var file_flotilla_v1_auth_proto_depIdxs = []int32{
-	2, // 0: flotilla.v1.ExchangeTokenRequest.ttl:type_name -> google.protobuf.Duration
-	3, // 1: flotilla.v1.ExchangeTokenRequest.permissions:type_name -> flotilla.v1.Permission
-	4, // 2: flotilla.v1.ExchangeTokenResponse.expire_time:type_name -> google.protobuf.Timestamp
-	0, // 3: flotilla.v1.AuthService.ExchangeToken:input_type -> flotilla.v1.ExchangeTokenRequest
-	1, // 4: flotilla.v1.AuthService.ExchangeToken:output_type -> flotilla.v1.ExchangeTokenResponse
-	4, // [4:5] is the sub-list for method output_type
-	3, // [3:4] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	4, // 0: flotilla.v1.ExchangeTokenRequest.ttl:type_name -> google.protobuf.Duration
+	5, // 1: flotilla.v1.ExchangeTokenRequest.permissions:type_name -> flotilla.v1.Permission
+	6, // 2: flotilla.v1.ExchangeTokenResponse.expire_time:type_name -> google.protobuf.Timestamp
+	5, // 3: flotilla.v1.WhoAmIResponse.permissions:type_name -> flotilla.v1.Permission
+	6, // 4: flotilla.v1.WhoAmIResponse.expire_time:type_name -> google.protobuf.Timestamp
+	0, // 5: flotilla.v1.AuthService.ExchangeToken:input_type -> flotilla.v1.ExchangeTokenRequest
+	2, // 6: flotilla.v1.AuthService.WhoAmI:input_type -> flotilla.v1.WhoAmIRequest
+	1, // 7: flotilla.v1.AuthService.ExchangeToken:output_type -> flotilla.v1.ExchangeTokenResponse
+	3, // 8: flotilla.v1.AuthService.WhoAmI:output_type -> flotilla.v1.WhoAmIResponse
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_auth_proto_init() }
@@ -208,7 +332,7 @@ func file_flotilla_v1_auth_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_auth_proto_rawDesc), len(file_flotilla_v1_auth_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

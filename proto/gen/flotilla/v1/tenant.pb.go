@@ -56,6 +56,9 @@ const (
 	Action_ACTION_CONFIG_READ Action = 12
 	// Take part in work groups, and see to them, by name.
 	Action_ACTION_WORK_GROUP Action = 13
+	// Look at locks, elections, queues with their messages, schedules and work groups, by name, and change nothing.
+	// The actions that use these allow to look at them too.
+	Action_ACTION_INSPECT Action = 14
 )
 
 // Enum value maps for Action.
@@ -75,6 +78,7 @@ var (
 		11: "ACTION_CONFIG_PUBLISH",
 		12: "ACTION_CONFIG_READ",
 		13: "ACTION_WORK_GROUP",
+		14: "ACTION_INSPECT",
 	}
 	Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED":      0,
@@ -91,6 +95,7 @@ var (
 		"ACTION_CONFIG_PUBLISH":   11,
 		"ACTION_CONFIG_READ":      12,
 		"ACTION_WORK_GROUP":       13,
+		"ACTION_INSPECT":          14,
 	}
 )
 
@@ -2374,7 +2379,7 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\aorigins\x18\x01 \x03(\tR\aorigins\"\x14\n" +
 	"\x12ListOriginsRequest\"/\n" +
 	"\x13ListOriginsResponse\x12\x18\n" +
-	"\aorigins\x18\x01 \x03(\tR\aorigins*\xbe\x02\n" +
+	"\aorigins\x18\x01 \x03(\tR\aorigins*\xd2\x02\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vACTION_READ\x10\x01\x12\x10\n" +
@@ -2390,7 +2395,8 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\x12\x19\n" +
 	"\x15ACTION_CONFIG_PUBLISH\x10\v\x12\x16\n" +
 	"\x12ACTION_CONFIG_READ\x10\f\x12\x15\n" +
-	"\x11ACTION_WORK_GROUP\x10\r2\xc4\t\n" +
+	"\x11ACTION_WORK_GROUP\x10\r\x12\x12\n" +
+	"\x0eACTION_INSPECT\x10\x0e2\xc4\t\n" +
 	"\rTenantService\x12O\n" +
 	"\tGetLimits\x12\x1d.flotilla.v1.GetLimitsRequest\x1a\x1e.flotilla.v1.GetLimitsResponse\"\x03\x90\x02\x01\x12L\n" +
 	"\bGetUsage\x12\x1c.flotilla.v1.GetUsageRequest\x1a\x1d.flotilla.v1.GetUsageResponse\"\x03\x90\x02\x01\x12_\n" +

@@ -2637,6 +2637,98 @@ func (*DeleteOperatorResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
+// ExchangeTokenRequest is empty.
+type ExchangeTokenRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeTokenRequest) Reset() {
+	*x = ExchangeTokenRequest{}
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeTokenRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeTokenRequest) ProtoMessage() {}
+
+func (x *ExchangeTokenRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeTokenRequest.ProtoReflect.Descriptor instead.
+func (*ExchangeTokenRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{43}
+}
+
+// ExchangeTokenResponse is the token.
+type ExchangeTokenResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The token, to be sent as "Authorization: Bearer <token>".
+	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// When it ends at the latest.
+	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeTokenResponse) Reset() {
+	*x = ExchangeTokenResponse{}
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeTokenResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeTokenResponse) ProtoMessage() {}
+
+func (x *ExchangeTokenResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeTokenResponse.ProtoReflect.Descriptor instead.
+func (*ExchangeTokenResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ExchangeTokenResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *ExchangeTokenResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
 // RemoveNodeRequest names a node.
 type RemoveNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2648,7 +2740,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2660,7 +2752,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2673,7 +2765,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RemoveNodeRequest) GetNode() string {
@@ -2692,7 +2784,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2796,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2809,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 var File_flotilla_admin_v1_admin_proto protoreflect.FileDescriptor
@@ -2890,7 +2982,12 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\toperators\x18\x01 \x03(\v2\x1b.flotilla.admin.v1.OperatorR\toperators\"+\n" +
 	"\x15DeleteOperatorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x18\n" +
-	"\x16DeleteOperatorResponse\"'\n" +
+	"\x16DeleteOperatorResponse\"\x16\n" +
+	"\x14ExchangeTokenRequest\"j\n" +
+	"\x15ExchangeTokenResponse\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12;\n" +
+	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime\"'\n" +
 	"\x11RemoveNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"\x14\n" +
 	"\x12RemoveNodeResponse*{\n" +
@@ -2903,7 +3000,7 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x19OPERATOR_ROLE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OPERATOR_ROLE_VIEWER\x10\x01\x12\x1a\n" +
 	"\x16OPERATOR_ROLE_OPERATOR\x10\x02\x12\x17\n" +
-	"\x13OPERATOR_ROLE_OWNER\x10\x032\xf6(\n" +
+	"\x13OPERATOR_ROLE_OWNER\x10\x032\xda)\n" +
 	"\fAdminService\x12b\n" +
 	"\rCreateTenants\x12'.flotilla.admin.v1.CreateTenantsRequest\x1a(.flotilla.admin.v1.CreateTenantsResponse\x12a\n" +
 	"\vListTenants\x12%.flotilla.admin.v1.ListTenantsRequest\x1a&.flotilla.admin.v1.ListTenantsResponse\"\x03\x90\x02\x01\x12[\n" +
@@ -2924,7 +3021,8 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\tListAudit\x12#.flotilla.admin.v1.ListAuditRequest\x1a$.flotilla.admin.v1.ListAuditResponse\"\x03\x90\x02\x01\x12e\n" +
 	"\x0eCreateOperator\x12(.flotilla.admin.v1.CreateOperatorRequest\x1a).flotilla.admin.v1.CreateOperatorResponse\x12g\n" +
 	"\rListOperators\x12'.flotilla.admin.v1.ListOperatorsRequest\x1a(.flotilla.admin.v1.ListOperatorsResponse\"\x03\x90\x02\x01\x12e\n" +
-	"\x0eDeleteOperator\x12(.flotilla.admin.v1.DeleteOperatorRequest\x1a).flotilla.admin.v1.DeleteOperatorResponse\x12Y\n" +
+	"\x0eDeleteOperator\x12(.flotilla.admin.v1.DeleteOperatorRequest\x1a).flotilla.admin.v1.DeleteOperatorResponse\x12b\n" +
+	"\rExchangeToken\x12'.flotilla.admin.v1.ExchangeTokenRequest\x1a(.flotilla.admin.v1.ExchangeTokenResponse\x12Y\n" +
 	"\n" +
 	"RemoveNode\x12$.flotilla.admin.v1.RemoveNodeRequest\x1a%.flotilla.admin.v1.RemoveNodeResponse\x12d\n" +
 	"\fGetPlacement\x12&.flotilla.admin.v1.GetPlacementRequest\x1a'.flotilla.admin.v1.GetPlacementResponse\"\x03\x90\x02\x01\x12g\n" +
@@ -2976,7 +3074,7 @@ func file_flotilla_admin_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_admin_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_flotilla_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_flotilla_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(TenantState)(0),                    // 0: flotilla.admin.v1.TenantState
 	(OperatorRole)(0),                   // 1: flotilla.admin.v1.OperatorRole
@@ -3023,232 +3121,237 @@ var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(*ListOperatorsResponse)(nil),       // 42: flotilla.admin.v1.ListOperatorsResponse
 	(*DeleteOperatorRequest)(nil),       // 43: flotilla.admin.v1.DeleteOperatorRequest
 	(*DeleteOperatorResponse)(nil),      // 44: flotilla.admin.v1.DeleteOperatorResponse
-	(*RemoveNodeRequest)(nil),           // 45: flotilla.admin.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),          // 46: flotilla.admin.v1.RemoveNodeResponse
-	(*timestamppb.Timestamp)(nil),       // 47: google.protobuf.Timestamp
-	(*v1.Limits)(nil),                   // 48: flotilla.v1.Limits
-	(*v1.Error)(nil),                    // 49: flotilla.v1.Error
-	(*durationpb.Duration)(nil),         // 50: google.protobuf.Duration
-	(*v1.Namespace)(nil),                // 51: flotilla.v1.Namespace
-	(*v1.CreateAPIKeyRequest)(nil),      // 52: flotilla.v1.CreateAPIKeyRequest
-	(*v1.APIKey)(nil),                   // 53: flotilla.v1.APIKey
-	(*v1.RotateAPIKeyRequest)(nil),      // 54: flotilla.v1.RotateAPIKeyRequest
-	(*v1.GetUsageRequest)(nil),          // 55: flotilla.v1.GetUsageRequest
-	(*v1.GetUsageResponse)(nil),         // 56: flotilla.v1.GetUsageResponse
-	(*RemovedTenant)(nil),               // 57: flotilla.admin.v1.RemovedTenant
-	(*ListRemovedTenantsRequest)(nil),   // 58: flotilla.admin.v1.ListRemovedTenantsRequest
-	(*GetPlacementRequest)(nil),         // 59: flotilla.admin.v1.GetPlacementRequest
-	(*PlanPlacementRequest)(nil),        // 60: flotilla.admin.v1.PlanPlacementRequest
-	(*ListPlacementStepsRequest)(nil),   // 61: flotilla.admin.v1.ListPlacementStepsRequest
-	(*PausePlacementRequest)(nil),       // 62: flotilla.admin.v1.PausePlacementRequest
-	(*ApplyPlacementRequest)(nil),       // 63: flotilla.admin.v1.ApplyPlacementRequest
-	(*ResumePlacementRequest)(nil),      // 64: flotilla.admin.v1.ResumePlacementRequest
-	(*DrainNodeRequest)(nil),            // 65: flotilla.admin.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 66: flotilla.admin.v1.UndrainNodeRequest
-	(*MoveReplicaRequest)(nil),          // 67: flotilla.admin.v1.MoveReplicaRequest
-	(*SetShardReplicasRequest)(nil),     // 68: flotilla.admin.v1.SetShardReplicasRequest
-	(*TransferLeaderRequest)(nil),       // 69: flotilla.admin.v1.TransferLeaderRequest
-	(*MoveNamespaceRequest)(nil),        // 70: flotilla.admin.v1.MoveNamespaceRequest
-	(*AddShardsRequest)(nil),            // 71: flotilla.admin.v1.AddShardsRequest
-	(*RemoveShardRequest)(nil),          // 72: flotilla.admin.v1.RemoveShardRequest
-	(*KeepShardRequest)(nil),            // 73: flotilla.admin.v1.KeepShardRequest
-	(*CancelNamespaceMoveRequest)(nil),  // 74: flotilla.admin.v1.CancelNamespaceMoveRequest
-	(*SnapshotShardRequest)(nil),        // 75: flotilla.admin.v1.SnapshotShardRequest
-	(*InspectNodeRequest)(nil),          // 76: flotilla.admin.v1.InspectNodeRequest
-	(*BeginBackupRequest)(nil),          // 77: flotilla.admin.v1.BeginBackupRequest
-	(*ReadBackupRequest)(nil),           // 78: flotilla.admin.v1.ReadBackupRequest
-	(*EndBackupRequest)(nil),            // 79: flotilla.admin.v1.EndBackupRequest
-	(*BeginRestoreRequest)(nil),         // 80: flotilla.admin.v1.BeginRestoreRequest
-	(*WriteRestoreRequest)(nil),         // 81: flotilla.admin.v1.WriteRestoreRequest
-	(*CompleteRestoreRequest)(nil),      // 82: flotilla.admin.v1.CompleteRestoreRequest
-	(*AlignRestoreRequest)(nil),         // 83: flotilla.admin.v1.AlignRestoreRequest
-	(*EndRestoreRequest)(nil),           // 84: flotilla.admin.v1.EndRestoreRequest
-	(*ExportTenantRequest)(nil),         // 85: flotilla.admin.v1.ExportTenantRequest
-	(*BeginTenantRestoreRequest)(nil),   // 86: flotilla.admin.v1.BeginTenantRestoreRequest
-	(*EndTenantRestoreRequest)(nil),     // 87: flotilla.admin.v1.EndTenantRestoreRequest
-	(*ExportOperatorsRequest)(nil),      // 88: flotilla.admin.v1.ExportOperatorsRequest
-	(*RestoreOperatorsRequest)(nil),     // 89: flotilla.admin.v1.RestoreOperatorsRequest
-	(*ListRemovedTenantsResponse)(nil),  // 90: flotilla.admin.v1.ListRemovedTenantsResponse
-	(*GetPlacementResponse)(nil),        // 91: flotilla.admin.v1.GetPlacementResponse
-	(*PlanPlacementResponse)(nil),       // 92: flotilla.admin.v1.PlanPlacementResponse
-	(*ListPlacementStepsResponse)(nil),  // 93: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementResponse)(nil),      // 94: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementResponse)(nil),      // 95: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementResponse)(nil),     // 96: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeResponse)(nil),           // 97: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),         // 98: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaResponse)(nil),         // 99: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasResponse)(nil),    // 100: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderResponse)(nil),      // 101: flotilla.admin.v1.TransferLeaderResponse
-	(*MoveNamespaceResponse)(nil),       // 102: flotilla.admin.v1.MoveNamespaceResponse
-	(*AddShardsResponse)(nil),           // 103: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardResponse)(nil),         // 104: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardResponse)(nil),           // 105: flotilla.admin.v1.KeepShardResponse
-	(*CancelNamespaceMoveResponse)(nil), // 106: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*SnapshotShardResponse)(nil),       // 107: flotilla.admin.v1.SnapshotShardResponse
-	(*InspectNodeResponse)(nil),         // 108: flotilla.admin.v1.InspectNodeResponse
-	(*BeginBackupResponse)(nil),         // 109: flotilla.admin.v1.BeginBackupResponse
-	(*ReadBackupResponse)(nil),          // 110: flotilla.admin.v1.ReadBackupResponse
-	(*EndBackupResponse)(nil),           // 111: flotilla.admin.v1.EndBackupResponse
-	(*BeginRestoreResponse)(nil),        // 112: flotilla.admin.v1.BeginRestoreResponse
-	(*WriteRestoreResponse)(nil),        // 113: flotilla.admin.v1.WriteRestoreResponse
-	(*CompleteRestoreResponse)(nil),     // 114: flotilla.admin.v1.CompleteRestoreResponse
-	(*AlignRestoreResponse)(nil),        // 115: flotilla.admin.v1.AlignRestoreResponse
-	(*EndRestoreResponse)(nil),          // 116: flotilla.admin.v1.EndRestoreResponse
-	(*ExportTenantResponse)(nil),        // 117: flotilla.admin.v1.ExportTenantResponse
-	(*BeginTenantRestoreResponse)(nil),  // 118: flotilla.admin.v1.BeginTenantRestoreResponse
-	(*EndTenantRestoreResponse)(nil),    // 119: flotilla.admin.v1.EndTenantRestoreResponse
-	(*ExportOperatorsResponse)(nil),     // 120: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsResponse)(nil),    // 121: flotilla.admin.v1.RestoreOperatorsResponse
+	(*ExchangeTokenRequest)(nil),        // 45: flotilla.admin.v1.ExchangeTokenRequest
+	(*ExchangeTokenResponse)(nil),       // 46: flotilla.admin.v1.ExchangeTokenResponse
+	(*RemoveNodeRequest)(nil),           // 47: flotilla.admin.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),          // 48: flotilla.admin.v1.RemoveNodeResponse
+	(*timestamppb.Timestamp)(nil),       // 49: google.protobuf.Timestamp
+	(*v1.Limits)(nil),                   // 50: flotilla.v1.Limits
+	(*v1.Error)(nil),                    // 51: flotilla.v1.Error
+	(*durationpb.Duration)(nil),         // 52: google.protobuf.Duration
+	(*v1.Namespace)(nil),                // 53: flotilla.v1.Namespace
+	(*v1.CreateAPIKeyRequest)(nil),      // 54: flotilla.v1.CreateAPIKeyRequest
+	(*v1.APIKey)(nil),                   // 55: flotilla.v1.APIKey
+	(*v1.RotateAPIKeyRequest)(nil),      // 56: flotilla.v1.RotateAPIKeyRequest
+	(*v1.GetUsageRequest)(nil),          // 57: flotilla.v1.GetUsageRequest
+	(*v1.GetUsageResponse)(nil),         // 58: flotilla.v1.GetUsageResponse
+	(*RemovedTenant)(nil),               // 59: flotilla.admin.v1.RemovedTenant
+	(*ListRemovedTenantsRequest)(nil),   // 60: flotilla.admin.v1.ListRemovedTenantsRequest
+	(*GetPlacementRequest)(nil),         // 61: flotilla.admin.v1.GetPlacementRequest
+	(*PlanPlacementRequest)(nil),        // 62: flotilla.admin.v1.PlanPlacementRequest
+	(*ListPlacementStepsRequest)(nil),   // 63: flotilla.admin.v1.ListPlacementStepsRequest
+	(*PausePlacementRequest)(nil),       // 64: flotilla.admin.v1.PausePlacementRequest
+	(*ApplyPlacementRequest)(nil),       // 65: flotilla.admin.v1.ApplyPlacementRequest
+	(*ResumePlacementRequest)(nil),      // 66: flotilla.admin.v1.ResumePlacementRequest
+	(*DrainNodeRequest)(nil),            // 67: flotilla.admin.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 68: flotilla.admin.v1.UndrainNodeRequest
+	(*MoveReplicaRequest)(nil),          // 69: flotilla.admin.v1.MoveReplicaRequest
+	(*SetShardReplicasRequest)(nil),     // 70: flotilla.admin.v1.SetShardReplicasRequest
+	(*TransferLeaderRequest)(nil),       // 71: flotilla.admin.v1.TransferLeaderRequest
+	(*MoveNamespaceRequest)(nil),        // 72: flotilla.admin.v1.MoveNamespaceRequest
+	(*AddShardsRequest)(nil),            // 73: flotilla.admin.v1.AddShardsRequest
+	(*RemoveShardRequest)(nil),          // 74: flotilla.admin.v1.RemoveShardRequest
+	(*KeepShardRequest)(nil),            // 75: flotilla.admin.v1.KeepShardRequest
+	(*CancelNamespaceMoveRequest)(nil),  // 76: flotilla.admin.v1.CancelNamespaceMoveRequest
+	(*SnapshotShardRequest)(nil),        // 77: flotilla.admin.v1.SnapshotShardRequest
+	(*InspectNodeRequest)(nil),          // 78: flotilla.admin.v1.InspectNodeRequest
+	(*BeginBackupRequest)(nil),          // 79: flotilla.admin.v1.BeginBackupRequest
+	(*ReadBackupRequest)(nil),           // 80: flotilla.admin.v1.ReadBackupRequest
+	(*EndBackupRequest)(nil),            // 81: flotilla.admin.v1.EndBackupRequest
+	(*BeginRestoreRequest)(nil),         // 82: flotilla.admin.v1.BeginRestoreRequest
+	(*WriteRestoreRequest)(nil),         // 83: flotilla.admin.v1.WriteRestoreRequest
+	(*CompleteRestoreRequest)(nil),      // 84: flotilla.admin.v1.CompleteRestoreRequest
+	(*AlignRestoreRequest)(nil),         // 85: flotilla.admin.v1.AlignRestoreRequest
+	(*EndRestoreRequest)(nil),           // 86: flotilla.admin.v1.EndRestoreRequest
+	(*ExportTenantRequest)(nil),         // 87: flotilla.admin.v1.ExportTenantRequest
+	(*BeginTenantRestoreRequest)(nil),   // 88: flotilla.admin.v1.BeginTenantRestoreRequest
+	(*EndTenantRestoreRequest)(nil),     // 89: flotilla.admin.v1.EndTenantRestoreRequest
+	(*ExportOperatorsRequest)(nil),      // 90: flotilla.admin.v1.ExportOperatorsRequest
+	(*RestoreOperatorsRequest)(nil),     // 91: flotilla.admin.v1.RestoreOperatorsRequest
+	(*ListRemovedTenantsResponse)(nil),  // 92: flotilla.admin.v1.ListRemovedTenantsResponse
+	(*GetPlacementResponse)(nil),        // 93: flotilla.admin.v1.GetPlacementResponse
+	(*PlanPlacementResponse)(nil),       // 94: flotilla.admin.v1.PlanPlacementResponse
+	(*ListPlacementStepsResponse)(nil),  // 95: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementResponse)(nil),      // 96: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementResponse)(nil),      // 97: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementResponse)(nil),     // 98: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeResponse)(nil),           // 99: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),         // 100: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaResponse)(nil),         // 101: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasResponse)(nil),    // 102: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderResponse)(nil),      // 103: flotilla.admin.v1.TransferLeaderResponse
+	(*MoveNamespaceResponse)(nil),       // 104: flotilla.admin.v1.MoveNamespaceResponse
+	(*AddShardsResponse)(nil),           // 105: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardResponse)(nil),         // 106: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardResponse)(nil),           // 107: flotilla.admin.v1.KeepShardResponse
+	(*CancelNamespaceMoveResponse)(nil), // 108: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*SnapshotShardResponse)(nil),       // 109: flotilla.admin.v1.SnapshotShardResponse
+	(*InspectNodeResponse)(nil),         // 110: flotilla.admin.v1.InspectNodeResponse
+	(*BeginBackupResponse)(nil),         // 111: flotilla.admin.v1.BeginBackupResponse
+	(*ReadBackupResponse)(nil),          // 112: flotilla.admin.v1.ReadBackupResponse
+	(*EndBackupResponse)(nil),           // 113: flotilla.admin.v1.EndBackupResponse
+	(*BeginRestoreResponse)(nil),        // 114: flotilla.admin.v1.BeginRestoreResponse
+	(*WriteRestoreResponse)(nil),        // 115: flotilla.admin.v1.WriteRestoreResponse
+	(*CompleteRestoreResponse)(nil),     // 116: flotilla.admin.v1.CompleteRestoreResponse
+	(*AlignRestoreResponse)(nil),        // 117: flotilla.admin.v1.AlignRestoreResponse
+	(*EndRestoreResponse)(nil),          // 118: flotilla.admin.v1.EndRestoreResponse
+	(*ExportTenantResponse)(nil),        // 119: flotilla.admin.v1.ExportTenantResponse
+	(*BeginTenantRestoreResponse)(nil),  // 120: flotilla.admin.v1.BeginTenantRestoreResponse
+	(*EndTenantRestoreResponse)(nil),    // 121: flotilla.admin.v1.EndTenantRestoreResponse
+	(*ExportOperatorsResponse)(nil),     // 122: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsResponse)(nil),    // 123: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
-	47,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
+	49,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
 	0,   // 1: flotilla.admin.v1.Tenant.state:type_name -> flotilla.admin.v1.TenantState
-	47,  // 2: flotilla.admin.v1.Tenant.purge_time:type_name -> google.protobuf.Timestamp
-	48,  // 3: flotilla.admin.v1.Tenant.own_limits:type_name -> flotilla.v1.Limits
-	48,  // 4: flotilla.admin.v1.Tenant.limits:type_name -> flotilla.v1.Limits
+	49,  // 2: flotilla.admin.v1.Tenant.purge_time:type_name -> google.protobuf.Timestamp
+	50,  // 3: flotilla.admin.v1.Tenant.own_limits:type_name -> flotilla.v1.Limits
+	50,  // 4: flotilla.admin.v1.Tenant.limits:type_name -> flotilla.v1.Limits
 	4,   // 5: flotilla.admin.v1.CreateTenantsRequest.tenants:type_name -> flotilla.admin.v1.NewTenant
-	48,  // 6: flotilla.admin.v1.NewTenant.limits:type_name -> flotilla.v1.Limits
+	50,  // 6: flotilla.admin.v1.NewTenant.limits:type_name -> flotilla.v1.Limits
 	6,   // 7: flotilla.admin.v1.CreateTenantsResponse.results:type_name -> flotilla.admin.v1.CreatedTenant
-	49,  // 8: flotilla.admin.v1.CreatedTenant.error:type_name -> flotilla.v1.Error
+	51,  // 8: flotilla.admin.v1.CreatedTenant.error:type_name -> flotilla.v1.Error
 	2,   // 9: flotilla.admin.v1.CreatedTenant.tenant:type_name -> flotilla.admin.v1.Tenant
 	2,   // 10: flotilla.admin.v1.ListTenantsResponse.tenants:type_name -> flotilla.admin.v1.Tenant
 	2,   // 11: flotilla.admin.v1.GetTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
-	48,  // 12: flotilla.admin.v1.SetTenantLimitsRequest.limits:type_name -> flotilla.v1.Limits
+	50,  // 12: flotilla.admin.v1.SetTenantLimitsRequest.limits:type_name -> flotilla.v1.Limits
 	2,   // 13: flotilla.admin.v1.SetTenantLimitsResponse.tenant:type_name -> flotilla.admin.v1.Tenant
 	2,   // 14: flotilla.admin.v1.SuspendTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
 	2,   // 15: flotilla.admin.v1.ResumeTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
-	50,  // 16: flotilla.admin.v1.DeleteTenantRequest.grace:type_name -> google.protobuf.Duration
+	52,  // 16: flotilla.admin.v1.DeleteTenantRequest.grace:type_name -> google.protobuf.Duration
 	2,   // 17: flotilla.admin.v1.DeleteTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
-	51,  // 18: flotilla.admin.v1.CreateNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
-	51,  // 19: flotilla.admin.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
-	52,  // 20: flotilla.admin.v1.CreateAPIKeyRequest.key:type_name -> flotilla.v1.CreateAPIKeyRequest
-	53,  // 21: flotilla.admin.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	53,  // 22: flotilla.admin.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
-	54,  // 23: flotilla.admin.v1.RotateAPIKeyRequest.key:type_name -> flotilla.v1.RotateAPIKeyRequest
-	53,  // 24: flotilla.admin.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	53,  // 25: flotilla.admin.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
-	55,  // 26: flotilla.admin.v1.GetUsageRequest.usage:type_name -> flotilla.v1.GetUsageRequest
-	56,  // 27: flotilla.admin.v1.GetUsageResponse.usage:type_name -> flotilla.v1.GetUsageResponse
-	57,  // 28: flotilla.admin.v1.GetUsageResponse.removed:type_name -> flotilla.admin.v1.RemovedTenant
-	47,  // 29: flotilla.admin.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	47,  // 30: flotilla.admin.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
+	53,  // 18: flotilla.admin.v1.CreateNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
+	53,  // 19: flotilla.admin.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
+	54,  // 20: flotilla.admin.v1.CreateAPIKeyRequest.key:type_name -> flotilla.v1.CreateAPIKeyRequest
+	55,  // 21: flotilla.admin.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	55,  // 22: flotilla.admin.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
+	56,  // 23: flotilla.admin.v1.RotateAPIKeyRequest.key:type_name -> flotilla.v1.RotateAPIKeyRequest
+	55,  // 24: flotilla.admin.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	55,  // 25: flotilla.admin.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
+	57,  // 26: flotilla.admin.v1.GetUsageRequest.usage:type_name -> flotilla.v1.GetUsageRequest
+	58,  // 27: flotilla.admin.v1.GetUsageResponse.usage:type_name -> flotilla.v1.GetUsageResponse
+	59,  // 28: flotilla.admin.v1.GetUsageResponse.removed:type_name -> flotilla.admin.v1.RemovedTenant
+	49,  // 29: flotilla.admin.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	49,  // 30: flotilla.admin.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
 	35,  // 31: flotilla.admin.v1.ListAuditResponse.entries:type_name -> flotilla.admin.v1.AuditEntry
 	1,   // 32: flotilla.admin.v1.Operator.role:type_name -> flotilla.admin.v1.OperatorRole
-	47,  // 33: flotilla.admin.v1.Operator.create_time:type_name -> google.protobuf.Timestamp
-	47,  // 34: flotilla.admin.v1.Operator.expire_time:type_name -> google.protobuf.Timestamp
+	49,  // 33: flotilla.admin.v1.Operator.create_time:type_name -> google.protobuf.Timestamp
+	49,  // 34: flotilla.admin.v1.Operator.expire_time:type_name -> google.protobuf.Timestamp
 	38,  // 35: flotilla.admin.v1.CreateOperatorRequest.operator:type_name -> flotilla.admin.v1.Operator
 	38,  // 36: flotilla.admin.v1.CreateOperatorResponse.operator:type_name -> flotilla.admin.v1.Operator
 	38,  // 37: flotilla.admin.v1.ListOperatorsResponse.operators:type_name -> flotilla.admin.v1.Operator
-	3,   // 38: flotilla.admin.v1.AdminService.CreateTenants:input_type -> flotilla.admin.v1.CreateTenantsRequest
-	7,   // 39: flotilla.admin.v1.AdminService.ListTenants:input_type -> flotilla.admin.v1.ListTenantsRequest
-	9,   // 40: flotilla.admin.v1.AdminService.GetTenant:input_type -> flotilla.admin.v1.GetTenantRequest
-	11,  // 41: flotilla.admin.v1.AdminService.SetTenantLimits:input_type -> flotilla.admin.v1.SetTenantLimitsRequest
-	13,  // 42: flotilla.admin.v1.AdminService.SuspendTenant:input_type -> flotilla.admin.v1.SuspendTenantRequest
-	15,  // 43: flotilla.admin.v1.AdminService.ResumeTenant:input_type -> flotilla.admin.v1.ResumeTenantRequest
-	17,  // 44: flotilla.admin.v1.AdminService.DeleteTenant:input_type -> flotilla.admin.v1.DeleteTenantRequest
-	19,  // 45: flotilla.admin.v1.AdminService.CreateNamespaces:input_type -> flotilla.admin.v1.CreateNamespacesRequest
-	21,  // 46: flotilla.admin.v1.AdminService.ListNamespaces:input_type -> flotilla.admin.v1.ListNamespacesRequest
-	23,  // 47: flotilla.admin.v1.AdminService.DeleteNamespaces:input_type -> flotilla.admin.v1.DeleteNamespacesRequest
-	25,  // 48: flotilla.admin.v1.AdminService.CreateAPIKey:input_type -> flotilla.admin.v1.CreateAPIKeyRequest
-	27,  // 49: flotilla.admin.v1.AdminService.ListAPIKeys:input_type -> flotilla.admin.v1.ListAPIKeysRequest
-	29,  // 50: flotilla.admin.v1.AdminService.RotateAPIKey:input_type -> flotilla.admin.v1.RotateAPIKeyRequest
-	31,  // 51: flotilla.admin.v1.AdminService.RevokeAPIKey:input_type -> flotilla.admin.v1.RevokeAPIKeyRequest
-	33,  // 52: flotilla.admin.v1.AdminService.GetUsage:input_type -> flotilla.admin.v1.GetUsageRequest
-	58,  // 53: flotilla.admin.v1.AdminService.ListRemovedTenants:input_type -> flotilla.admin.v1.ListRemovedTenantsRequest
-	36,  // 54: flotilla.admin.v1.AdminService.ListAudit:input_type -> flotilla.admin.v1.ListAuditRequest
-	39,  // 55: flotilla.admin.v1.AdminService.CreateOperator:input_type -> flotilla.admin.v1.CreateOperatorRequest
-	41,  // 56: flotilla.admin.v1.AdminService.ListOperators:input_type -> flotilla.admin.v1.ListOperatorsRequest
-	43,  // 57: flotilla.admin.v1.AdminService.DeleteOperator:input_type -> flotilla.admin.v1.DeleteOperatorRequest
-	45,  // 58: flotilla.admin.v1.AdminService.RemoveNode:input_type -> flotilla.admin.v1.RemoveNodeRequest
-	59,  // 59: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
-	60,  // 60: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
-	61,  // 61: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
-	62,  // 62: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
-	63,  // 63: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
-	64,  // 64: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
-	65,  // 65: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
-	66,  // 66: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
-	67,  // 67: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
-	68,  // 68: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
-	69,  // 69: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
-	70,  // 70: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
-	71,  // 71: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
-	72,  // 72: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
-	73,  // 73: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
-	74,  // 74: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
-	75,  // 75: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
-	76,  // 76: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
-	77,  // 77: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
-	78,  // 78: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
-	79,  // 79: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
-	80,  // 80: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
-	81,  // 81: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
-	82,  // 82: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
-	83,  // 83: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
-	84,  // 84: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
-	85,  // 85: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
-	86,  // 86: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
-	87,  // 87: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
-	88,  // 88: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
-	89,  // 89: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
-	5,   // 90: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
-	8,   // 91: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
-	10,  // 92: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
-	12,  // 93: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
-	14,  // 94: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
-	16,  // 95: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
-	18,  // 96: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
-	20,  // 97: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
-	22,  // 98: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
-	24,  // 99: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
-	26,  // 100: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
-	28,  // 101: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
-	30,  // 102: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
-	32,  // 103: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
-	34,  // 104: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
-	90,  // 105: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
-	37,  // 106: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
-	40,  // 107: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
-	42,  // 108: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
-	44,  // 109: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
-	46,  // 110: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
-	91,  // 111: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
-	92,  // 112: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
-	93,  // 113: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
-	94,  // 114: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
-	95,  // 115: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
-	96,  // 116: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
-	97,  // 117: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
-	98,  // 118: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
-	99,  // 119: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
-	100, // 120: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
-	101, // 121: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
-	102, // 122: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
-	103, // 123: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
-	104, // 124: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
-	105, // 125: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
-	106, // 126: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
-	107, // 127: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
-	108, // 128: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
-	109, // 129: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
-	110, // 130: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
-	111, // 131: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
-	112, // 132: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
-	113, // 133: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
-	114, // 134: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
-	115, // 135: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
-	116, // 136: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
-	117, // 137: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
-	118, // 138: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
-	119, // 139: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
-	120, // 140: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
-	121, // 141: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
-	90,  // [90:142] is the sub-list for method output_type
-	38,  // [38:90] is the sub-list for method input_type
-	38,  // [38:38] is the sub-list for extension type_name
-	38,  // [38:38] is the sub-list for extension extendee
-	0,   // [0:38] is the sub-list for field type_name
+	49,  // 38: flotilla.admin.v1.ExchangeTokenResponse.expire_time:type_name -> google.protobuf.Timestamp
+	3,   // 39: flotilla.admin.v1.AdminService.CreateTenants:input_type -> flotilla.admin.v1.CreateTenantsRequest
+	7,   // 40: flotilla.admin.v1.AdminService.ListTenants:input_type -> flotilla.admin.v1.ListTenantsRequest
+	9,   // 41: flotilla.admin.v1.AdminService.GetTenant:input_type -> flotilla.admin.v1.GetTenantRequest
+	11,  // 42: flotilla.admin.v1.AdminService.SetTenantLimits:input_type -> flotilla.admin.v1.SetTenantLimitsRequest
+	13,  // 43: flotilla.admin.v1.AdminService.SuspendTenant:input_type -> flotilla.admin.v1.SuspendTenantRequest
+	15,  // 44: flotilla.admin.v1.AdminService.ResumeTenant:input_type -> flotilla.admin.v1.ResumeTenantRequest
+	17,  // 45: flotilla.admin.v1.AdminService.DeleteTenant:input_type -> flotilla.admin.v1.DeleteTenantRequest
+	19,  // 46: flotilla.admin.v1.AdminService.CreateNamespaces:input_type -> flotilla.admin.v1.CreateNamespacesRequest
+	21,  // 47: flotilla.admin.v1.AdminService.ListNamespaces:input_type -> flotilla.admin.v1.ListNamespacesRequest
+	23,  // 48: flotilla.admin.v1.AdminService.DeleteNamespaces:input_type -> flotilla.admin.v1.DeleteNamespacesRequest
+	25,  // 49: flotilla.admin.v1.AdminService.CreateAPIKey:input_type -> flotilla.admin.v1.CreateAPIKeyRequest
+	27,  // 50: flotilla.admin.v1.AdminService.ListAPIKeys:input_type -> flotilla.admin.v1.ListAPIKeysRequest
+	29,  // 51: flotilla.admin.v1.AdminService.RotateAPIKey:input_type -> flotilla.admin.v1.RotateAPIKeyRequest
+	31,  // 52: flotilla.admin.v1.AdminService.RevokeAPIKey:input_type -> flotilla.admin.v1.RevokeAPIKeyRequest
+	33,  // 53: flotilla.admin.v1.AdminService.GetUsage:input_type -> flotilla.admin.v1.GetUsageRequest
+	60,  // 54: flotilla.admin.v1.AdminService.ListRemovedTenants:input_type -> flotilla.admin.v1.ListRemovedTenantsRequest
+	36,  // 55: flotilla.admin.v1.AdminService.ListAudit:input_type -> flotilla.admin.v1.ListAuditRequest
+	39,  // 56: flotilla.admin.v1.AdminService.CreateOperator:input_type -> flotilla.admin.v1.CreateOperatorRequest
+	41,  // 57: flotilla.admin.v1.AdminService.ListOperators:input_type -> flotilla.admin.v1.ListOperatorsRequest
+	43,  // 58: flotilla.admin.v1.AdminService.DeleteOperator:input_type -> flotilla.admin.v1.DeleteOperatorRequest
+	45,  // 59: flotilla.admin.v1.AdminService.ExchangeToken:input_type -> flotilla.admin.v1.ExchangeTokenRequest
+	47,  // 60: flotilla.admin.v1.AdminService.RemoveNode:input_type -> flotilla.admin.v1.RemoveNodeRequest
+	61,  // 61: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
+	62,  // 62: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
+	63,  // 63: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
+	64,  // 64: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
+	65,  // 65: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
+	66,  // 66: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
+	67,  // 67: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
+	68,  // 68: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
+	69,  // 69: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
+	70,  // 70: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
+	71,  // 71: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
+	72,  // 72: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
+	73,  // 73: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
+	74,  // 74: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
+	75,  // 75: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
+	76,  // 76: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
+	77,  // 77: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
+	78,  // 78: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
+	79,  // 79: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
+	80,  // 80: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
+	81,  // 81: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
+	82,  // 82: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
+	83,  // 83: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
+	84,  // 84: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
+	85,  // 85: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
+	86,  // 86: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
+	87,  // 87: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
+	88,  // 88: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
+	89,  // 89: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
+	90,  // 90: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
+	91,  // 91: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
+	5,   // 92: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
+	8,   // 93: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
+	10,  // 94: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
+	12,  // 95: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
+	14,  // 96: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
+	16,  // 97: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
+	18,  // 98: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
+	20,  // 99: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
+	22,  // 100: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
+	24,  // 101: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
+	26,  // 102: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
+	28,  // 103: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
+	30,  // 104: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
+	32,  // 105: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
+	34,  // 106: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
+	92,  // 107: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
+	37,  // 108: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
+	40,  // 109: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
+	42,  // 110: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
+	44,  // 111: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
+	46,  // 112: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
+	48,  // 113: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
+	93,  // 114: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
+	94,  // 115: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
+	95,  // 116: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
+	96,  // 117: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
+	97,  // 118: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
+	98,  // 119: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
+	99,  // 120: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
+	100, // 121: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
+	101, // 122: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
+	102, // 123: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
+	103, // 124: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
+	104, // 125: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
+	105, // 126: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
+	106, // 127: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
+	107, // 128: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
+	108, // 129: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
+	109, // 130: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
+	110, // 131: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
+	111, // 132: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
+	112, // 133: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
+	113, // 134: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
+	114, // 135: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
+	115, // 136: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
+	116, // 137: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
+	117, // 138: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
+	118, // 139: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
+	119, // 140: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
+	120, // 141: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
+	121, // 142: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
+	122, // 143: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
+	123, // 144: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
+	92,  // [92:145] is the sub-list for method output_type
+	39,  // [39:92] is the sub-list for method input_type
+	39,  // [39:39] is the sub-list for extension type_name
+	39,  // [39:39] is the sub-list for extension extendee
+	0,   // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_admin_proto_init() }
@@ -3268,7 +3371,7 @@ func file_flotilla_admin_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_admin_v1_admin_proto_rawDesc), len(file_flotilla_admin_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   45,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -37,6 +37,8 @@ const (
 	// AuthServiceExchangeTokenProcedure is the fully-qualified name of the AuthService's ExchangeToken
 	// RPC.
 	AuthServiceExchangeTokenProcedure = "/flotilla.v1.AuthService/ExchangeToken"
+	// AuthServiceWhoAmIProcedure is the fully-qualified name of the AuthService's WhoAmI RPC.
+	AuthServiceWhoAmIProcedure = "/flotilla.v1.AuthService/WhoAmI"
 )
 
 // AuthServiceClient is a client for the flotilla.v1.AuthService service.
@@ -47,6 +49,8 @@ type AuthServiceClient interface {
 	// if that is earlier. A token cannot be exchanged for another, but for one of
 	// `event_stream`.
 	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
+	// WhoAmI tells whose credential makes the call, and what it allows. Every credential may ask.
+	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 }
 
 // NewAuthServiceClient constructs a client for the flotilla.v1.AuthService service. By default, it
@@ -66,17 +70,30 @@ func NewAuthServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(authServiceMethods.ByName("ExchangeToken")),
 			connect.WithClientOptions(opts...),
 		),
+		whoAmI: unary.NewClient[v1.WhoAmIRequest, v1.WhoAmIResponse](
+			httpClient,
+			baseURL+AuthServiceWhoAmIProcedure,
+			connect.WithSchema(authServiceMethods.ByName("WhoAmI")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // authServiceClient implements AuthServiceClient.
 type authServiceClient struct {
 	exchangeToken *unary.Client[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse]
+	whoAmI        *unary.Client[v1.WhoAmIRequest, v1.WhoAmIResponse]
 }
 
 // ExchangeToken calls flotilla.v1.AuthService.ExchangeToken.
 func (c *authServiceClient) ExchangeToken(ctx context.Context, req *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
 	return c.exchangeToken.Call(ctx, req)
+}
+
+// WhoAmI calls flotilla.v1.AuthService.WhoAmI.
+func (c *authServiceClient) WhoAmI(ctx context.Context, req *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
+	return c.whoAmI.Call(ctx, req)
 }
 
 // AuthServiceHandler is an implementation of the flotilla.v1.AuthService service.
@@ -87,6 +104,8 @@ type AuthServiceHandler interface {
 	// if that is earlier. A token cannot be exchanged for another, but for one of
 	// `event_stream`.
 	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
+	// WhoAmI tells whose credential makes the call, and what it allows. Every credential may ask.
+	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 }
 
 // NewAuthServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -102,10 +121,19 @@ func NewAuthServiceHandler(svc AuthServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(authServiceMethods.ByName("ExchangeToken")),
 		connect.WithHandlerOptions(opts...),
 	)
+	authServiceWhoAmIHandler := connect.NewUnaryHandlerSimple(
+		AuthServiceWhoAmIProcedure,
+		svc.WhoAmI,
+		connect.WithSchema(authServiceMethods.ByName("WhoAmI")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/flotilla.v1.AuthService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case AuthServiceExchangeTokenProcedure:
 			authServiceExchangeTokenHandler.ServeHTTP(w, r)
+		case AuthServiceWhoAmIProcedure:
+			authServiceWhoAmIHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -117,4 +145,8 @@ type UnimplementedAuthServiceHandler struct{}
 
 func (UnimplementedAuthServiceHandler) ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.AuthService.ExchangeToken is not implemented"))
+}
+
+func (UnimplementedAuthServiceHandler) WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.AuthService.WhoAmI is not implemented"))
 }

@@ -91,6 +91,9 @@ const (
 	// AdminServiceDeleteOperatorProcedure is the fully-qualified name of the AdminService's
 	// DeleteOperator RPC.
 	AdminServiceDeleteOperatorProcedure = "/flotilla.admin.v1.AdminService/DeleteOperator"
+	// AdminServiceExchangeTokenProcedure is the fully-qualified name of the AdminService's
+	// ExchangeToken RPC.
+	AdminServiceExchangeTokenProcedure = "/flotilla.admin.v1.AdminService/ExchangeToken"
 	// AdminServiceRemoveNodeProcedure is the fully-qualified name of the AdminService's RemoveNode RPC.
 	AdminServiceRemoveNodeProcedure = "/flotilla.admin.v1.AdminService/RemoveNode"
 	// AdminServiceGetPlacementProcedure is the fully-qualified name of the AdminService's GetPlacement
@@ -235,6 +238,10 @@ type AdminServiceClient interface {
 	// DeleteOperator ends an operator's credential within two seconds. That of the
 	// last owner cannot be ended. Owner.
 	DeleteOperator(context.Context, *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error)
+	// ExchangeToken makes a signed token for the operator who calls, for a browser's tab or a link to the console. It is sent
+	// as the credential is, and allows what a viewer may, whatever the operator's role. It lasts 15 minutes, ends with
+	// the credential, and cannot be exchanged for another. Viewer.
+	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
 	// RemoveNode takes a node out of the cluster that is gone for good: its replicas
 	// are replaced at once, and it is not let in again. Owner.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
@@ -454,6 +461,12 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+AdminServiceDeleteOperatorProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteOperator")),
+			connect.WithClientOptions(opts...),
+		),
+		exchangeToken: unary.NewClient[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse](
+			httpClient,
+			baseURL+AdminServiceExchangeTokenProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("ExchangeToken")),
 			connect.WithClientOptions(opts...),
 		),
 		removeNode: unary.NewClient[v1.RemoveNodeRequest, v1.RemoveNodeResponse](
@@ -677,6 +690,7 @@ type adminServiceClient struct {
 	createOperator      *unary.Client[v1.CreateOperatorRequest, v1.CreateOperatorResponse]
 	listOperators       *unary.Client[v1.ListOperatorsRequest, v1.ListOperatorsResponse]
 	deleteOperator      *unary.Client[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse]
+	exchangeToken       *unary.Client[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse]
 	removeNode          *unary.Client[v1.RemoveNodeRequest, v1.RemoveNodeResponse]
 	getPlacement        *unary.Client[v1.GetPlacementRequest, v1.GetPlacementResponse]
 	planPlacement       *unary.Client[v1.PlanPlacementRequest, v1.PlanPlacementResponse]
@@ -809,6 +823,11 @@ func (c *adminServiceClient) ListOperators(ctx context.Context, req *v1.ListOper
 // DeleteOperator calls flotilla.admin.v1.AdminService.DeleteOperator.
 func (c *adminServiceClient) DeleteOperator(ctx context.Context, req *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error) {
 	return c.deleteOperator.Call(ctx, req)
+}
+
+// ExchangeToken calls flotilla.admin.v1.AdminService.ExchangeToken.
+func (c *adminServiceClient) ExchangeToken(ctx context.Context, req *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
+	return c.exchangeToken.Call(ctx, req)
 }
 
 // RemoveNode calls flotilla.admin.v1.AdminService.RemoveNode.
@@ -1024,6 +1043,10 @@ type AdminServiceHandler interface {
 	// DeleteOperator ends an operator's credential within two seconds. That of the
 	// last owner cannot be ended. Owner.
 	DeleteOperator(context.Context, *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error)
+	// ExchangeToken makes a signed token for the operator who calls, for a browser's tab or a link to the console. It is sent
+	// as the credential is, and allows what a viewer may, whatever the operator's role. It lasts 15 minutes, ends with
+	// the credential, and cannot be exchanged for another. Viewer.
+	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
 	// RemoveNode takes a node out of the cluster that is gone for good: its replicas
 	// are replaced at once, and it is not let in again. Owner.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
@@ -1239,6 +1262,12 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 		AdminServiceDeleteOperatorProcedure,
 		svc.DeleteOperator,
 		connect.WithSchema(adminServiceMethods.ByName("DeleteOperator")),
+		connect.WithHandlerOptions(opts...),
+	)
+	adminServiceExchangeTokenHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceExchangeTokenProcedure,
+		svc.ExchangeToken,
+		connect.WithSchema(adminServiceMethods.ByName("ExchangeToken")),
 		connect.WithHandlerOptions(opts...),
 	)
 	adminServiceRemoveNodeHandler := connect.NewUnaryHandlerSimple(
@@ -1479,6 +1508,8 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 			adminServiceListOperatorsHandler.ServeHTTP(w, r)
 		case AdminServiceDeleteOperatorProcedure:
 			adminServiceDeleteOperatorHandler.ServeHTTP(w, r)
+		case AdminServiceExchangeTokenProcedure:
+			adminServiceExchangeTokenHandler.ServeHTTP(w, r)
 		case AdminServiceRemoveNodeProcedure:
 			adminServiceRemoveNodeHandler.ServeHTTP(w, r)
 		case AdminServiceGetPlacementProcedure:
@@ -1630,6 +1661,10 @@ func (UnimplementedAdminServiceHandler) ListOperators(context.Context, *v1.ListO
 
 func (UnimplementedAdminServiceHandler) DeleteOperator(context.Context, *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.DeleteOperator is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.ExchangeToken is not implemented"))
 }
 
 func (UnimplementedAdminServiceHandler) RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {

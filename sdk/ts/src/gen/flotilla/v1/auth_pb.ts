@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/auth.proto.
  */
 export const file_flotilla_v1_auth: GenFile = /*@__PURE__*/
-  fileDesc("ChZmbG90aWxsYS92MS9hdXRoLnByb3RvEgtmbG90aWxsYS52MSKCAQoURXhjaGFuZ2VUb2tlblJlcXVlc3QSJgoDdHRsGAEgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiwKC3Blcm1pc3Npb25zGAIgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhIUCgxldmVudF9zdHJlYW0YAyABKAgiVwoVRXhjaGFuZ2VUb2tlblJlc3BvbnNlEg0KBXRva2VuGAEgASgJEi8KC2V4cGlyZV90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcDJlCgtBdXRoU2VydmljZRJWCg1FeGNoYW5nZVRva2VuEiEuZmxvdGlsbGEudjEuRXhjaGFuZ2VUb2tlblJlcXVlc3QaIi5mbG90aWxsYS52MS5FeGNoYW5nZVRva2VuUmVzcG9uc2ViBnByb3RvMw", [file_flotilla_v1_tenant, file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChZmbG90aWxsYS92MS9hdXRoLnByb3RvEgtmbG90aWxsYS52MSKCAQoURXhjaGFuZ2VUb2tlblJlcXVlc3QSJgoDdHRsGAEgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiwKC3Blcm1pc3Npb25zGAIgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhIUCgxldmVudF9zdHJlYW0YAyABKAgiVwoVRXhjaGFuZ2VUb2tlblJlc3BvbnNlEg0KBXRva2VuGAEgASgJEi8KC2V4cGlyZV90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCIPCg1XaG9BbUlSZXF1ZXN0Io4BCg5XaG9BbUlSZXNwb25zZRIOCgZ0ZW5hbnQYASABKAkSDQoFYWN0b3IYAiABKAkSLAoLcGVybWlzc2lvbnMYAyADKAsyFy5mbG90aWxsYS52MS5QZXJtaXNzaW9uEi8KC2V4cGlyZV90aW1lGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcDKtAQoLQXV0aFNlcnZpY2USVgoNRXhjaGFuZ2VUb2tlbhIhLmZsb3RpbGxhLnYxLkV4Y2hhbmdlVG9rZW5SZXF1ZXN0GiIuZmxvdGlsbGEudjEuRXhjaGFuZ2VUb2tlblJlc3BvbnNlEkYKBldob0FtSRIaLmZsb3RpbGxhLnYxLldob0FtSVJlcXVlc3QaGy5mbG90aWxsYS52MS5XaG9BbUlSZXNwb25zZSIDkAIBYgZwcm90bzM", [file_flotilla_v1_tenant, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * ExchangeTokenRequest says what the token shall allow.
@@ -84,7 +84,64 @@ export const ExchangeTokenResponseSchema: GenMessage<ExchangeTokenResponse> = /*
   messageDesc(file_flotilla_v1_auth, 1);
 
 /**
- * AuthService turns long-lived credentials into short-lived ones.
+ * WhoAmIRequest is empty.
+ *
+ * @generated from message flotilla.v1.WhoAmIRequest
+ */
+export type WhoAmIRequest = Message<"flotilla.v1.WhoAmIRequest"> & {
+};
+
+/**
+ * Describes the message flotilla.v1.WhoAmIRequest.
+ * Use `create(WhoAmIRequestSchema)` to create a new message.
+ */
+export const WhoAmIRequestSchema: GenMessage<WhoAmIRequest> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_auth, 2);
+
+/**
+ * WhoAmIResponse is what a credential stands for.
+ *
+ * @generated from message flotilla.v1.WhoAmIResponse
+ */
+export type WhoAmIResponse = Message<"flotilla.v1.WhoAmIResponse"> & {
+  /**
+   * The tenant's name.
+   *
+   * @generated from field: string tenant = 1;
+   */
+  tenant: string;
+
+  /**
+   * Who acts, as the audit log names it: "key:<tenant>/<key id>" or "issuer:<tenant>/<name>".
+   *
+   * @generated from field: string actor = 2;
+   */
+  actor: string;
+
+  /**
+   * What the credential allows, never empty: one that allows everything has all actions.
+   *
+   * @generated from field: repeated flotilla.v1.Permission permissions = 3;
+   */
+  permissions: Permission[];
+
+  /**
+   * When the credential ends; absent if it does not.
+   *
+   * @generated from field: google.protobuf.Timestamp expire_time = 4;
+   */
+  expireTime?: Timestamp | undefined;
+};
+
+/**
+ * Describes the message flotilla.v1.WhoAmIResponse.
+ * Use `create(WhoAmIResponseSchema)` to create a new message.
+ */
+export const WhoAmIResponseSchema: GenMessage<WhoAmIResponse> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_auth, 3);
+
+/**
+ * AuthService turns long-lived credentials into short-lived ones, and tells what one stands for.
  *
  * @generated from service flotilla.v1.AuthService
  */
@@ -102,6 +159,16 @@ export const AuthService: GenService<{
     methodKind: "unary";
     input: typeof ExchangeTokenRequestSchema;
     output: typeof ExchangeTokenResponseSchema;
+  },
+  /**
+   * WhoAmI tells whose credential makes the call, and what it allows. Every credential may ask.
+   *
+   * @generated from rpc flotilla.v1.AuthService.WhoAmI
+   */
+  whoAmI: {
+    methodKind: "unary";
+    input: typeof WhoAmIRequestSchema;
+    output: typeof WhoAmIResponseSchema;
   },
 }> = /*@__PURE__*/
   serviceDesc(file_flotilla_v1_auth, 0);
