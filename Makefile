@@ -14,6 +14,8 @@ PLATFORMS ?= linux/amd64,linux/arm64,darwin/amd64,darwin/arm64
 RELEASE_DIR ?= bin/release
 # The TypeScript SDK.
 TS := sdk/ts
+# The files of the console that the program embeds, which are made from $(TS)/console.
+CONSOLE_PAGE := $(CURDIR)/gateway/console/page
 # How long `make fuzz` stays with each fuzz test.
 FUZZTIME ?= 30s
 # How long `make soak` runs. It judges growth from 25m on.
@@ -49,10 +51,11 @@ setup: $(BUF) ## Download the modules and build the tools, so that the rest is q
 	$(TOOL) golangci-lint version
 
 .PHONY: generate
-generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla
+generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla, and the console's files
 	$(BUF) generate
 	cd $(TS) && npm ci --no-audit --no-fund
 	$(BUF) generate --template $(TS)/buf.gen.yaml
+	cd $(TS) && node console/build.js $(CONSOLE_PAGE)
 
 .PHONY: fmt
 fmt: $(BUF) ## Format Go and proto files
@@ -78,13 +81,15 @@ test: $(BUF) ## Vet and test everything; continuous integration runs this
 	$(MAKE) test-ts
 
 .PHONY: test-ts
-test-ts: $(BUF) ## Check and test the TypeScript SDK, also in a browser
+test-ts: $(BUF) ## Check and test the TypeScript SDK and the console, also in a browser
 	@command -v google-chrome >/dev/null || $(call need,chromium,chromium)
 	cd $(TS) && npm ci --no-audit --no-fund && npm run check
 	@set -e; fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; $(BUF) generate --template $(TS)/buf.gen.yaml -o "$$fresh"; \
-		diff -r "$$fresh/$(TS)/src/gen" $(TS)/src/gen || { echo "run make generate"; exit 1; }
+		(cd $(TS) && node console/build.js "$$fresh/page"); \
+		diff -r "$$fresh/$(TS)/src/gen" $(TS)/src/gen && diff -rq "$$fresh/page" $(CONSOLE_PAGE) || { echo "run make generate"; exit 1; }
 	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm test
+	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm run test:console
 
 .PHONY: test-race
 test-race: ## Test with the race detector and the assertions that it turns on

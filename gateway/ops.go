@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/flotillakv/flotilla/gateway/console"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
@@ -36,7 +37,7 @@ type Inspected interface {
 }
 
 // OpsHandler serves the operators' port: /healthz (the process lives), /readyz
-// (it serves), /status, /metrics and /debug/pprof, and gRPC health checks and
+// (it serves), /status, /metrics, /debug/pprof, the files of /console, and gRPC health checks and
 // reflection. These have no authentication: the port belongs on loopback or a
 // network of the operators. Admin is AdminService, which has. The proxies are believed
 // in where a request came from.
@@ -72,6 +73,7 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 	mux.Handle("GET /debug/pprof/symbol", fromHere(pprof.Symbol))
 	mux.Handle("GET /debug/pprof/trace", fromHere(pprof.Trace))
 	mux.Handle("/"+adminv1connect.AdminServiceName+"/", intercept.NotStored(checkCallQuery(admin)))
+	console.Mount(mux, console.Operators)
 	known := newChecker(health.Ready, "flotilla.admin.v1", "flotilla.v1")
 	mux.Handle(healthHandler(known))
 	reflector := grpcreflect.NewStaticReflector(known.services...)

@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/admin"
+	"github.com/flotillakv/flotilla/gateway/console"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/rest"
@@ -129,6 +130,7 @@ func New(
 		cfg.Ready = func() error { return nil }
 	}
 	mux.Handle(healthHandler(newChecker(cfg.Ready, "flotilla.v1")))
+	console.Mount(mux, console.Tenants)
 	mux.HandleFunc("/", rest.NotFound)
 	calls := limitBodyTime(intercept.KeepCertificate(checkCallQuery(tellRefusals(mux, log))), intercept.TimeoutMax+intercept.ReadSlack, log)
 	plain := tracePlain(rest.New(kv, scrape.New(kv, cat, time.Now), authenticator, metrics, log, &s.watches, cfg.StallMax, cfg.WatchSilenceMax), cfg.Tracing)

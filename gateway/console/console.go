@@ -1,0 +1,112 @@
+// Package console serves the files of the console: one page for tenants on the API's port, and the same for operators on theirs.
+//
+// The console is a client of the API like any other, so nothing here knows of credentials or data. Its source is in sdk/ts/console,
+// from which `make generate` makes the folder "page". That is committed, so that Go alone builds the program.
+package console
+
+import (
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Path is where the console is on both ports.
+const Path = "/console/"
+
+// An Audience is whom a port serves.
+type Audience string
+
+// The audiences, as the page spells them.
+const (
+	Tenants   Audience = "tenants"
+	Operators Audience = "operators"
+)
+
+// policy lets the page load its own files and call its own port, and nothing else. Without trusted types the browser
+// refuses to make markup of any text, so users' text stays text whatever the page does with it.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+//go:embed page
+var page embed.FS
+
+// Mount has a mux serve the console at Path. No file is read before somebody asks for it.
+func Mount(mux *http.ServeMux, audience Audience) {
+	mux.HandleFunc("GET "+strings.TrimSuffix(Path, "/"), func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Location", strings.TrimPrefix(Path, "/")) // relative, for a proxy that has the port under a path
+		w.WriteHeader(http.StatusFound)
+	})
+	mux.Handle("GET "+Path+"{$}", serve("text/html; charset=utf-8", func() []byte {
+		return bytes.Replace(read("index.html"), []byte(`data-for=""`), []byte(`data-for="`+audience+`"`), 1)
+	}))
+	for name, kind := range map[string]string{
+		"console.js":   "text/javascript; charset=utf-8",
+		"console.css":  "text/css; charset=utf-8",
+		"icon.svg":     "image/svg+xml",
+		"licenses.txt": "text/plain; charset=utf-8",
+	} {
+		mux.Handle("GET "+Path+name, serve(kind, func() []byte { return read(name) }))
+	}
+}
+
+func read(name string) []byte {
+	data, err := page.ReadFile("page/" + name)
+	if err != nil {
+		panic(err) // it is a part of the program
+	}
+	return data
+}
+
+// A file is ready to be sent.
+type file struct {
+	plain, packed []byte
+	hash          string
+}
+
+func prepare(plain []byte) file {
+	var packed bytes.Buffer
+	packer := gzip.NewWriter(&packed)
+	_, _ = packer.Write(plain) // memory takes everything
+	_ = packer.Close()
+	hash := sha256.Sum256(plain)
+	return file{plain: plain, packed: packed.Bytes(), hash: fmt.Sprintf("%x", hash[:12])}
+}
+
+// serve answers with one file. Browsers ask each time whether it has changed, so an upgrade shows at the next reload.
+func serve(kind string, content func() []byte) http.Handler {
+	prepared := sync.OnceValue(func() file { return prepare(content()) })
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f, header := prepared(), w.Header()
+		body, tag := f.plain, f.hash
+		if takesGzip(r.Header.Get("Accept-Encoding")) {
+			body, tag = f.packed, tag+"-gzip"
+			header.Set("Content-Encoding", "gzip")
+		}
+		header.Set("Content-Type", kind)
+		header.Set("ETag", strconv.Quote(tag))
+		header.Set("Cache-Control", "no-cache")
+		header.Add("Vary", "Accept-Encoding")
+		header.Set("Content-Security-Policy", policy)
+		header.Set("Cross-Origin-Opener-Policy", "same-origin")
+		header.Set("Referrer-Policy", "no-referrer")
+		header.Set("X-Content-Type-Options", "nosniff")
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(body))
+	})
+}
+
+// takesGzip reads an Accept-Encoding header, in which a weight of 0 refuses a coding (RFC 9110, 12.5.3).
+func takesGzip(accepted string) bool {
+	for coding := range strings.SplitSeq(strings.ToLower(strings.ReplaceAll(accepted, " ", "")), ",") {
+		if name, weight, weighed := strings.Cut(coding, ";q="); name == "gzip" {
+			return !weighed || strings.Trim(weight, "0.") != ""
+		}
+	}
+	return false
+}

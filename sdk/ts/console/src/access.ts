@@ -1,0 +1,41 @@
+// What the credential allows in the namespace that is shown. The server decides; this only keeps from offering what it would refuse.
+import { computed } from "@preact/signals";
+import { type Data, encode } from "#sdk/bytes.js";
+import type { ActionName } from "#sdk/permission.js";
+import { param } from "./route.js";
+import { identity } from "./session.js";
+
+const permissions = computed(() => identity.value?.permissions ?? []);
+
+/** The namespaces that the credential's permissions name. */
+export const namedNamespaces = computed(() => [...new Set(permissions.value.flatMap((p) => p.namespace ?? []))].sort());
+
+/** The namespace that is shown: that of the address, else the first that the credential reaches. */
+export const namespace = computed(() => {
+  const reachesDefault = permissions.value.some((p) => (p.namespace ?? "default") === "default");
+  return param("ns") || (reachesDefault ? "default" : (namedNamespaces.value[0] ?? "default"));
+});
+
+/** prefixesOf are what the names begin with on which one of the actions is allowed, the shortest first. An empty one is all. */
+export function prefixesOf(...actions: ActionName[]): Uint8Array[] {
+  return permissions.value
+    .filter((p) => (p.namespace ?? namespace.value) === namespace.value && actions.some((action) => p.actions.includes(action)))
+    .map((p) => encode(p.prefix ?? ""))
+    .sort((a, b) => a.length - b.length);
+}
+
+/** may tells whether an action is allowed on a name; without a name, on all. */
+export function may(action: ActionName, name: Data = ""): boolean {
+  const bytes = encode(name);
+  return prefixesOf(action).some((prefix) => prefix.every((byte, i) => bytes[i] === byte));
+}
+
+/** maySee tells whether one may look at what an action is for: by that action, or by `inspect`. */
+export function maySee(action: ActionName, name: Data = ""): boolean {
+  return may(action, name) || may("inspect", name);
+}
+
+const looking: readonly ActionName[] = ["read", "watch", "inspect", "service-resolve", "config-read"];
+
+/** The credential changes nothing. */
+export const readOnly = computed(() => permissions.value.every((p) => p.actions.every((action) => looking.includes(action))));

@@ -1,0 +1,159 @@
+import "./app.css";
+import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
+import { TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { may, namedNamespaces, namespace, readOnly } from "./access.js";
+import { clock } from "./format.js";
+import { isAllowed, type PageEntry, pages } from "./pages.js";
+import { outage, usePoll } from "./poll.js";
+import { go, href, pageName } from "./route.js";
+import { api, audience, ended, identity, signOut } from "./session.js";
+import { SignIn, SignInAgain } from "./sign-in.js";
+import { changeTheme, dark } from "./theme.js";
+import { Acts } from "./ui/act.js";
+import { Icon } from "./ui/icon.js";
+import { Empty, Notice, Page } from "./ui/page.js";
+import { Badge } from "./ui/values.js";
+
+export function App() {
+  const main = useRef<HTMLElement>(null);
+  const who = identity.value;
+  if (who === undefined) {
+    return <SignIn />;
+  }
+  const allowed = pages.filter(isAllowed);
+  const page = pageName.value === "" ? allowed[0] : pages.find(({ name }) => name === pageName.value);
+  return (
+    <div class="app">
+      <button type="button" class="skip" onClick={() => main.current?.focus()}>
+        Skip to the content
+      </button>
+      <header class="top">
+        <a class="brand" href={href("")}>
+          <img src="icon.svg" alt="" width="26" height="26" />
+          <span>Flotilla</span>
+        </a>
+        <span class="who">
+          <span class="quiet">{audience === "tenants" ? "Tenant" : "Operator"}</span> <strong>{who.name}</strong>
+        </span>
+        {audience === "tenants" && <Namespaces key={who.name} page={page?.name ?? ""} />}
+        {audience === "tenants" && readOnly.value && <Badge>read-only</Badge>}
+        <span class="grow" />
+        <Pulse />
+        <button
+          type="button"
+          class="bare"
+          onClick={changeTheme}
+          aria-label={dark.value ? "Light theme" : "Dark theme"}
+          title="Change the theme"
+        >
+          <Icon name={dark.value ? "sun" : "moon"} />
+        </button>
+        <button type="button" class="bare" onClick={signOut} aria-label="Sign out" title="Sign out">
+          <Icon name="leave" />
+        </button>
+      </header>
+      <nav class="side" aria-label="Pages">
+        {allowed.map(({ name, title }) => (
+          <a key={name} href={href(name)} aria-current={name === page?.name ? "page" : undefined}>
+            <Icon name={name} />
+            {title}
+          </a>
+        ))}
+      </nav>
+      <main ref={main} tabIndex={-1}>
+        <Outage />
+        <Content key={`${who.name} ${namespace.value} ${page?.name}`} page={page} />
+      </main>
+      <Acts />
+      {ended.value && <SignInAgain />}
+    </div>
+  );
+}
+
+/** Content is a page, or why it cannot be shown. A page that fails leaves the way to the others open. */
+function Content({ page }: { page: PageEntry | undefined }) {
+  const [error, reset] = useErrorBoundary(reportError);
+  useEffect(() => {
+    addEventListener("hashchange", reset);
+    return () => removeEventListener("hashchange", reset);
+  });
+  if (error !== undefined) {
+    return (
+      <Page title="This cannot be shown">
+        <Notice tone="bad">{String(error)}</Notice>
+      </Page>
+    );
+  }
+  if (page === undefined) {
+    return (
+      <Page title="Nothing here">
+        <Empty>
+          {pageName.value === "" ? `This key may look at nothing in the namespace ${namespace.value}.` : "There is no such page."}
+        </Empty>
+      </Page>
+    );
+  }
+  if (!isAllowed(page)) {
+    return (
+      <Page title={page.title}>
+        <Empty>
+          This page takes the permission {page.needs?.join(" or ")} in the namespace {namespace.value}, which this key does not have.
+        </Empty>
+      </Page>
+    );
+  }
+  return <page.View />;
+}
+
+function Pulse() {
+  return outage.value === undefined && !ended.value ? (
+    <span class="pulse">Live</span>
+  ) : (
+    <Badge tone="bad">{ended.value ? "Signed out" : "No answer"}</Badge>
+  );
+}
+
+function Outage() {
+  return (
+    <div class="outage" role="status">
+      {outage.value !== undefined && (
+        <Notice tone="warn">
+          <strong>The cluster has not answered since {clock(outage.value)}.</strong> What you see is from before. The page goes on by
+          itself.
+        </Notice>
+      )}
+    </div>
+  );
+}
+
+/** Namespaces chooses one. Only administrators may list them, and a tenant can have more than a list holds: so a name can be typed too. */
+function Namespaces({ page }: { page: string }) {
+  const { value: listed } = usePoll(
+    async (signal) => (may("admin") ? api.unary(TenantService.method.listNamespaces, { pageSize: 200 }, { signal }) : undefined),
+    [],
+    { everyMs: 60_000 },
+  );
+  const names = [...new Set([namespace.value, ...namedNamespaces.value, ...(listed?.namespaces.map(({ name }) => name) ?? [])])].sort();
+  const reachesAll = identity.value?.permissions.some((p) => p.namespace === undefined);
+  const knowsAll = !reachesAll || listed?.nextPageToken === "";
+  const choose = ({ currentTarget }: { currentTarget: { value: string } }) =>
+    go(href(page, { ns: currentTarget.value.trim().toLowerCase() }));
+  const options = names.map((name) => <option key={name}>{name}</option>);
+  return (
+    <span class="namespace">
+      <label class="quiet" for="namespace">
+        Namespace
+      </label>
+      {knowsAll ? (
+        <select id="namespace" value={namespace.value} onChange={choose}>
+          {options}
+        </select>
+      ) : (
+        <>
+          <input id="namespace" key={namespace.value} defaultValue={namespace.value} onChange={choose} list="namespaces" size={12} />
+          <datalist id="namespaces">{options}</datalist>
+        </>
+      )}
+    </span>
+  );
+}

@@ -1,0 +1,44 @@
+import type { FunctionComponent } from "preact";
+import type { ActionName } from "#sdk/permission.js";
+import { prefixesOf } from "./access.js";
+import { ConfigPage } from "./pages/config/page.js";
+import { KeysPage } from "./pages/keys/page.js";
+import { LocksPage } from "./pages/locks/page.js";
+import { MapPage } from "./pages/map/page.js";
+import { QueuesPage } from "./pages/queues/page.js";
+import { SchedulesPage } from "./pages/schedules/page.js";
+import { ServicesPage } from "./pages/services/page.js";
+import { TenantsPage } from "./pages/tenants/page.js";
+import { UsagePage } from "./pages/usage/page.js";
+import { audience } from "./session.js";
+import type { IconName } from "./ui/icon.js";
+
+export interface PageEntry {
+  /** Its name in the address, and that of its icon. */
+  readonly name: IconName;
+  readonly title: string;
+  readonly View: FunctionComponent;
+  /** One of these is needed to see it. Operators see all of theirs. */
+  readonly needs?: readonly ActionName[];
+}
+
+const ofTenants: readonly PageEntry[] = [
+  { name: "keys", title: "Keys", View: KeysPage, needs: ["read"] },
+  { name: "queues", title: "Queues", View: QueuesPage, needs: ["inspect", "queue-receive"] },
+  { name: "locks", title: "Locks", View: LocksPage, needs: ["inspect", "lock"] },
+  { name: "services", title: "Services", View: ServicesPage, needs: ["service-resolve"] },
+  { name: "config", title: "Configuration", View: ConfigPage, needs: ["config-read"] },
+  { name: "schedules", title: "Schedules", View: SchedulesPage, needs: ["inspect", "queue-send"] },
+  { name: "usage", title: "Usage", View: UsagePage, needs: ["admin"] },
+];
+
+const ofOperators: readonly PageEntry[] = [
+  { name: "map", title: "Map", View: MapPage },
+  { name: "tenants", title: "Tenants", View: TenantsPage },
+];
+
+export const pages = audience === "tenants" ? ofTenants : ofOperators;
+
+export function isAllowed({ needs }: PageEntry): boolean {
+  return needs === undefined || prefixesOf(...needs).length > 0;
+}

@@ -1,0 +1,76 @@
+// The API has ranges of keys, and no folders. So a folder is listed by jumps: read a few keys, and when the last one lies in a folder
+// below, go on behind that folder. It costs as much for ten keys in a folder as for a million. Nothing here needs a browser.
+
+/** A Path is a key or a prefix with one letter for each byte, so that paths compare as keys do. */
+export type Path = string;
+
+export function pathOf(bytes: Uint8Array): Path {
+  return String.fromCharCode(...bytes);
+}
+
+export function bytesOf(path: Path): Uint8Array {
+  return Uint8Array.from(path, (letter) => letter.charCodeAt(0));
+}
+
+/** A Child is a key, or the folder of all keys that begin with its path. */
+export interface Child {
+  readonly path: Path;
+  /** Absent for a folder. */
+  readonly key?: { readonly revision: bigint; readonly lease: bigint };
+}
+
+export interface Folder {
+  readonly children: readonly Child[];
+  /** Where the next children begin, if there are more. */
+  readonly next: Path | undefined;
+  /** What was read for it. */
+  readonly reads: readonly Read[];
+}
+
+export interface Read {
+  readonly start: Path;
+  readonly limit: number;
+}
+
+/** Range reads keys of the folder, without their values. */
+export type Range = (read: Read) => Promise<{ readonly keys: readonly Required<Child>[]; readonly more: boolean }>;
+
+/** How many keys are read after a jump: few, as the next folder is likely to be as large as the last. */
+const afterJump = 8;
+
+/** listFolder lists up to `limit` children from `from` on. The reads of `earlier` are made all at once, so that listing again takes one trip. */
+export async function listFolder(range: Range, prefix: Path, from: Path, limit: number, earlier?: Folder): Promise<Folder> {
+  const reads: Read[] = [];
+  const ahead = new Map(
+    await Promise.all((earlier?.reads ?? []).map(async (read) => [read.start, { read, ...(await range(read)) }] as const)),
+  );
+  const children: Child[] = [];
+  for (let wanted: Read = { start: from, limit: limit + 1 }; ; ) {
+    const { read, keys, more } = ahead.get(wanted.start) ?? { read: wanted, ...(await range(wanted)) };
+    reads.push(read);
+    for (const key of keys) {
+      const slash = key.path.indexOf("/", prefix.length);
+      const child = slash < 0 ? key : { path: key.path.slice(0, slash + 1) };
+      if (child.path === children.at(-1)?.path) {
+        continue;
+      }
+      if (children.length === limit) {
+        return { children, next: child.path, reads };
+      }
+      children.push(child);
+    }
+    const last = children.at(-1);
+    if (!more || last === undefined) {
+      return { children, next: undefined, reads };
+    }
+    // "0" is the byte after "/".
+    wanted = last.key
+      ? { start: `${last.path}\0`, limit: limit + 1 - children.length }
+      : { start: `${last.path.slice(0, -1)}0`, limit: afterJump };
+  }
+}
+
+/** foldersAbove are the folders below `root` in which a key lies, the outermost first. */
+export function foldersAbove(key: Path, root: Path): Path[] {
+  return key.startsWith(root) ? [...key.matchAll(/\//g)].flatMap(({ index }) => (index < root.length ? [] : key.slice(0, index + 1))) : [];
+}

@@ -1,0 +1,74 @@
+import { useEffect, useRef } from "preact/hooks";
+import { type Entry, KV } from "#sdk/kv.js";
+import { namespace } from "../../access.js";
+import { count } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { api } from "../../session.js";
+import { spell } from "../../text.js";
+import { Command, command } from "../../ui/command.js";
+import { Card, Empty, Facts, Loaded, Notice } from "../../ui/page.js";
+import { Value } from "../../ui/value.js";
+import { Name } from "../../ui/values.js";
+import { History } from "./history.js";
+import { LeaseOfKey } from "./lease.js";
+
+interface Seen {
+  /** The newest version that was seen; absent if there never was one. */
+  readonly entry: Entry | undefined;
+  readonly deleted: boolean;
+}
+
+/** A value of a megabyte that changes all the time is fetched once in five seconds. */
+const bytesPerMs = 200;
+
+export function KeyDetails({ name }: { name: Uint8Array }) {
+  const kv = new KV(api, namespace.value);
+  const seen = usePoll<Seen>(
+    async (signal, last) => {
+      for await (const { revision } of kv.range(name, { keysOnly: true, signal })) {
+        const entry = revision === last?.entry?.revision ? last.entry : await kv.get(name, { signal });
+        if (entry !== undefined) {
+          return entry === last?.entry ? last : { entry, deleted: false };
+        }
+      }
+      return last?.deleted ? last : { entry: last?.entry, deleted: true };
+    },
+    [],
+    { everyMs: ({ entry }) => Math.max(1000, (entry?.value.length ?? 0) / bytesPerMs) },
+  );
+  const top = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    if (top.current !== null && top.current.getBoundingClientRect().left < 40) {
+      top.current.scrollIntoView(); // on a phone it stands below the tree
+    }
+  }, []);
+  const { entry, deleted } = seen.value ?? {};
+  return (
+    <div class="page" ref={top}>
+      <Card title={<Name of={name} max={200} />}>
+        <Loaded of={seen}>
+          {() =>
+            entry === undefined ? (
+              <Empty>There is no such key.</Empty>
+            ) : (
+              <>
+                {deleted && <Notice tone="warn">This key has been deleted. What you see is its last version.</Notice>}
+                <Facts
+                  of={{
+                    Version: count(entry.version),
+                    Changed: `at revision ${count(entry.revision)}`,
+                    Created: `at revision ${count(entry.createRevision)}`,
+                  }}
+                />
+                {entry.lease !== undefined && !deleted && <LeaseOfKey lease={entry.lease} />}
+                <Value of={entry.value} name={spell(name).replace(/.*\/(?=.)/, "")} />
+                <Command text={command("kv get", [name])} />
+              </>
+            )
+          }
+        </Loaded>
+      </Card>
+      {entry !== undefined && entry.version > 1n && <History kv={kv} newest={entry} />}
+    </div>
+  );
+}

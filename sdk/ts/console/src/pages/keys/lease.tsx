@@ -1,0 +1,56 @@
+import { FlotillaError } from "#sdk/errors.js";
+import { LeaseService } from "#sdk/gen/flotilla/v1/lease_pb.js";
+import { LockService } from "#sdk/gen/flotilla/v1/lock_pb.js";
+import { may, maySee, namespace } from "../../access.js";
+import { msOf, span } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { href } from "../../route.js";
+import { api } from "../../session.js";
+import { Notice } from "../../ui/page.js";
+import { Name } from "../../ui/values.js";
+
+/** LeaseOfKey says when a key goes, and which locks go with it, as far as the credential may know. */
+export function LeaseOfKey({ lease }: { lease: bigint }) {
+  const { value: times } = usePoll(
+    async (signal) => {
+      try {
+        return may("lease")
+          ? await api.unary(LeaseService.method.getLease, { namespace: namespace.value, id: lease }, { signal })
+          : undefined;
+      } catch (error) {
+        if (error instanceof FlotillaError && error.reason === "LEASE_NOT_FOUND") {
+          return undefined; // and the key is about to be seen as deleted
+        }
+        throw error;
+      }
+    },
+    [lease],
+  );
+  // No call finds locks by their lease: this looks at the first holders of the first thousand, and seldom.
+  const { value: locks = [] } = usePoll(
+    async (signal) => {
+      const listed = maySee("lock") ? await api.unary(LockService.method.listLocks, { namespace: namespace.value }, { signal }) : undefined;
+      return listed?.locks.filter(({ holders }) => holders.some((holder) => holder.lease === lease)).slice(0, 10);
+    },
+    [lease],
+    { everyMs: 5000 },
+  );
+  return (
+    <Notice tone="busy">
+      It goes with the lease <span class="mono">{String(lease)}</span>
+      {times?.remainingTtl &&
+        times.grantedTtl &&
+        `, which ends in ${span(msOf(times.remainingTtl))} unless it is renewed for another ${span(msOf(times.grantedTtl))}`}
+      .
+      {locks.map(({ name, election }) => (
+        <div key={name}>
+          The same lease {election ? "leads the election " : "holds the lock "}
+          <a href={href("locks", { name })}>
+            <Name of={name} />
+          </a>
+          .
+        </div>
+      ))}
+    </Notice>
+  );
+}

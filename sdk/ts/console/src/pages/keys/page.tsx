@@ -1,0 +1,64 @@
+import "./keys.css";
+import { namespace } from "../../access.js";
+import { count } from "../../format.js";
+import { param } from "../../route.js";
+import { unspell } from "../../text.js";
+import { command } from "../../ui/command.js";
+import { Filter, shownPrefix } from "../../ui/list.js";
+import { Card, Empty, Loaded, Page } from "../../ui/page.js";
+import { Name } from "../../ui/values.js";
+import { bytesOf, type Path, pathOf } from "./folder.js";
+import { KeyDetails } from "./key.js";
+import { KeyTree } from "./tree.js";
+import { useTree } from "./use-tree.js";
+
+/** No key is longer, and an address may be. */
+const keyBytesMax = 4096;
+
+export function KeysPage() {
+  const root = pathOf(unspell(shownPrefix(["read"])).subarray(0, keyBytesMax));
+  const chosen = pathOf(unspell(param("key")).subarray(0, keyBytesMax));
+  return (
+    <Page
+      title="Keys"
+      lead={`What ${namespace.value} holds, as it changes.`}
+      tools={<Filter label="Keys that begin with" actions={["read"]} />}
+    >
+      <div class="keys">
+        <Folders key={root} root={root} chosen={chosen} />
+        {chosen === "" ? (
+          <Card>
+            <Empty>Choose a key to see its value, what it hangs on, and how it has changed.</Empty>
+          </Card>
+        ) : (
+          <KeyDetails key={chosen} name={bytesOf(chosen)} />
+        )}
+      </div>
+    </Page>
+  );
+}
+
+function Folders({ root, chosen }: { root: Path; chosen: Path }) {
+  const tree = useTree(root, chosen);
+  const { value } = tree.listed;
+  const isEmpty = value?.folders.get(root)?.children.length === 0 && !tree.opened.get(root)?.length;
+  return (
+    <Card
+      flush
+      title={root === "" ? "All keys" : <Name of={bytesOf(root)} max={40} />}
+      tools={value && <span class="quiet small">at revision {count(value.revision)}</span>}
+    >
+      <Loaded of={tree.listed}>
+        {(listed) =>
+          !isEmpty ? (
+            <KeyTree tree={tree} listed={listed} chosen={chosen} />
+          ) : root === "" ? (
+            <Empty command={command("kv put", ["greeting", "hello"])}>There are no keys yet.</Empty>
+          ) : (
+            <Empty>No key begins with this.</Empty>
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,119 @@
+import { create } from "@bufbuild/protobuf";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { RangeRequestSchema, type RangeResponse } from "#sdk/gen/flotilla/v1/kv_pb.js";
+import { namespace } from "../../access.js";
+import { type Polled, usePoll } from "../../poll.js";
+import { api } from "../../session.js";
+import { pageSize } from "../../ui/list.js";
+import { bytesOf, type Folder, foldersAbove, listFolder, type Path, pathOf, type Range } from "./folder.js";
+
+/** Opened are the folders that are open, in the order in which they were opened, each with where its pages so far begin. */
+type Opened = ReadonlyMap<Path, readonly Path[]>;
+
+export interface Listed {
+  /** The namespace's, before the folders were read. */
+  readonly revision: bigint;
+  /** Keys above this revision have changed while somebody looked. */
+  readonly seen: bigint;
+  readonly folders: ReadonlyMap<Path, Folder>;
+}
+
+export interface Tree {
+  readonly root: Path;
+  readonly opened: Opened;
+  readonly listed: Polled<Listed>;
+  readonly toggle: (folder: Path) => void;
+  /** Shows the page of a folder that begins at a path, or the one before. */
+  readonly turn: (folder: Path, to: Path | "back") => void;
+}
+
+/** The folder that was opened first closes when there are more: each is read again after every change. */
+const openedMax = 24;
+/** The pause grows by this for each read, so that a tree costs a node at most 40 reads a second. */
+const readMs = 25;
+
+/** useTree lists the keys that begin with `root`, with the folders open in which `chosen` lies. */
+export function useTree(root: Path, chosen: Path): Tree {
+  const [opened, setOpened] = useState<Opened>(() => opening(new Map(), foldersAbove(chosen, root)));
+  const before = useRef<Listed>(undefined);
+  const listed = usePoll<Listed>(
+    async (signal, last) => {
+      const { revision } = await readRange(root, "", 1, signal);
+      if (revision === last?.revision) {
+        return last;
+      }
+      const shown = [...opened.keys()].filter((folder) => foldersAbove(folder, root).every((above) => opened.has(above)));
+      const folders = [root, ...shown].map(async (folder) => {
+        const range: Range = async ({ start, limit }) => {
+          const { kvs, more } = await readRange(folder, start, limit, signal);
+          return { more, keys: kvs.map((kv) => ({ path: pathOf(kv.key), key: { revision: kv.modRevision, lease: kv.lease } })) };
+        };
+        return [
+          folder,
+          await listFolder(range, folder, opened.get(folder)?.at(-1) ?? "", pageSize, before.current?.folders.get(folder)),
+        ] as const;
+      });
+      before.current = { revision, seen: before.current?.seen ?? revision, folders: new Map(await Promise.all(folders)) };
+      return before.current;
+    },
+    [root, opened],
+    {
+      keep: true,
+      everyMs: ({ folders }) =>
+        Math.max(
+          1000,
+          [...folders.values()].reduce((ms, { reads }) => ms + reads.length * readMs, 0),
+        ),
+    },
+  );
+  useEffect(() => {
+    const closed = foldersAbove(chosen, root).filter((folder) => !opened.has(folder));
+    if (closed.length > 0) {
+      setOpened(opening(opened, closed));
+    }
+  }, [chosen]);
+  // A folder that is all there is, such as "/" of Kubernetes, opens by itself: once, so that it can be closed.
+  const helped = useRef(new Set<Path>());
+  useEffect(() => {
+    for (const {
+      children: [only, other],
+      next,
+    } of listed.value?.folders.values() ?? []) {
+      if (only && !only.key && !other && !next && !helped.current.has(only.path) && helped.current.size < openedMax) {
+        helped.current.add(only.path);
+        setOpened((now) => opening(now, [only.path]));
+      }
+    }
+  }, [listed.value]);
+  return {
+    root,
+    opened,
+    listed,
+    toggle: (folder) =>
+      setOpened(opened.has(folder) ? new Map([...opened].filter(([open]) => open !== folder)) : opening(opened, [folder])),
+    turn: (folder, to) => {
+      const pages = opened.get(folder) ?? [];
+      setOpened(new Map(opened).set(folder, to === "back" ? pages.slice(0, -1) : [...pages, to]));
+    },
+  };
+}
+
+function opening(opened: Opened, folders: readonly Path[]): Opened {
+  const next = new Map(opened);
+  for (const folder of folders.slice(0, openedMax)) {
+    next.set(folder, next.get(folder) ?? []);
+  }
+  for (const oldest of next.keys()) {
+    if (next.size > openedMax && !folders.some((folder) => folder.startsWith(oldest))) {
+      next.delete(oldest);
+    }
+  }
+  return next;
+}
+
+/** readRange reads keys without their values. Reads of the same moment travel together. */
+async function readRange(prefix: Path, start: Path, limit: number, signal: AbortSignal): Promise<RangeResponse> {
+  const keys = { prefix: bytesOf(prefix), start: bytesOf(start) };
+  const value = create(RangeRequestSchema, { namespace: namespace.value, keys, limit: BigInt(limit), keysOnly: true });
+  return (await api.operate({ case: "range", value }, prefix.length + start.length, { signal })).value as RangeResponse;
+}

@@ -1,0 +1,124 @@
+// Pages stay current by asking again, for what is seen and only while it is seen. Unlike a watch, that costs a node the same however
+// busy the tenant is, takes no permission besides reading, and holds none of the six connections that a browser has to a host.
+import { computed, effect, signal } from "@preact/signals";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { UnavailableError } from "#sdk/errors.js";
+import { ended } from "./session.js";
+
+export interface Polled<T> {
+  /** The last answer; it stays during an outage. */
+  readonly value?: T | undefined;
+  /** Why the server has refused the last time, if it has. An outage is no refusal. */
+  readonly error?: Error | undefined;
+}
+
+export interface PollOptions<T> {
+  /** The pause between two questions; `Infinity` asks until there is one answer. Default: a second. */
+  readonly everyMs?: number | ((value: T) => number);
+  /** Shows the last answer until there is one for the new inputs, so that a list does not flicker while one types. */
+  readonly keep?: boolean;
+}
+
+/** After how long without an answer people are told. */
+const lateMs = 2500;
+/** The pause after a refusal. */
+const refusedMs = 3000;
+
+/** Since when each question that is late has been waiting. */
+const late = signal<ReadonlyMap<unknown, number>>(new Map());
+
+/** Since when the cluster does not answer, in milliseconds since 1970. */
+export const outage = computed(() => (late.value.size === 0 ? undefined : Math.min(...late.value.values())));
+
+function setLate(poll: unknown, since: number | undefined): void {
+  if (late.peek().has(poll) !== (since !== undefined)) {
+    const others = [...late.peek()].filter(([other]) => other !== poll);
+    late.value = new Map(since === undefined ? others : [...others, [poll, since]]);
+  }
+}
+
+const wakes = new EventTarget();
+let refreshes = 0;
+
+/** refresh has all that is shown ask at once, as after a change. */
+export function refresh(): void {
+  refreshes++;
+  wakes.dispatchEvent(new Event("wake"));
+}
+document.addEventListener("visibilitychange", refresh);
+effect(() => (ended.value ? undefined : refresh()));
+
+function pause(ms: number, end: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const done = () => {
+      clearTimeout(timer);
+      wakes.removeEventListener("wake", done);
+      end.removeEventListener("abort", done);
+      resolve();
+    };
+    const timer = Number.isFinite(ms) ? setTimeout(done, ms) : undefined;
+    wakes.addEventListener("wake", done);
+    end.addEventListener("abort", done);
+  });
+}
+
+type Load<T> = (signal: AbortSignal, last: T | undefined) => Promise<T>;
+
+async function poll<T>(load: Load<T>, everyMs: (value: T) => number, tell: (polled: Polled<T>) => void, end: AbortSignal): Promise<void> {
+  let last: Polled<T> = {};
+  while (!end.aborted) {
+    if (document.hidden || ended.peek()) {
+      setLate(end, undefined);
+      await pause(Number.POSITIVE_INFINITY, end);
+      continue;
+    }
+    const [since, asked] = [Date.now(), refreshes];
+    const timer = setTimeout(() => setLate(end, since), lateMs);
+    let next = last;
+    let pauseMs = refusedMs;
+    try {
+      const value = await load(end, last.value);
+      next = value === last.value && last.error === undefined ? last : { value };
+      pauseMs = everyMs(value);
+      setLate(end, undefined);
+    } catch (error) {
+      setLate(end, error instanceof UnavailableError ? since : undefined);
+      if (error instanceof UnavailableError) {
+        pauseMs = 500;
+      } else if (!ended.peek()) {
+        next = { value: last.value, error: error instanceof Error ? error : new Error(String(error)) };
+      }
+    }
+    clearTimeout(timer);
+    if (next !== last && !end.aborted) {
+      tell(next);
+    }
+    last = next;
+    if (asked === refreshes && !end.aborted) {
+      await pause(pauseMs, end);
+    }
+  }
+  setLate(end, undefined);
+}
+
+/**
+ * usePoll asks now and again, anew when one of the inputs changes. `load` is given its last answer for these inputs: it can ask only
+ * for what has changed, add to a history, or return that answer to say that nothing is new.
+ */
+export function usePoll<T>(load: Load<T>, inputs: readonly unknown[], { everyMs = 1000, keep = false }: PollOptions<T> = {}): Polled<T> {
+  const [answer, setAnswer] = useState<{ polled: Polled<T>; inputs: readonly unknown[] }>();
+  const newest = useRef(load);
+  newest.current = load;
+  useEffect(() => {
+    const end = new AbortController();
+    const every = typeof everyMs === "number" ? () => everyMs : everyMs;
+    void poll(
+      (...args) => newest.current(...args),
+      every,
+      (polled) => setAnswer({ polled, inputs }),
+      end.signal,
+    );
+    return () => end.abort();
+  }, inputs);
+  return answer !== undefined && (keep || answer.inputs.every((input, i) => Object.is(input, inputs[i]))) ? answer.polled : {};
+}

@@ -1,0 +1,190 @@
+// Who is signed in. A key stays in this module's memory; the tab's storage has only a token, of at most 15 minutes.
+import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
+import { batch, signal } from "@preact/signals";
+import { connect } from "#sdk/connect.js";
+import { FlotillaError, UnavailableError } from "#sdk/errors.js";
+import { AdminService } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
+import { AuthService } from "#sdk/gen/flotilla/v1/auth_pb.js";
+import { type Permission, permissionOf } from "#sdk/permission.js";
+import { newTransport } from "#transport";
+
+/** Whom the port serves that the page came from. */
+export const audience = document.documentElement.dataset["for"] === "operators" ? "operators" : "tenants";
+
+export interface Identity {
+  /** The tenant's name, or the operator's. */
+  readonly name: string;
+  /** What a tenant's credential allows. */
+  readonly permissions: readonly Permission[];
+}
+
+export const identity = signal<Identity | undefined>(undefined);
+/** The credential is not let in any more. The page stays as it is, with all that was typed, until there is another one. */
+export const ended = signal(false);
+/** A token of the tab or of a link is being tried; or why that failed. */
+export const resuming = signal<boolean | string>(false);
+
+const storedAs = "flotilla.token";
+/** A stored token is replaced while it has ten of its fifteen minutes left. */
+const renewMs = 5 * 60_000;
+/** Long enough for a value of megabytes on a slow line. An outage is told much earlier: see poll.ts. */
+const timeoutMs = 20_000;
+
+const base = new URL("..", location.href).href.replace(/\/$/, "");
+let credential = "";
+let renewal: ReturnType<typeof setInterval> | undefined;
+
+const authorize: Interceptor = (next) => async (request) => {
+  const used = credential;
+  if (used === "") {
+    // Sent again and again, an ended credential would count as attempts to guess one.
+    throw FlotillaError.of("sign in again", { reason: "UNAUTHENTICATED", final: true });
+  }
+  request.header.set("Authorization", `Bearer ${used}`);
+  try {
+    return await next(request);
+  } catch (error) {
+    if (error instanceof ConnectError && error.code === Code.Unauthenticated && used === credential) {
+      forget();
+      ended.value = true;
+    }
+    throw error;
+  }
+};
+
+/** All calls go through it, and are tried again where that is safe: `api.unary(Service.method.name, request, { signal })`. */
+export const api = connect({ transport: newTransport(base, [authorize]), timeoutMs });
+
+/** signIn tries what somebody has typed or pasted, and throws an error that says why it does not do. */
+export async function signIn(typed: string): Promise<void> {
+  const text = credentialIn(typed);
+  const found = await identify(text);
+  const before = identity.value;
+  if (ended.value && before !== undefined && audience === "tenants" && found.name !== before.name) {
+    throw new Error(`This key is of the tenant ${found.name}, and the page shows ${before.name}. Sign out to change tenants.`);
+  }
+  forget();
+  credential = text;
+  if (isToken(text)) {
+    store(text);
+  } else {
+    renewal = setInterval(renew, renewMs);
+    void renew();
+  }
+  batch(() => {
+    identity.value = found;
+    ended.value = false;
+    resuming.value = false;
+  });
+}
+
+/** resume signs in by the token of a link, or by the one that the tab has kept over a reload. */
+export async function resume(linked: string | undefined): Promise<void> {
+  const token = linked ?? stored();
+  if (token === undefined) {
+    return;
+  }
+  resuming.value = true;
+  try {
+    await signIn(token);
+  } catch (error) {
+    resuming.value = error instanceof Error ? error.message : String(error);
+  }
+}
+
+/** signOut loads the page anew, so that nothing of the tenant stays in memory. */
+export function signOut(): void {
+  forget();
+  history.replaceState(null, "", location.pathname);
+  location.reload();
+}
+
+function forget(): void {
+  credential = "";
+  clearInterval(renewal);
+  store(undefined);
+}
+
+/** credentialIn finds the credential in what people paste: a line of auth.header, of `export`, or of JSON. */
+function credentialIn(typed: string): string {
+  const [text] = typed.match(/\bfl[ko]_[\w-]+|\bey[\w-]+\.[\w-]+\.[\w-]+/) ?? [];
+  if (text === undefined) {
+    throw new Error(audience === "tenants" ? "An API key begins with flk_." : "An operator's token begins with flo_.");
+  }
+  if (audience === "tenants" && text.startsWith("flo_")) {
+    throw new Error("This is an operator's token. Operators have their console at /console of the operators' port.");
+  }
+  if (audience === "operators" && text.startsWith("flk_")) {
+    throw new Error("This is a tenant's API key. Tenants have their console at /console of the API's port.");
+  }
+  return text;
+}
+
+function isToken(text: string): boolean {
+  return text.startsWith("ey");
+}
+
+async function identify(text: string): Promise<Identity> {
+  const trial = connect({ url: base, apiKey: text, timeoutMs: 5000 });
+  try {
+    if (audience === "operators") {
+      await trial.unary(AdminService.method.listTenants, { pageSize: 1 });
+      return { name: isToken(text) ? claimsOf(text).sub : (text.split("_")[1] ?? ""), permissions: [] };
+    }
+    const { tenant, permissions } = await trial.unary(AuthService.method.whoAmI, {});
+    return { name: tenant, permissions: permissions.map(permissionOf) };
+  } catch (error) {
+    if (error instanceof UnavailableError) {
+      throw new Error("The cluster does not answer. Try again in a moment.");
+    }
+    if (error instanceof FlotillaError && error.reason === "UNAUTHENTICATED") {
+      if (text === stored()) {
+        store(undefined);
+      }
+      throw new Error(
+        isToken(text) ? "The token has ended. Sign in again." : "This is not let in: it is mistyped, has expired or was revoked.",
+      );
+    }
+    throw error;
+  } finally {
+    trial.close();
+  }
+}
+
+async function renew(): Promise<void> {
+  const used = credential;
+  try {
+    const { token } = await (audience === "operators"
+      ? api.unary(AdminService.method.exchangeToken, {})
+      : api.unary(AuthService.method.exchangeToken, {}));
+    if (used === credential) {
+      store(token);
+    }
+  } catch {
+    // The key in memory goes on working. Only a reload would ask for it again.
+  }
+}
+
+function stored(): string | undefined {
+  try {
+    return sessionStorage.getItem(storedAs) ?? undefined;
+  } catch {
+    return undefined; // the browser allows no storage
+  }
+}
+
+/** store keeps a token for the tab. One of a tenant's own issuer is left out if it lasts for longer than 15 minutes. */
+function store(token: string | undefined): void {
+  try {
+    sessionStorage.removeItem(storedAs);
+    if (token !== undefined && claimsOf(token).exp - claimsOf(token).iat <= 15 * 60) {
+      sessionStorage.setItem(storedAs, token);
+    }
+  } catch {
+    // The browser allows no storage.
+  }
+}
+
+function claimsOf(token: string): { sub: string; iat: number; exp: number } {
+  return JSON.parse(atob((token.split(".")[1] ?? "").replaceAll("-", "+").replaceAll("_", "/")));
+}

@@ -1,0 +1,128 @@
+// Nothing is changed but through `ask`: it says what will happen, shows the same as a command, and waits for a yes.
+import { signal, useSignal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { useEffect } from "preact/hooks";
+import { FlotillaError } from "#sdk/errors.js";
+import { refresh } from "../poll.js";
+import { api } from "../session.js";
+import { spell } from "../text.js";
+import { Command } from "./command.js";
+import { Dialog } from "./dialog.js";
+import { Notice } from "./page.js";
+import { Name } from "./values.js";
+
+/** An Act is fixed at the click: it goes by what the person saw then, whatever the page shows meanwhile. */
+export interface Act {
+  /** The question, such as "Pause nightly?". */
+  readonly title: ComponentChildren;
+  /** What will happen. */
+  readonly body: ComponentChildren;
+  /** What the button says. */
+  readonly verb: string;
+  /** The same for a shell. */
+  readonly command: string;
+  /** The name that has to be typed, of what cannot be taken back. */
+  readonly confirm?: string;
+  /** Does it, and says what was done. The id is the same when somebody tries again, so that it takes effect once. */
+  readonly run: (requestId: string) => Promise<ComponentChildren>;
+}
+
+const asked = signal<{ act: Act; requestId: string } | undefined>(undefined);
+const done = signal<{ said: ComponentChildren } | undefined>(undefined);
+
+export function ask(act: Act): void {
+  asked.value = { act, requestId: api.requestId() };
+}
+
+/** Acts draws the question that is open, and what was done last. */
+export function Acts() {
+  useEffect(() => {
+    const timer = setTimeout(() => {
+      done.value = undefined;
+    }, 8000);
+    return () => clearTimeout(timer);
+  }, [done.value]);
+  return (
+    <>
+      {asked.value && <Question key={asked.value.requestId} {...asked.value} />}
+      <div class="done" role="status">
+        {done.value && <Notice tone="good">{done.value.said}</Notice>}
+      </div>
+    </>
+  );
+}
+
+function Question({ act, requestId }: { act: Act; requestId: string }) {
+  const typed = useSignal("");
+  const busy = useSignal(false);
+  const failure = useSignal<string | undefined>(undefined);
+  const close = () => {
+    if (asked.value?.requestId === requestId) {
+      asked.value = undefined;
+    }
+  };
+  const confirmed = act.confirm === undefined || typed.value.trim() === spell(act.confirm).trim();
+  const submit = async (event: Event) => {
+    event.preventDefault();
+    if (busy.value || !confirmed) {
+      return;
+    }
+    busy.value = true;
+    failure.value = undefined;
+    try {
+      const said = await act.run(requestId);
+      done.value = said ? { said } : undefined;
+      close();
+    } catch (error) {
+      failure.value = whyNot(error);
+      asked.value ??= { act: { ...act, body: <Notice tone="bad">{failure.value}</Notice> }, requestId }; // it was closed meanwhile
+    }
+    busy.value = false;
+    refresh();
+  };
+  return (
+    <Dialog title={act.title} onClose={close}>
+      <form class="stack" onSubmit={submit}>
+        <div class="stack">{act.body}</div>
+        {act.confirm !== undefined && (
+          <label class="field">
+            <span>
+              Type{" "}
+              <strong>
+                <Name of={act.confirm} max={2000} />
+              </strong>{" "}
+              to go on
+            </span>
+            <input
+              autocomplete="off"
+              autocapitalize="off"
+              spellcheck={false}
+              dir="auto"
+              onInput={(event) => (typed.value = event.currentTarget.value)}
+            />
+          </label>
+        )}
+        <Command text={act.command} />
+        {failure.value !== undefined && <Notice tone="bad">{failure.value}</Notice>}
+        <div class="row end">
+          <button type="button" onClick={close}>
+            {busy.value ? "Close" : "Cancel"}
+          </button>
+          <button type="submit" class={act.confirm === undefined ? "primary" : "danger"} disabled={!confirmed} aria-busy={busy.value}>
+            {act.verb}
+          </button>
+        </div>
+      </form>
+    </Dialog>
+  );
+}
+
+function whyNot(error: unknown): string {
+  if (error instanceof FlotillaError && error.outcomeUnknown) {
+    return "No answer came, so it may have been done. It is safe to try again here: it takes effect once.";
+  }
+  if (error instanceof FlotillaError && error.reason === "UNAUTHENTICATED") {
+    return "Your sign-in had ended. Try again now.";
+  }
+  return error instanceof Error ? error.message : String(error);
+}

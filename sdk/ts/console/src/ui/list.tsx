@@ -1,0 +1,146 @@
+// Lists hold one page, which is all that is asked for. Where it begins and what it is narrowed to stand in the address.
+import type { ComponentChildren } from "preact";
+import { useEffect, useId, useRef } from "preact/hooks";
+import { decode } from "#sdk/bytes.js";
+import type { ActionName } from "#sdk/permission.js";
+import { prefixesOf } from "../access.js";
+import { type Polled, usePoll } from "../poll.js";
+import { go, here, param } from "../route.js";
+import { spell, unspell } from "../text.js";
+import { Icon } from "./icon.js";
+
+export const pageSize = 50;
+
+export interface Column<T> {
+  readonly title: string;
+  readonly cell: (row: T) => ComponentChildren;
+  /** Numbers stand at the right. */
+  readonly number?: boolean;
+  /** It is left out at a phone's width. */
+  readonly minor?: boolean;
+}
+
+interface TableProps<T> {
+  /** What screen readers call it. */
+  readonly label: string;
+  readonly rows: readonly T[];
+  readonly keyOf: (row: T) => string;
+  readonly columns: readonly Column<T>[];
+}
+
+export function Table<T>({ label, rows, keyOf, columns }: TableProps<T>) {
+  const classOf = ({ number, minor }: Column<T>) => [number && "number", minor && "minor"].filter(Boolean).join(" ") || undefined;
+  return (
+    <section class="scrolls" aria-label={label} tabIndex={0}>
+      <table aria-label={label}>
+        <thead>
+          <tr>
+            {columns.map((column) => (
+              <th key={column.title} scope="col" class={classOf(column)}>
+                {column.title}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((row) => (
+            <tr key={keyOf(row)}>
+              {columns.map((column) => (
+                <td key={column.title} class={classOf(column)}>
+                  {column.cell(row)}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </section>
+  );
+}
+
+/** shownPrefix is what the names of a list begin with, spelled: what was typed, else the widest that the credential may see. */
+export function shownPrefix(actions: readonly ActionName[]): string {
+  return param("prefix") || spell(prefixesOf(...actions)[0] ?? "");
+}
+
+/** Filter narrows a list to names that begin with something. It proposes the prefixes to which the credential is limited. */
+export function Filter({ label, actions }: { label: string; actions: readonly ActionName[] }) {
+  const id = useId();
+  const input = useRef<HTMLInputElement>(null);
+  const typing = useRef<ReturnType<typeof setTimeout>>(undefined);
+  const prefix = shownPrefix(actions);
+  useEffect(() => () => clearTimeout(typing.current), []);
+  useEffect(() => {
+    if (input.current !== null && input.current !== document.activeElement) {
+      input.current.value = prefix;
+    }
+  }, [prefix]);
+  const typed = () => {
+    clearTimeout(typing.current);
+    typing.current = setTimeout(() => go(here({ prefix: input.current?.value, after: undefined }), true), 150);
+  };
+  return (
+    <span class="filter">
+      <Icon name="search" />
+      <input
+        ref={input}
+        type="search"
+        aria-label={label}
+        placeholder={`${label}…`}
+        list={id}
+        onInput={typed}
+        dir="auto"
+        spellcheck={false}
+        autocapitalize="off"
+      />
+      <datalist id={id}>
+        {prefixesOf(...actions).map((allowed) => allowed.length > 0 && <option key={spell(allowed)} value={spell(allowed)} />)}
+      </datalist>
+    </span>
+  );
+}
+
+/** What a list's request says besides its namespace. */
+export interface Window {
+  readonly prefix: string;
+  readonly after: string;
+  readonly limit: number;
+}
+
+/** useListing asks for the page of a list that the address names. One of the actions allows to see it. */
+export function useListing<T>(
+  actions: readonly ActionName[],
+  load: (window: Window, signal: AbortSignal, last: T | undefined) => Promise<T>,
+  everyMs = 1000,
+): Polled<T> {
+  const window = { prefix: decode(unspell(shownPrefix(actions))), after: param("after"), limit: pageSize };
+  return usePoll<T>((signal, last) => load(window, signal, last), [window.prefix, window.after], { everyMs, keep: true });
+}
+
+/** Pager leads to the page that begins after `next`, if there is one, and back. `name` is the parameter of the address that it sets. */
+export function Pager({ next, name = "after" }: { next: string | undefined; name?: string }) {
+  const after = param(name);
+  // The API lists forward only, so the way back is remembered. From a link it leads to the first page.
+  const before = useRef(new Map<string, string>());
+  if (after === "" && next === undefined) {
+    return null;
+  }
+  const forward = () => {
+    if (next !== undefined && next !== after) {
+      before.current.set(next, after);
+      go(here({ [name]: next }));
+    }
+  };
+  return (
+    <div class="pager">
+      <button type="button" aria-disabled={after === ""} onClick={() => after !== "" && go(here({ [name]: before.current.get(after) }))}>
+        <Icon name="previous" />
+        {after === "" || before.current.has(after) ? "Previous" : "First"}
+      </button>
+      <button type="button" aria-disabled={next === undefined} onClick={forward}>
+        Next
+        <Icon name="next" />
+      </button>
+    </div>
+  );
+}

@@ -1,0 +1,78 @@
+import "./value.css";
+import { useSignal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { useMemo } from "preact/hooks";
+import { encode } from "#sdk/bytes.js";
+import { size } from "../format.js";
+import { hexOf, indented, jsonTokens, textOf } from "../text.js";
+import { Icon } from "./icon.js";
+import { Choice } from "./values.js";
+
+type Form = "JSON" | "Text" | "Bytes";
+
+/** How many letters are drawn at first, and with each click for more: a browser takes seconds to lay out megabytes. */
+const lettersAtOnce = 32_768;
+
+/** Value shows users' bytes as JSON, text or bytes: at first in the most readable form that they have. `name` is that of the download. */
+export function Value({ of, name }: { of: Uint8Array; name: string }) {
+  const chosen = useSignal<Form | undefined>(undefined);
+  const letters = useSignal(lettersAtOnce);
+  const text = useMemo(() => textOf(of), [of]);
+  const json = useMemo(() => (text === undefined ? undefined : indented(text)), [text]);
+  const forms: Form[] = json !== undefined ? ["JSON", "Text", "Bytes"] : text !== undefined ? ["Text", "Bytes"] : ["Bytes"];
+  const form = forms.find((one) => one === chosen.value) ?? forms[0] ?? "Bytes";
+  const { drawn, more } = useMemo(() => {
+    if (form === "Bytes") {
+      return { drawn: hexOf(of.subarray(0, letters.value / 8)), more: of.length > letters.value / 8 };
+    }
+    const all = (form === "JSON" ? json : text) ?? "";
+    const part = all.slice(0, letters.value);
+    return { drawn: form === "JSON" ? coloured(part) : part, more: all.length > part.length };
+  }, [of, form, letters.value]);
+  return (
+    <div class="value">
+      <div class="row">
+        <Choice label="Show the value as" of={forms} value={form} onChange={(one) => (chosen.value = one)} />
+        <span class="quiet small grow">{size(of.length)}</span>
+        <button type="button" class="bare" onClick={() => download(of, name)}>
+          <Icon name="download" />
+          Download
+        </button>
+      </div>
+      <pre class="code" data-form={form} tabIndex={0}>
+        {of.length === 0 ? <span class="quiet">(empty)</span> : drawn}
+      </pre>
+      {more && (
+        <p class="row quiet small">
+          This is the beginning.
+          <button type="button" onClick={() => (letters.value += lettersAtOnce)}>
+            Show more
+          </button>
+        </p>
+      )}
+    </div>
+  );
+}
+
+/** coloured gives each string a direction of its own, so that one in Hebrew does not turn its line around. */
+function coloured(json: string): ComponentChildren {
+  const parts: ComponentChildren[] = [];
+  let at = 0;
+  for (const { 0: token, index } of json.matchAll(jsonTokens)) {
+    if (!/^[{}[\],:]/.test(token)) {
+      const end = index + token.length;
+      const kind = !token.startsWith('"') ? "literal" : json[end] === ":" ? "field" : "string";
+      parts.push(json.slice(at, index), <bdi class={`json-${kind}`}>{token}</bdi>);
+      at = end;
+    }
+  }
+  return [...parts, json.slice(at)];
+}
+
+function download(bytes: Uint8Array, name: string): void {
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(new Blob([encode(bytes)], { type: "application/octet-stream" }));
+  link.download = name;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
+}

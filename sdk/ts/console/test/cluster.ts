@@ -1,0 +1,143 @@
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { type Client, createClient } from "@flotilla/client";
+
+const program = process.env["FLOTILLA_PROGRAM"] ?? "flotilla";
+const ports = ["api", "ops", "etcd", "peer", "raft"] as const;
+
+export interface ClusterOptions {
+  /** Default: 1. They are n1, n2, ... in the zones a, b, c. */
+  readonly nodes?: number;
+  /** More flags of `flotilla serve`, for each node. */
+  readonly flags?: readonly string[];
+}
+
+/** A Node is a process that can be killed, and started again on the same ports. */
+class Node {
+  readonly addresses: Record<(typeof ports)[number], string>;
+  readonly #args: readonly string[];
+  #process: ChildProcess | undefined;
+
+  constructor(addresses: Node["addresses"], args: readonly string[]) {
+    this.addresses = addresses;
+    this.#args = [...args, ...ports.flatMap((port) => [`--listen-${port}`, addresses[port]])];
+  }
+
+  get pid(): number | undefined {
+    return this.#process?.pid;
+  }
+
+  async start(): Promise<void> {
+    const child = spawn(program, this.#args, { stdio: ["ignore", "pipe", "pipe"] });
+    const end = () => child.kill("SIGKILL");
+    process.once("exit", end);
+    child.once("exit", () => process.off("exit", end));
+    this.#process = child;
+    let printed = "";
+    await new Promise<void>((resolve, reject) => {
+      const hear = (chunk: Buffer) => {
+        printed = (printed + chunk).slice(-10_000);
+        if (printed.includes("flotilla is ready")) {
+          resolve();
+        }
+      };
+      child.stdout.on("data", hear);
+      child.stderr.on("data", hear);
+      child.once("error", reject).once("exit", () => reject(new Error(`the node has ended:\n${printed}`)));
+    });
+  }
+
+  async kill(): Promise<void> {
+    const child = this.#process;
+    this.#process = undefined;
+    if (child?.kill("SIGKILL")) {
+      await once(child, "exit");
+    }
+  }
+}
+
+/** A Cluster is real nodes with the tenant `acme`. Its URLs are those of the first. */
+export class Cluster {
+  readonly nodes: Node[] = [];
+  apiKey = "";
+  operatorKey = "";
+  client!: Client;
+  #dir = "";
+
+  static async start({ nodes = 1, flags = [] }: ClusterOptions = {}): Promise<Cluster> {
+    const cluster = new Cluster();
+    cluster.#dir = await mkdtemp(join(tmpdir(), "flotilla-console-"));
+    for (let i = 0; i < nodes; i++) {
+      const name = `n${i + 1}`;
+      const how = i === 0 ? ["--bootstrap", "--tenant", "acme"] : ["--join", cluster.node(0).addresses.peer];
+      const args = ["serve", "--node-name", name, "--zone", "abc"[i % 3] ?? "", "--data-dir", join(cluster.#dir, name), ...how, ...flags];
+      cluster.nodes.push(new Node(await freeAddresses(), args));
+      await cluster.node(i).start();
+    }
+    cluster.apiKey = JSON.parse(await readFile(join(cluster.#dir, "n1/tenant-acme.json"), "utf8")).api_key;
+    cluster.operatorKey = (await readFile(join(cluster.#dir, "n1/operator.token"), "utf8")).trim();
+    cluster.client = createClient({ url: cluster.apiUrl, apiKey: cluster.apiKey, timeoutMs: 60_000 });
+    return cluster;
+  }
+
+  node(i: number): Node {
+    const node = this.nodes[i];
+    if (node === undefined) {
+      throw new RangeError(`there is no node ${i}`);
+    }
+    return node;
+  }
+
+  get apiUrl(): string {
+    return `http://${this.node(0).addresses.api}`;
+  }
+
+  get opsUrl(): string {
+    return `http://${this.node(0).addresses.ops}`;
+  }
+
+  /** shell runs a line in bash, in which `flotilla` talks to this cluster, and returns what it has printed. */
+  async shell(line: string): Promise<string> {
+    const env = {
+      PATH: process.env["PATH"],
+      HOME: this.#dir,
+      PROGRAM: program,
+      FLOTILLA_API_URL: this.apiUrl,
+      FLOTILLA_API_KEY: this.apiKey,
+      FLOTILLA_OPS_URL: this.opsUrl,
+      FLOTILLA_OPERATOR_TOKEN_FILE: join(this.#dir, "n1/operator.token"),
+    };
+    const script = `flotilla() { command "$PROGRAM" "$@"; }\n${line}`;
+    return (await promisify(execFile)("bash", ["-c", script], { env, cwd: this.#dir })).stdout;
+  }
+
+  async stop(): Promise<void> {
+    this.client.close();
+    await Promise.all(this.nodes.map((node) => node.kill()));
+    await rm(this.#dir, { recursive: true, force: true });
+  }
+}
+
+/** Ports that this process has given out, and on which a node may not listen yet. */
+const given = new Set<number>();
+
+/** freeAddresses are below those that the system gives to connections, so that they stay free while a node is down. */
+async function freeAddresses(): Promise<Node["addresses"]> {
+  const found: string[] = [];
+  while (found.length < ports.length) {
+    const port = 10_240 + Math.floor(Math.random() * 22_000);
+    const server = createServer();
+    const free = await new Promise((resolve) => server.once("error", () => resolve(false)).listen(port, "127.0.0.1", () => resolve(true)));
+    await new Promise((resolve) => server.close(resolve));
+    if (free && !given.has(port)) {
+      given.add(port);
+      found.push(`127.0.0.1:${port}`);
+    }
+  }
+  return Object.fromEntries(ports.map((port, i) => [port, found[i]])) as Node["addresses"];
+}

@@ -1,0 +1,154 @@
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import type { Page } from "playwright-core";
+import { cluster, firstView, inspect, open, overOutage, reach, setUp, slow } from "./rig.js";
+
+setUp({}, async () => {
+  const { kv } = cluster.client;
+  await Promise.all(
+    ["flags/dark-mode", "flags/new-checkout", "orders/eu/1001", "orders/eu/1002", "orders/us/2001", "motd"].map((key) => kv.put(key, "on")),
+  );
+  await kv.put("settings/checkout", '{"currency":"EUR","retries":3,"id":12345678901234567890,"methods":["card","invoice"]}');
+  await kv.put("settings/checkout", '{"currency":"EUR","retries":5,"id":12345678901234567890,"methods":["card","invoice"]}');
+  await kv.put("settings/checkout", '{"currency":"USD","retries":5,"id":12345678901234567890,"methods":["card","invoice","wallet"]}');
+});
+
+const item = (page: Page, name: string | RegExp) => page.getByRole("treeitem", { name });
+
+it("leads by keyboard to a value, and to what has changed in it", async (t) => {
+  const page = await open(t, "#/keys");
+  await reach(page, page.getByRole("tree"));
+  await page.keyboard.press("End");
+  await page.keyboard.press("ArrowRight");
+  await item(page, /^checkout/).waitFor();
+  await page.keyboard.press("ArrowDown");
+  await page.keyboard.press("Enter");
+  await page.locator("pre", { hasText: '"id": 12345678901234567890' }).waitFor();
+  await page.locator("ins", { hasText: '"USD"' }).waitFor();
+  await inspect(page, "keys");
+  assert.match(await cluster.shell(await page.locator(".command code").innerText()), /"wallet"/);
+
+  await page
+    .getByRole("option", { name: /^version 1,/ })
+    .first()
+    .waitFor({ state: "attached" });
+  await reach(page, page.getByLabel("From"));
+  await page.keyboard.press("ArrowDown");
+  await page.locator("del", { hasText: '"retries": 3' }).waitFor();
+  await page.reload();
+  await page.locator("del", { hasText: '"retries": 3' }).waitFor();
+  await page.getByRole("button", { name: "Bytes" }).click();
+  await page.getByText("00000000  7b 22 63 75").waitFor();
+});
+
+it("shows keys come, change and go, also over an outage", async (t) => {
+  const { kv } = cluster.client;
+  await kv.put("live/a", "one");
+  const page = await open(t, "#/keys?key=live/a");
+  await page.locator("pre", { hasText: "one" }).waitFor();
+  await kv.put("live/b", "");
+  await item(page, /^b changed/).waitFor();
+  await overOutage(page, async () => {
+    await page.locator("pre", { hasText: "one" }).waitFor();
+    await inspect(page, "outage");
+  });
+  await kv.put("live/a", "two");
+  await page.locator("ins", { hasText: "two" }).waitFor();
+  await kv.delete("live/a");
+  await page.getByText("This key has been deleted").waitFor();
+  await item(page, /^a /).waitFor({ state: "detached" });
+});
+
+it("names the lease of a key, and the lock that goes with it", async (t) => {
+  const { kv, locks, leases } = cluster.client;
+  const lease = await leases.hold(600_000);
+  await kv.put("workers/7", "busy", { lease: lease.id });
+  await locks.acquire("reports", { lease });
+  const page = await open(t, "#/keys?key=workers/7");
+  await page.getByText(`It goes with the lease ${lease.id}, which ends in`).waitFor();
+  assert.equal(await page.getByRole("link", { name: "reports" }).getAttribute("href"), "#/locks?name=reports");
+});
+
+it("says where history ends", async (t) => {
+  await cluster.client.tenant.createNamespaces(["compacted"]);
+  const { kv } = cluster.client.namespace("compacted");
+  for (const value of ["1", "2", "3", "4"]) {
+    const { revision } = await kv.put("k", value);
+    if (value === "3") {
+      await kv.compact(revision);
+    }
+  }
+  const page = await open(t, "#/keys?ns=compacted&key=k");
+  await page.getByText("Versions before 3 have been compacted.").waitFor();
+  await page.locator("del", { hasText: "3" }).waitFor();
+  await page.evaluate('location.hash += "&from=2"');
+  await page.getByText("History does not go back that far.").waitFor();
+});
+
+it("keeps markup, bytes, megabytes and text from right to left as they are", async (t) => {
+  const { kv } = cluster.client;
+  const markup = `<img src=x onerror="document.title='run'">&amp;`;
+  const binary = Uint8Array.of(...Buffer.from("odd/"), 0xff, 0, 0x27);
+  const large = JSON.stringify({ text: "a\\".repeat(450_000), end: 1 });
+  await kv.put(`odd/${markup}`, markup);
+  await kv.put(binary, Uint8Array.of(0, 1, 0xfe));
+  await kv.put("odd/שלום \u202etxt.exe", "مرحبا بالعالم\nhello");
+  await kv.put("odd/saved", Buffer.from("\ufeffgrüß\r\n", "utf16le"));
+  await kv.put(`odd/${"long".repeat(1000)}`, large);
+  await kv.put(`odd/${"long".repeat(1000)}`, large.replace('"end":1', '"end":2'));
+  const page = await open(t, "#/keys?prefix=odd/");
+
+  await item(page, markup).click();
+  await page.locator("pre", { hasText: markup }).waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+  assert.ok((await cluster.shell(await page.locator(".command code").innerText())).includes(markup));
+
+  await item(page, "\\xff\\x00'").click();
+  await page.reload();
+  await page.getByText("00 01 fe").waitFor();
+  const saved = page.waitForEvent("download");
+  await page.getByRole("button", { name: "Download" }).click();
+  assert.deepEqual([...Buffer.concat(await (await (await saved).createReadStream()).toArray())], [0, 1, 0xfe]);
+
+  await item(page, "saved").click();
+  await page.locator("pre", { hasText: "grüß" }).waitFor();
+  await item(page, "שלום \\xe2\\x80\\xaetxt.exe").click();
+  await page.locator("pre", { hasText: "مرحبا بالعالم" }).waitFor();
+
+  await item(page, "longlong").click();
+  await page.locator("ins", { hasText: '"end": 2' }).waitFor();
+  await page.getByText("This is the beginning.").waitFor();
+  await inspect(page, "keys-odd");
+});
+
+async function fill(namespace: string, folders: number, each: number): Promise<void> {
+  await cluster.client.tenant.createNamespaces([namespace]);
+  const { kv } = cluster.client.namespace(namespace);
+  const padded = (n: number) => String(n).padStart(5, "0");
+  for (let folder = 0; folder < folders; folder++) {
+    await Promise.all(Array.from({ length: each }, (_, key) => kv.put(`f${padded(folder)}/k${padded(key)}`, "v")));
+  }
+}
+
+it("turns the pages of folders, and narrows to a prefix", async (t) => {
+  await fill("paged", 55, 60);
+  const page = await open(t, "#/keys?ns=paged");
+  await item(page, "Next 50").click();
+  await item(page, "f00054/").click();
+  await item(page, "Next 50").click();
+  await item(page, "k00059").waitFor();
+  assert.equal(await page.getByRole("treeitem").count(), 1 + 5 + 1 + 10);
+  await item(page, "Previous 50").first().click();
+  await item(page, "f00000/").waitFor();
+  await page.getByLabel("Keys that begin with").fill("f00007/k0003");
+  await item(page, "k00039").waitFor();
+  assert.equal(await page.getByRole("treeitem").count(), 10);
+});
+
+it("shows 100,000 keys within a second", slow, async (t) => {
+  await fill("large", 100, 1000);
+  const page = await open(t, "#/keys?ns=large&key=f00003/k00007");
+  const ms = await firstView(page, item(page, "k00007"));
+  t.diagnostic(`first view of 100,000 keys: ${ms} ms`);
+  assert.ok(ms <= 1000, `${ms} ms`);
+});
