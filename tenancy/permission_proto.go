@@ -125,3 +125,17 @@ func (ps Permissions) Within(others Permissions) bool {
 	}
 	return true
 }
+
+// Limited is what the permissions allow of some actions; none if they allow none of them.
+func (ps Permissions) Limited(actions Action) Permissions {
+	var limited Permissions
+	for _, p := range ps {
+		if p.Actions&inspected == inspected {
+			p.Actions |= ActionInspect
+		}
+		if p.Actions &= actions; p.Actions != 0 {
+			limited = append(limited, p)
+		}
+	}
+	return limited
+}

@@ -20,6 +20,11 @@ import (
 // Path is where the console is on both ports.
 const Path = "/console/"
 
+// Link is the address of the console of a port that signs in by a token. Browsers send what stands after the # to nobody.
+func Link(portURL, token string) string {
+	return strings.TrimRight(strings.TrimSpace(portURL), "/") + Path + "#token=" + token
+}
+
 // An Audience is whom a port serves.
 type Audience string
 

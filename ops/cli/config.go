@@ -326,6 +326,7 @@ func withPlainTitle(diff, name string) string {
 func newConfigRollbackCommand(env *Env) *cobra.Command {
 	publish := &flotilla.PublishOptions{}
 	var versions []uint64
+	var expect uint64
 	cmd := &cobra.Command{
 		Use: "rollback NAME [VERSION]", Short: "Publish an earlier version again", Args: args(cobra.RangeArgs(1, 2)),
 		Long:    "Publishes an earlier version again, as a new one, and prints its number. By default it is the one\nthat was served before the present one. If that comes of a rollback itself, it is the one before the version that it\nrepeats: a second rollback goes further back, and not to what the first one has replaced.",
@@ -336,6 +337,8 @@ func newConfigRollbackCommand(env *Env) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVarP(&publish.Comment, "comment", "m", "", "why, for those who read the history")
+	cmd.Flags().Uint64Var(&expect, "expect", 0, "only if this is the newest version")
+	config.OnCommandLine(cmd.Flags(), "expect")
 	cmd.Flags().Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "the version that is being rolled out, which this one replaces")
 	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		if len(versions) == 0 {
@@ -348,6 +351,9 @@ func newConfigRollbackCommand(env *Env) *cobra.Command {
 				return err
 			}
 			versions, publish.Expected = []uint64{former}, &info.Newest
+		}
+		if cmd.Flags().Changed("expect") {
+			publish.Expected = &expect
 		}
 		version, err := ns.Configs.Rollback(ctx, args[0], versions[0], publish)
 		if err == nil {

@@ -281,7 +281,7 @@ func devNodeSince(dataDir string) time.Time {
 // changesNothing are the verbs of commands that go on with another node, and do not say where they go.
 func changesNothing(verb string) bool {
 	return slices.Contains([]string{
-		"audit", "bundle", "compare", "diff", "dns", "explain", "export", "get", "history", "list", "next", "observe", "operations", "peek", "plan", "range",
+		"audit", "bundle", "compare", "console", "diff", "dns", "explain", "export", "get", "history", "list", "next", "observe", "operations", "peek", "plan", "range",
 		"resolve", "runs", "show", "simulate", "snapshot", "stats", "status", "token", "usage", "verify", "watch",
 	}, verb)
 }

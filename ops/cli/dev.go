@@ -215,8 +215,9 @@ func printDev(env *Env, info tenantInfo, dataDir, header string) error {
 	err := sayf(env.Out, `flotilla is ready
 
   API        %[8]s
+  console    %[1]s/console/
   etcd v3    %[7]s
-  operators  %[2]s   (/readyz /status /metrics /debug/pprof)
+  operators  %[2]s   (/console/ /readyz /status /metrics /debug/pprof)
   tenant     %[3]s, namespace %[4]s
   data       %[6]s
 

@@ -158,10 +158,11 @@ func runServe(ctx context.Context, env *Env, opts *serveOptions) error {
 func printServe(env *Env, n *node.Node, tenantFile string) error {
 	err := sayf(env.Out, `flotilla is ready
 
-  API        %s
-  etcd v3    %s
-  operators  %s
-  peers      %s
+  API        %[1]s
+  etcd v3    %[2]s
+  operators  %[3]s
+  peers      %[4]s
+  consoles   %[1]s/console/ for tenants, %[3]s/console/ for operators
 `, n.APIURL(), n.EtcdURL(), n.OpsURL(), n.PeerAddress())
 	if err == nil && tenantFile != "" {
 		err = sayf(env.Out, "  API key    in %s\n", tenantFile)

@@ -160,3 +160,28 @@ func (c *Client) Token(ctx context.Context, opts *TokenOptions) (token string, e
 	response, err := readAgain(ctx, c, req, c.auth.ExchangeToken)
 	return response.GetToken(), response.GetExpireTime().AsTime(), err
 }
+
+// An Identity is what a credential stands for.
+type Identity struct {
+	// Tenant is the tenant's name.
+	Tenant string
+	// Actor is who acts, as the audit log names it.
+	Actor string
+	// Permissions are what it allows; never none.
+	Permissions []*Permission
+	// Expire is when it ends; zero if it does not.
+	Expire time.Time
+}
+
+// WhoAmI tells whose credential the client has, and what it allows.
+func (c *Client) WhoAmI(ctx context.Context) (*Identity, error) {
+	response, err := readAgain(ctx, c, &flotillav1.WhoAmIRequest{}, c.auth.WhoAmI)
+	if err != nil {
+		return nil, err
+	}
+	me := &Identity{Tenant: response.GetTenant(), Actor: response.GetActor(), Permissions: response.GetPermissions()}
+	if response.GetExpireTime() != nil {
+		me.Expire = response.GetExpireTime().AsTime()
+	}
+	return me, nil
+}

@@ -110,6 +110,7 @@ func TestEveryActHasItsEntry(t *testing.T) {
 	_, err = as(a.key).locks.AcquireLock(t.Context(), &flotillav1.AcquireLockRequest{Name: "held", Lease: lease.GetId()})
 	require.NoError(t, err)
 	done := make(map[string]bool)
+	done["AdminService.ExchangeToken"] = true // it changes nothing, but no cache may keep its answer
 	for _, method := range ofClusters() {
 		done[method] = true
 	}

@@ -81,7 +81,7 @@ func walkAPI() map[string]walked {
 		"LeaseService.GetLease":    leased(&flotillav1.GetLeaseRequest{Id: 1}),
 		"LeaseService.ListLeases":  leased(&flotillav1.ListLeasesRequest{}),
 
-		"ElectionService.Observe": {request: always(&flotillav1.ObserveRequest{Name: walkPrefix + "e"}), needs: lock},
+		"ElectionService.Observe": {request: always(&flotillav1.ObserveRequest{Name: walkPrefix + "e"}), needs: lock, inspects: true},
 
 		"RegistryService.ObserveService": {
 			request: always(&flotillav1.ObserveServiceRequest{Service: walkPrefix + "s"}), needs: tenancy.ActionServiceResolve,

@@ -1,6 +1,8 @@
 package isolation
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -97,7 +99,9 @@ func callsApart() map[protoreflect.Name]walked {
 // walkedCall says who may do an operation of a procedure.
 func walkedCall(op *procedure.Op) walked {
 	request := op.Request().ProtoReflect()
+	inspects := slices.Contains(inspecting(), strings.TrimSuffix(string(request.Descriptor().Name()), "Request"))
 	if apart, ok := callsApart()[request.Descriptor().Name()]; ok {
+		apart.inspects = inspects
 		return apart
 	}
 	for name, value := range map[protoreflect.Name]any{"name": walkPrefix + "l", "prefix": walkPrefix, "lease": int64(1), "token": uint64(1)} {
@@ -105,7 +109,15 @@ func walkedCall(op *procedure.Op) walked {
 			request.Set(field, protoreflect.ValueOf(value))
 		}
 	}
-	return walked{request: always(request.Interface()), needs: lock}
+	return walked{request: always(request.Interface()), needs: lock, inspects: inspects}
+}
+
+// inspecting are all operations that the action `inspect` allows.
+func inspecting() []string {
+	return []string{
+		"GetLock", "ListLocks", "Leader", "GetQueue", "ListQueues", "PeekMessages", "GetMessage",
+		"GetSchedule", "ListSchedules", "ListRuns", "GetWorkGroup", "ListWorkGroups",
+	}
 }
 
 // operationOf is the operation that a procedure of the API is, nil if it is none.

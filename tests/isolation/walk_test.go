@@ -2,7 +2,6 @@ package isolation
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"testing"
 
@@ -23,6 +22,8 @@ type walked struct {
 	// whole says that it takes them for all keys of the namespace, and tenant that
 	// it does for all namespaces. Otherwise the keys begin with walkPrefix.
 	whole, tenant bool
+	// inspects says that the action `inspect` allows it too.
+	inspects bool
 	// anybody says why every credential will do that reaches the namespace.
 	anybody string
 	// nobody says why it is refused to all who are let in.
@@ -140,21 +141,16 @@ func (w *walker) permissions(t *testing.T, c caller, method protoreflect.MethodD
 			requireVerdict(t, denied, c, method, kinds[i]+" "+name, credential, row.request())
 		}
 	}
+	if row.anybody != "" {
+		return
+	}
 	for _, prefix := range []string{"", walkPrefix, "elsewhere/"} {
 		want := denied
-		if slices.Contains(inspecting(), string(method.Name())) && prefix != "elsewhere/" {
+		if row.inspects && prefix != "elsewhere/" {
 			want = served
 		}
 		for i, credential := range w.credentials(t, tenancy.Permissions{{Actions: tenancy.ActionInspect, Prefix: []byte(prefix)}}) {
 			requireVerdict(t, want, c, method, kinds[i]+" inspect on "+strconv.Quote(prefix), credential, row.request())
 		}
-	}
-}
-
-// inspecting are all procedures that the action `inspect` allows.
-func inspecting() []string {
-	return []string{
-		"GetLock", "ListLocks", "Leader", "Observe", "GetQueue", "ListQueues", "PeekMessages", "GetMessage",
-		"GetSchedule", "ListSchedules", "ListRuns", "GetWorkGroup", "ListWorkGroups",
 	}
 }

@@ -4,7 +4,7 @@ import type { CallOptions, Connection } from "./connection.js";
 import { AuthService } from "./gen/flotilla/v1/auth_pb.js";
 import { type Limits, TenantService, type Usage } from "./gen/flotilla/v1/tenant_pb.js";
 import { type IssuerInfo, type IssuerOptions, issuerInfo, issuerMessage } from "./issuer.js";
-import { type Permission, permissionMessage } from "./permission.js";
+import { type Permission, permissionMessage, permissionOf } from "./permission.js";
 import { durationOf } from "./time.js";
 
 export interface TokenOptions extends CallOptions {
@@ -136,6 +136,21 @@ export class Tenant {
     };
     const answer = await this.#connection.unary(AuthService.method.exchangeToken, request, options);
     return { token: answer.token, expires: answer.expireTime && timestampDate(answer.expireTime) };
+  }
+
+  /** Tells whose credential the client has, and what it allows. Every credential may ask. */
+  async whoAmI(options: CallOptions = {}): Promise<{
+    /** The tenant's name. */
+    tenant: string;
+    /** Who acts, as the audit log names it. */
+    actor: string;
+    /** What the credential allows; never none. */
+    permissions: Permission[];
+    /** When it ends, if it does. */
+    expires: Date | undefined;
+  }> {
+    const { tenant, actor, permissions, expireTime } = await this.#connection.unary(AuthService.method.whoAmI, {}, options);
+    return { tenant, actor, permissions: permissions.map(permissionOf), expires: expireTime && timestampDate(expireTime) };
   }
 
   /** Has tokens of an OpenID Connect issuer let in, or changes what they allow. */

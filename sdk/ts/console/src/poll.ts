@@ -19,6 +19,11 @@ export interface PollOptions<T> {
   readonly keep?: boolean;
 }
 
+/** pauseFor is a pause that grows with what is fetched each time: a megabyte comes once in five seconds. */
+export function pauseFor(bytes: number, leastMs = 1000): number {
+  return Math.min(60_000, Math.max(leastMs, bytes / 200));
+}
+
 /** After how long without an answer people are told. */
 const lateMs = 2500;
 /** The pause after a refusal. */

@@ -4,8 +4,8 @@ import { batch, signal } from "@preact/signals";
 import { connect } from "#sdk/connect.js";
 import { FlotillaError, UnavailableError } from "#sdk/errors.js";
 import { AdminService } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
-import { AuthService } from "#sdk/gen/flotilla/v1/auth_pb.js";
-import { type Permission, permissionOf } from "#sdk/permission.js";
+import type { Permission } from "#sdk/permission.js";
+import { Tenant } from "#sdk/tenant.js";
 import { newTransport } from "#transport";
 
 /** Whom the port serves that the page came from. */
@@ -131,8 +131,8 @@ async function identify(text: string): Promise<Identity> {
       await trial.unary(AdminService.method.listTenants, { pageSize: 1 });
       return { name: isToken(text) ? claimsOf(text).sub : (text.split("_")[1] ?? ""), permissions: [] };
     }
-    const { tenant, permissions } = await trial.unary(AuthService.method.whoAmI, {});
-    return { name: tenant, permissions: permissions.map(permissionOf) };
+    const { tenant, permissions } = await new Tenant(trial).whoAmI();
+    return { name: tenant, permissions };
   } catch (error) {
     if (error instanceof UnavailableError) {
       throw new Error("The cluster does not answer. Try again in a moment.");
@@ -154,9 +154,7 @@ async function identify(text: string): Promise<Identity> {
 async function renew(): Promise<void> {
   const used = credential;
   try {
-    const { token } = await (audience === "operators"
-      ? api.unary(AdminService.method.exchangeToken, {})
-      : api.unary(AuthService.method.exchangeToken, {}));
+    const { token } = await (audience === "operators" ? api.unary(AdminService.method.exchangeToken, {}) : new Tenant(api).token());
     if (used === credential) {
       store(token);
     }

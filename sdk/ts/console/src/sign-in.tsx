@@ -67,8 +67,8 @@ function Form(props: { problem?: string | undefined }) {
         Sign in
       </button>
       <p class="quiet small">
-        It stays in this tab's memory, and is stored nowhere. <code>flotilla console{audience === "operators" && " --operator"}</code>{" "}
-        prints a link that signs in for 15 minutes.
+        It stays in this tab's memory, and is stored nowhere. <code>flotilla {audience === "operators" && "operator "}console</code> prints
+        a link that signs in for 15 minutes.
       </p>
     </form>
   );

@@ -10,6 +10,11 @@ function escaped(bytes: Iterable<number>): string {
   return Array.from(bytes, (byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("");
 }
 
+/** lettersOf has one letter for each byte. */
+function lettersOf(bytes: Uint8Array): string {
+  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+}
+
 function utf8(bytes: Uint8Array): string | undefined {
   try {
     return strict.decode(bytes);
@@ -22,7 +27,7 @@ function utf8(bytes: Uint8Array): string | undefined {
 export function spell(name: string | Uint8Array): string {
   const bytes = typeof name === "string" ? encoder.encode(name) : name;
   const text = utf8(bytes);
-  const plain = text ?? String.fromCharCode(...bytes);
+  const plain = text ?? lettersOf(bytes);
   return plain
     .replace(/\\(?=x[0-9a-f]{2})/g, "\\x5c")
     .replace(text === undefined ? /[^ -~]/g : unseen, (odd) => escaped(text === undefined ? [odd.charCodeAt(0)] : encoder.encode(odd)));
@@ -58,8 +63,8 @@ export function hexOf(bytes: Uint8Array): string {
   return lines.join("");
 }
 
-/** The tokens of JSON. A string is matched without a repeated choice, which megabytes of it would overflow. */
-export const jsonTokens = /"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s"{}[\],:]+/g;
+/** The tokens of JSON, whose last string may be cut off. A string is matched without a repeated choice, which megabytes would overflow. */
+export const jsonTokens = /"[^"\\]*(?:\\.[^"\\]*)*"?|[{[]\s*[}\]]|[{}[\],:]|[^\s"{}[\],:]+/g;
 
 /** Deeper JSON is not indented further, so that its text grows no faster than the value. */
 const depthMax = 16;
@@ -94,8 +99,8 @@ export function indented(text: string): string | undefined {
 export function quoted(word: string | Uint8Array): string {
   const bytes = typeof word === "string" ? encoder.encode(word) : word;
   const text = utf8(bytes);
-  if (text === undefined || text.search(unseen) >= 0) {
-    return `$'${String.fromCharCode(...bytes).replace(/[^ -~]|['\\!]/g, (odd) => escaped([odd.charCodeAt(0)]))}'`;
+  if (text === undefined || text.replaceAll("\n", "").search(unseen) >= 0) {
+    return `$'${lettersOf(bytes).replace(/[^ -~]|['\\!]/g, (odd) => escaped([odd.charCodeAt(0)]))}'`;
   }
   return /^[\w@%+:,./-][\w@%+=:,./-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

@@ -59,7 +59,14 @@ export async function open(t: TestContext, address: string, { key, operator = fa
   await page.goto(`${operator ? of.opsUrl : of.apiUrl}/console/${address}`);
   if (key !== null) {
     await signIn(page, key ?? (operator ? of.operatorKey : of.apiKey));
-    await page.getByRole("navigation").waitFor();
+    await page.getByRole("banner").waitFor();
+    if (!key?.startsWith("ey")) {
+      await page.evaluate(async () => {
+        while (sessionStorage.length === 0) {
+          await new Promise((next) => setTimeout(next, 10)); // until a reload would stay signed in
+        }
+      });
+    }
   }
   return page;
 }

@@ -1,5 +1,4 @@
 import { useSignal } from "@preact/signals";
-import { useRef } from "preact/hooks";
 import { namespace } from "../access.js";
 import { audience } from "../session.js";
 import { quoted } from "../text.js";
@@ -26,9 +25,11 @@ export function command(
   return ["flotilla", verb, ...(likeFlags ? [...options, "--", ...words] : [...words, ...options])].join(" ");
 }
 
+/** A command with a whole document in it is copied whole, and shown in part. */
+const shownMax = 2000;
+
 /** Command shows a line for a shell, and copies it. */
 export function Command({ text }: { text: string }) {
-  const code = useRef<HTMLElement>(null);
   const copied = useSignal<string | undefined>(undefined);
   const copy = async () => {
     try {
@@ -36,14 +37,20 @@ export function Command({ text }: { text: string }) {
       copied.value = text;
     } catch {
       // Pages without TLS have no clipboard, unless they come from this machine.
-      getSelection()?.selectAllChildren(code.current ?? document.body);
-      copied.value = document.execCommand("copy") ? text : undefined;
+      const give = (event: ClipboardEvent) => {
+        event.preventDefault();
+        event.clipboardData?.setData("text/plain", text);
+        copied.value = text;
+      };
+      document.addEventListener("copy", give);
+      document.execCommand("copy");
+      document.removeEventListener("copy", give);
     }
   };
   return (
     <div class="command">
-      <code ref={code} dir="ltr" tabIndex={text.length > 200 || text.includes("\n") ? 0 : undefined}>
-        {text}
+      <code dir="ltr" tabIndex={text.length > 120 || text.includes("\n") ? 0 : undefined}>
+        {text.length > shownMax ? `${text.slice(0, shownMax / 2)} … ${text.slice(-shownMax / 2)}` : text}
       </code>
       <button type="button" class="bare" onClick={copy} aria-live="polite">
         <Icon name={copied.value === text ? "good" : "copy"} />

@@ -4,7 +4,7 @@ import { useEffect, useId, useRef } from "preact/hooks";
 import { decode } from "#sdk/bytes.js";
 import type { ActionName } from "#sdk/permission.js";
 import { prefixesOf } from "../access.js";
-import { type Polled, usePoll } from "../poll.js";
+import { type Polled, type PollOptions, usePoll } from "../poll.js";
 import { go, here, param } from "../route.js";
 import { spell, unspell } from "../text.js";
 import { Icon } from "./icon.js";
@@ -111,7 +111,7 @@ export interface Window {
 export function useListing<T>(
   actions: readonly ActionName[],
   load: (window: Window, signal: AbortSignal, last: T | undefined) => Promise<T>,
-  everyMs = 1000,
+  everyMs: NonNullable<PollOptions<T>["everyMs"]> = 1000,
 ): Polled<T> {
   const window = { prefix: decode(unspell(shownPrefix(actions))), after: param("after"), limit: pageSize };
   return usePoll<T>((signal, last) => load(window, signal, last), [window.prefix, window.after], { everyMs, keep: true });

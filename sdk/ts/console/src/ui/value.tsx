@@ -33,7 +33,8 @@ export function Value({ of, name }: { of: Uint8Array; name: string }) {
     <div class="value">
       <div class="row">
         <Choice label="Show the value as" of={forms} value={form} onChange={(one) => (chosen.value = one)} />
-        <span class="quiet small grow">{size(of.length)}</span>
+        <span class="quiet small number">{size(of.length)}</span>
+        <span class="grow" />
         <button type="button" class="bare" onClick={() => download(of, name)}>
           <Icon name="download" />
           Download

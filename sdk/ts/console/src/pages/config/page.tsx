@@ -1,5 +1,9 @@
-import { Page } from "../../ui/page.js";
+import "./config.css";
+import { param } from "../../route.js";
+import { Document } from "./document.js";
+import { Documents } from "./documents.js";
 
 export function ConfigPage() {
-  return <Page title="Config" />;
+  const name = param("name");
+  return name === "" ? <Documents /> : <Document key={name} name={name} />;
 }

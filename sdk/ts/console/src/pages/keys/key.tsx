@@ -2,7 +2,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { type Entry, KV } from "#sdk/kv.js";
 import { namespace } from "../../access.js";
 import { count } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { pauseFor, usePoll } from "../../poll.js";
 import { api } from "../../session.js";
 import { spell } from "../../text.js";
 import { Command, command } from "../../ui/command.js";
@@ -18,9 +18,6 @@ interface Seen {
   readonly deleted: boolean;
 }
 
-/** A value of a megabyte that changes all the time is fetched once in five seconds. */
-const bytesPerMs = 200;
-
 export function KeyDetails({ name }: { name: Uint8Array }) {
   const kv = new KV(api, namespace.value);
   const seen = usePoll<Seen>(
@@ -34,7 +31,7 @@ export function KeyDetails({ name }: { name: Uint8Array }) {
       return last?.deleted ? last : { entry: last?.entry, deleted: true };
     },
     [],
-    { everyMs: ({ entry }) => Math.max(1000, (entry?.value.length ?? 0) / bytesPerMs) },
+    { everyMs: ({ entry }) => pauseFor(entry?.value.length ?? 0) },
   );
   const top = useRef<HTMLDivElement>(null);
   useEffect(() => {

@@ -1,5 +1,4 @@
 import "./keys.css";
-import { namespace } from "../../access.js";
 import { count } from "../../format.js";
 import { param } from "../../route.js";
 import { unspell } from "../../text.js";
@@ -21,7 +20,7 @@ export function KeysPage() {
   return (
     <Page
       title="Keys"
-      lead={`What ${namespace.value} holds, as it changes.`}
+      lead="Each slash makes a folder. A dot marks what changes while you look."
       tools={<Filter label="Keys that begin with" actions={["read"]} />}
     >
       <div class="keys">

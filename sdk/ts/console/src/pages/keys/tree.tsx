@@ -123,8 +123,7 @@ function Label({ row: { child, parent, turn }, seen }: { row: Row; seen: bigint 
       <span class="grow">{name}</span>
       {lease !== 0n && <span class="quiet small">lease</span>}
       <span key={revision} class={revision > seen ? "revision changed" : "revision"} title="The revision of its last change">
-        <span class="unseen">revision </span>
-        {count(revision)}
+        rev. {count(revision)}
       </span>
     </>
   );

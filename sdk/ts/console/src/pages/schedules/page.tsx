@@ -1,5 +1,86 @@
-import { Page } from "../../ui/page.js";
+import "./schedules.css";
+import { ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
+import { namespace } from "../../access.js";
+import { pauseFor } from "../../poll.js";
+import { href, param } from "../../route.js";
+import { api } from "../../session.js";
+import { command } from "../../ui/command.js";
+import { Filter, Pager, Table, useListing } from "../../ui/list.js";
+import { Card, Empty, Loaded, Page } from "../../ui/page.js";
+import { Name, When } from "../../ui/values.js";
+import { Due, PauseButton, QueueLink, State } from "./parts.js";
+import { SchedulePage } from "./schedule.js";
+
+const seenBy = ["inspect", "queue-send"] as const;
 
 export function SchedulesPage() {
-  return <Page title="Schedules" />;
+  const name = param("name");
+  return name === "" ? <Schedules /> : <SchedulePage key={name} name={name} />;
+}
+
+function Schedules() {
+  const listed = useListing(
+    seenBy,
+    async (window, signal) => {
+      const { schedules, more } = await api.unary(
+        ScheduleService.method.listSchedules,
+        { namespace: namespace.value, ...window },
+        { signal },
+      );
+      return { rows: schedules.flatMap(({ schedule, next: [next] }) => (schedule ? { schedule, next } : [])), more };
+    },
+    ({ rows }) =>
+      pauseFor(
+        rows.reduce((bytes, { schedule }) => bytes + schedule.body.length, 0),
+        2000,
+      ),
+  );
+  return (
+    <Page
+      title="Schedules"
+      lead="Each sends a message to a queue when it is due."
+      tools={<Filter label="Names that begin with" actions={seenBy} />}
+    >
+      <Card flush>
+        <Loaded of={listed}>
+          {({ rows, more }) => (
+            <>
+              {rows.length === 0 ? (
+                <Empty
+                  command={param("prefix") ? undefined : command("schedule put", ["nightly", "reports", "all"], { cron: "30 2 * * *" })}
+                >
+                  {param("prefix") ? "No schedule begins with this." : "There are no schedules here."}
+                </Empty>
+              ) : (
+                <Table
+                  label="Schedules"
+                  rows={rows}
+                  keyOf={({ schedule }) => schedule.name}
+                  columns={[
+                    {
+                      title: "Schedule",
+                      cell: ({ schedule: { name } }) => (
+                        <a href={href("schedules", { name })}>
+                          <Name of={name} />
+                        </a>
+                      ),
+                    },
+                    { title: "Due", minor: true, cell: ({ schedule }) => <Due of={schedule} /> },
+                    { title: "Sends to", minor: true, cell: ({ schedule }) => <QueueLink of={schedule} /> },
+                    {
+                      title: "Next run",
+                      cell: ({ schedule, next }) =>
+                        schedule.paused || next === undefined ? <State of={schedule} next={next} /> : <When at={next} />,
+                    },
+                    { title: "Change", number: true, cell: ({ schedule }) => <PauseButton of={schedule} /> },
+                  ]}
+                />
+              )}
+              <Pager next={more ? rows.at(-1)?.schedule.name : undefined} />
+            </>
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
 }

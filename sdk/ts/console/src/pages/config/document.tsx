@@ -1,0 +1,121 @@
+import { type ConfigDocument, ConfigService, type GetConfigResponse, type Rollout } from "#sdk/gen/flotilla/v1/config_pb.js";
+import { may, namespace } from "../../access.js";
+import { usePoll } from "../../poll.js";
+import { here, href, param } from "../../route.js";
+import { api } from "../../session.js";
+import { Command, command } from "../../ui/command.js";
+import { Pager } from "../../ui/list.js";
+import { Card, Empty, Loaded, Page } from "../../ui/page.js";
+import { Badge, Bar, Name, When } from "../../ui/values.js";
+import { draftOf } from "./drafts.js";
+import { beginDraft, Editor } from "./editor.js";
+import { Author, type Authors, Reach, useAuthors } from "./parts.js";
+import { Version, versionIn } from "./version.js";
+
+const versionsShown = 15;
+
+export function Document({ name }: { name: string }) {
+  const authors = useAuthors();
+  const before = versionIn("before") ?? 0n;
+  const polled = usePoll(
+    async (signal) => {
+      const named = { namespace: namespace.value, name };
+      const [state, history] = await Promise.all([
+        api.call(ConfigService.method.getConfig, { ...named, withoutBody: true }, { signal }),
+        api.call(ConfigService.method.listConfigVersions, { ...named, before, limit: versionsShown }, { signal }),
+      ]);
+      return { state, history };
+    },
+    [before],
+    { keep: true },
+  );
+  const draft = draftOf(name);
+  const current = polled.value?.state.currentVersion;
+  return (
+    <Page
+      title={name}
+      under={{ title: "Configuration", href: href("config") }}
+      state={current ? <Badge tone="good">version {String(current)} is served</Badge> : undefined}
+    >
+      <Loaded of={polled}>
+        {({ state, history: { versions, more } }) => {
+          const shown = versionIn("version") ?? state.rollout?.version ?? (state.currentVersion || state.newestVersion);
+          if (draft !== undefined) {
+            return <Editor name={name} draft={draft} state={state} authors={authors} />;
+          }
+          if (state.newestVersion === 0n) {
+            return <Absent name={name} />;
+          }
+          return (
+            <>
+              {state.rollout && <RollingOut name={name} rollout={state.rollout} current={state.currentVersion} />}
+              <div class="config-document">
+                <Card flush title="Versions">
+                  <ol class="config-versions">
+                    {versions.map((version) => (
+                      <Entry key={version.serial} version={version} state={state} shown={version.version === shown} authors={authors} />
+                    ))}
+                  </ol>
+                  <Pager name="before" next={more ? String(versions.at(-1)?.version) : undefined} />
+                </Card>
+                <Version name={name} number={shown} state={state} others={versions} authors={authors} />
+              </div>
+            </>
+          );
+        }}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Entry(props: { version: ConfigDocument; state: GetConfigResponse; shown: boolean; authors: Authors }) {
+  const { version, rollbackTo, aborted, comment, author, publishTime } = props.version;
+  return (
+    <li>
+      <a href={here({ version: String(version), from: undefined, before: param("before") })} aria-current={props.shown || undefined}>
+        <span class="row">
+          <strong>Version {String(version)}</strong>
+          {version === props.state.currentVersion && <Badge tone="good">served</Badge>}
+          {version === props.state.rollout?.version && <Badge tone="busy">rolling out</Badge>}
+          {aborted && <Badge tone="warn">given up</Badge>}
+          {rollbackTo > 0n && <Badge>back to {String(rollbackTo)}</Badge>}
+        </span>
+        {comment && <Name of={comment} max={120} />}
+        <span class="quiet small">
+          <When at={publishTime} /> by <Author of={author} authors={props.authors} />
+        </span>
+      </a>
+    </li>
+  );
+}
+
+function RollingOut({ name, rollout, current }: { name: string; rollout: Rollout; current: bigint }) {
+  return (
+    <Card title="Rollout">
+      <p>
+        <strong>Version {String(rollout.version)}</strong> is served to <Reach of={rollout} />. The others get{" "}
+        {current === 0n ? "no document yet" : `version ${current}`}.
+      </p>
+      <Bar share={(rollout.percent ?? 100) / 100} />
+      <div class="columns">
+        <Command text={command("config rollout", [name], { promote: true })} />
+        <Command text={command("config rollout", [name], { abort: true })} />
+      </div>
+    </Card>
+  );
+}
+
+function Absent({ name }: { name: string }) {
+  return (
+    <Card>
+      <Empty>There is no such document.</Empty>
+      {may("config-publish", name) && (
+        <p class="config-centre">
+          <button type="button" class="primary" onClick={() => beginDraft(name, undefined, 0n)}>
+            Write it
+          </button>
+        </p>
+      )}
+    </Card>
+  );
+}

@@ -1,0 +1,216 @@
+import { useSignal } from "@preact/signals";
+import { applyPatch, structuredPatch } from "diff";
+import { useEffect, useMemo, useRef } from "preact/hooks";
+import { encode } from "#sdk/bytes.js";
+import { ConflictError } from "#sdk/errors.js";
+import { type ConfigDocument, ConfigService, type GetConfigResponse } from "#sdk/gen/flotilla/v1/config_pb.js";
+import { namespace } from "../../access.js";
+import { usePoll } from "../../poll.js";
+import { go, href } from "../../route.js";
+import { api } from "../../session.js";
+import { quoted, textOf } from "../../text.js";
+import { ask } from "../../ui/act.js";
+import { command } from "../../ui/command.js";
+import { Diff } from "../../ui/diff.js";
+import { Card, Loaded, Notice } from "../../ui/page.js";
+import { Name, When } from "../../ui/values.js";
+import { type Draft, keeper } from "./drafts.js";
+import { Author, type Authors } from "./parts.js";
+import { readVersion } from "./read.js";
+
+const contentTypes = ["application/json", "application/yaml", "application/toml", "text/plain"];
+
+function editable(version: ConfigDocument | undefined): Pick<Draft, "original" | "crlf"> {
+  const text = (version && textOf(version.body)) ?? "";
+  return { original: text.replace(/\r\n?/g, "\n"), crlf: text.includes("\r\n") };
+}
+
+/** beginDraft opens the editor on a version, or on nothing. `newest` is the document's newest version as the page shows it. */
+export function beginDraft(name: string, from: ConfigDocument | undefined, newest: bigint): void {
+  const { original, crlf } = editable(from);
+  keeper(name)({
+    text: original,
+    original,
+    crlf,
+    contentType: from?.contentType ?? "application/json",
+    comment: "",
+    percent: "100",
+    expected: newest,
+  });
+}
+
+interface EditorProps {
+  readonly name: string;
+  readonly draft: Draft;
+  readonly state: GetConfigResponse;
+  readonly authors: Authors;
+}
+
+export function Editor(props: EditorProps) {
+  const { name, draft, state } = props;
+  const keep = keeper(name);
+  const area = useRef<HTMLTextAreaElement>(null);
+  const dropping = useSignal(false);
+  useEffect(() => area.current?.focus(), []);
+  const typed = (field: "text" | "contentType" | "comment" | "percent") => (event: { currentTarget: { value: string } }) => {
+    dropping.value = false;
+    keep({ ...draft, [field]: event.currentTarget.value });
+  };
+  const overtaken = state.newestVersion > draft.expected || (state.newestVersion === 0n && draft.expected > 0n);
+  const cancel = () => {
+    if (dropping.value || draft.text === draft.original) {
+      keep(undefined);
+    }
+    dropping.value = true;
+  };
+  const review = (event: Event) => {
+    event.preventDefault();
+    publish(name, draft, state);
+  };
+  return (
+    <div class={overtaken ? "columns" : undefined}>
+      <Card title={draft.expected === 0n ? "The first version" : `The version after ${draft.expected}`}>
+        <form class="stack" onSubmit={review}>
+          <textarea
+            ref={area}
+            class="config-text"
+            aria-label="The document"
+            value={draft.text}
+            onInput={typed("text")}
+            spellcheck={false}
+            wrap="off"
+          />
+          <div class="row config-fields">
+            <label class="field grow">
+              Why
+              <input value={draft.comment} onInput={typed("comment")} maxLength={1024} dir="auto" />
+            </label>
+            <label class="field">
+              Type
+              <select value={draft.contentType} onChange={typed("contentType")}>
+                {[...new Set([...contentTypes, draft.contentType])].map((type) => (
+                  <option key={type}>{type}</option>
+                ))}
+              </select>
+            </label>
+            <label class="field">
+              Serve to, in %
+              <input type="number" required min={0} max={100} step="any" value={draft.percent} onInput={typed("percent")} />
+            </label>
+          </div>
+          <div class="row end">
+            <button type="button" class={dropping.value ? "danger" : undefined} onClick={cancel}>
+              {dropping.value ? "Yes, drop my changes" : "Cancel"}
+            </button>
+            <button type="submit" class="primary" disabled={overtaken}>
+              Review and publish
+            </button>
+          </div>
+        </form>
+      </Card>
+      {overtaken && <Overtaken {...props} />}
+    </div>
+  );
+}
+
+/** Overtaken says who was faster and what they did. The draft goes on only once the person has chosen how. */
+function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorProps) {
+  const polled = usePoll(async (signal) => ({ theirs: await readVersion(name, newestVersion, signal) }), [newestVersion], {
+    everyMs: Number.POSITIVE_INFINITY,
+  });
+  const theirs = polled.value?.theirs;
+  const after = useMemo(() => editable(theirs), [theirs]);
+  const [before, now] = useMemo(() => [encode(draft.original), encode(after.original)], [draft.original, after]);
+  const patch = useMemo(
+    () => structuredPatch("", "", draft.original, after.original, "", "", { context: 1, maxEditLength: 1000 }),
+    [before, now],
+  );
+  const merged = theirs !== undefined && patch !== undefined && applyPatch(draft.text, patch);
+  const goOn = (text: string) => {
+    keeper(name)({ ...draft, ...after, text, expected: newestVersion });
+    document.querySelector("textarea")?.focus();
+  };
+  return (
+    <Card title="Somebody was faster">
+      <Loaded of={polled}>
+        {() => (
+          <>
+            <Notice tone="bad">
+              {theirs === undefined ? (
+                "The document has been deleted while you were editing."
+              ) : (
+                <>
+                  <strong>
+                    <Author of={theirs.author} authors={authors} />
+                  </strong>{" "}
+                  published version {String(theirs.version)} <When at={theirs.publishTime} />
+                  {theirs.comment && [": ", <Name key="why" of={theirs.comment} max={200} />]}.
+                </>
+              )}{" "}
+              Your text is as you left it.
+            </Notice>
+            {theirs && <Diff before={before} after={now} />}
+            {theirs && merged === false && <p class="quiet">You have changed the same place. Take over by hand what you want to keep.</p>}
+            <div class="row end">
+              <button type="button" onClick={() => goOn(draft.text)}>
+                Go on with my text alone
+              </button>
+              {merged !== false && (
+                <button type="button" class="primary" onClick={() => goOn(merged)}>
+                  Take their changes into my text
+                </button>
+              )}
+            </div>
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): void {
+  const { contentType, comment, expected } = draft;
+  const [keep, address] = [keeper(name), href("config", { name })];
+  const text = draft.crlf ? draft.text.replaceAll("\n", "\r\n") : draft.text;
+  const percent = Number(draft.percent);
+  const request = {
+    ...{ namespace: namespace.value, name, body: encode(text), contentType, comment, expectedVersion: expected },
+    ...(percent < 100 && { rollout: { percent } }),
+    replacesRollout: rollout?.version ?? 0n,
+  };
+  const flags = {
+    type: contentType,
+    expect: String(expected),
+    comment: comment || undefined,
+    percent: percent < 100 && String(percent),
+    "replaces-rollout": rollout && String(rollout.version),
+  };
+  ask({
+    title: (
+      <>
+        Publish <Name of={name} /> to {percent < 100 ? `${percent} % of its` : "all"} callers?
+      </>
+    ),
+    verb: "Publish",
+    body: (
+      <>
+        <Diff before={encode(draft.original)} after={encode(draft.text)} />
+        {rollout && <Notice tone="warn">This takes the place of version {String(rollout.version)}, which is being rolled out.</Notice>}
+      </>
+    ),
+    command: `printf %s ${quoted(text)} | ${command("config publish", [name, "-"], flags)}`,
+    run: async (requestId) => {
+      try {
+        const { version } = await api.unary(ConfigService.method.publishConfig, { ...request, requestId });
+        keep(undefined);
+        go(address);
+        return `Version ${version} is published.`;
+      } catch (error) {
+        if (error instanceof ConflictError) {
+          return undefined; // the editor shows who was faster
+        }
+        throw error;
+      }
+    },
+  });
+}

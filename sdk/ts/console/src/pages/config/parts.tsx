@@ -1,0 +1,40 @@
+// What the list and the page of a document both show.
+import type { Rollout } from "#sdk/gen/flotilla/v1/config_pb.js";
+import { TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { may } from "../../access.js";
+import { usePoll } from "../../poll.js";
+import { api } from "../../session.js";
+import { Name } from "../../ui/values.js";
+
+/** Authors are what the tenant's API keys are called, by their ids. */
+export type Authors = ReadonlyMap<string, string> | undefined;
+
+/** useAuthors knows them if the credential may administrate the tenant. */
+export function useAuthors(): Authors {
+  const load = async (signal: AbortSignal) => {
+    const { apiKeys } = may("admin") ? await api.unary(TenantService.method.listAPIKeys, {}, { signal }) : { apiKeys: [] };
+    return new Map(apiKeys.map(({ id, description }) => [id, description]));
+  };
+  return usePoll(load, [], { everyMs: 60_000 }).value;
+}
+
+/** Author is who published, such as "key:acme/abcdefghijklmnop", by the key's description where that is known. */
+export function Author({ of, authors }: { of: string; authors: Authors }) {
+  const [, id] = of.match(/^key:[^/]*\/(.*)$/) ?? [];
+  return (
+    <span title={of}>
+      <Name of={id === undefined ? of : authors?.get(id) || `key ${id}`} max={40} />
+    </span>
+  );
+}
+
+/** Reach says whom a rollout serves: "10 % of those with region=eu". */
+export function Reach({ of: { percent, labels } }: { of: Rollout }) {
+  const needed = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
+  return (
+    <>
+      {percent === undefined ? "all" : `${percent} % of`} {needed.length === 0 ? "callers" : "callers with "}
+      {needed.length > 0 && <Name of={needed.join(", ")} />}
+    </>
+  );
+}

@@ -1,0 +1,155 @@
+import { ConflictError } from "#sdk/errors.js";
+import { type ConfigDocument, ConfigService, type GetConfigResponse } from "#sdk/gen/flotilla/v1/config_pb.js";
+import { may, namespace } from "../../access.js";
+import { moment, msOf } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { go, here, param } from "../../route.js";
+import { api } from "../../session.js";
+import { textOf } from "../../text.js";
+import { ask } from "../../ui/act.js";
+import { Command, command } from "../../ui/command.js";
+import { Diff } from "../../ui/diff.js";
+import { Card, Empty, Facts, Loaded, Notice } from "../../ui/page.js";
+import { Value } from "../../ui/value.js";
+import { Name } from "../../ui/values.js";
+import { beginDraft } from "./editor.js";
+import { Author, type Authors } from "./parts.js";
+import { readVersion } from "./read.js";
+
+/** versionIn is the version that a parameter of the address names. */
+export function versionIn(name: string): bigint | undefined {
+  return /^[1-9]\d{0,17}$/.test(param(name)) ? BigInt(param(name)) : undefined;
+}
+
+interface VersionProps {
+  readonly name: string;
+  readonly number: bigint;
+  readonly state: GetConfigResponse;
+  /** Those that it can be compared with. */
+  readonly others: readonly ConfigDocument[];
+  readonly authors: Authors;
+}
+
+/** Version is one version of a document: how it differs from another, and all of it. */
+export function Version({ name, number, state, others, authors }: VersionProps) {
+  const from = versionIn("from") ?? number - 1n;
+  const polled = usePoll(
+    async (signal) => {
+      const [shown, earlier, served] = await Promise.all(
+        [number, from, state.currentVersion].map((version) => readVersion(name, version, signal)),
+      );
+      return { shown, earlier, served };
+    },
+    [number, from, state.currentVersion],
+    { everyMs: Number.POSITIVE_INFINITY, keep: true },
+  );
+  return (
+    <div class="page">
+      <Loaded of={polled}>
+        {({ shown, earlier, served }) => {
+          if (shown === undefined) {
+            return (
+              <Card>
+                <Empty>This version is not kept.</Empty>
+              </Card>
+            );
+          }
+          const acts = may("config-publish", name) && (
+            <>
+              {shown.version !== state.currentVersion && shown.version !== state.rollout?.version && (
+                <button type="button" onClick={() => rollBack(shown, served, state)}>
+                  Roll back to this
+                </button>
+              )}
+              {textOf(shown.body) !== undefined && (
+                <button type="button" class="primary" onClick={() => beginDraft(name, shown, state.newestVersion)}>
+                  Edit
+                </button>
+              )}
+            </>
+          );
+          const comparable = [...new Set([earlier?.version ?? [], others.map(({ version }) => version)].flat())]
+            .filter((version) => version !== shown.version)
+            .sort((a, b) => Number(b - a));
+          const choice = (
+            <label class="row small">
+              Compared with
+              <select
+                value={String(earlier?.version ?? "")}
+                onChange={(event) => go(here({ version: String(number), from: event.currentTarget.value }))}
+              >
+                {comparable.map((version) => (
+                  <option key={version} value={String(version)}>
+                    version {String(version)}
+                  </option>
+                ))}
+              </select>
+            </label>
+          );
+          return (
+            <>
+              <Card title={`Version ${shown.version}`} tools={acts}>
+                <Facts
+                  of={{
+                    Published: shown.publishTime && moment(msOf(shown.publishTime)),
+                    By: <Author of={shown.author} authors={authors} />,
+                    Type: <Name of={shown.contentType} />,
+                    Why: shown.comment && <Name of={shown.comment} max={1024} />,
+                  }}
+                />
+                {earlier !== undefined && (
+                  <>
+                    {choice}
+                    <Diff before={earlier.body} after={shown.body} />
+                  </>
+                )}
+              </Card>
+              <Card title="The whole document">
+                <Value of={shown.body} name={name} />
+                <Command text={command("config get", [name], { version: String(shown.version) })} />
+              </Card>
+            </>
+          );
+        }}
+      </Loaded>
+    </div>
+  );
+}
+
+function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newestVersion, rollout }: GetConfigResponse): void {
+  const { name, version } = to;
+  const request = { namespace: namespace.value, name, version, expectedVersion: newestVersion, replacesRollout: rollout?.version ?? 0n };
+  ask({
+    title: `Roll back to version ${version}?`,
+    verb: "Roll back",
+    body: (
+      <>
+        <p>
+          It is published again as a new version of <Name of={name} />, which all callers get at once. For them this changes:
+        </p>
+        <Diff before={served?.body ?? new Uint8Array()} after={to.body} />
+        {rollout && <Notice tone="warn">This ends the rollout of version {String(rollout.version)}.</Notice>}
+      </>
+    ),
+    command: command("config rollback", [name, String(version)], {
+      expect: String(newestVersion),
+      "replaces-rollout": rollout && String(rollout.version),
+    }),
+    run: async (requestId) => {
+      try {
+        const made = await api.unary(ConfigService.method.rollbackConfig, { ...request, requestId });
+        go(here({ version: undefined, from: undefined, before: undefined }));
+        return `Version ${version} is served again, as version ${made.version}.`;
+      } catch (error) {
+        if (!(error instanceof ConflictError)) {
+          throw error;
+        }
+        const { versions } = await api.unary(ConfigService.method.listConfigVersions, { namespace: request.namespace, name, limit: 1 });
+        const faster = versions[0]
+          ? `${versions[0].author} was faster, and has published version ${versions[0].version}`
+          : "The document has been deleted";
+        throw new Error(`${faster}. Nothing was rolled back: look at it first.`);
+      }
+    },
+  });
+}

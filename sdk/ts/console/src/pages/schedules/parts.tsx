@@ -1,0 +1,92 @@
+// What the list and the page of a schedule both show.
+import type { Timestamp } from "@bufbuild/protobuf/wkt";
+import { type Schedule, ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
+import { may, namespace } from "../../access.js";
+import { moment, msOf, span } from "../../format.js";
+import { href } from "../../route.js";
+import { api } from "../../session.js";
+import { spell } from "../../text.js";
+import { ask } from "../../ui/act.js";
+import { command } from "../../ui/command.js";
+import { Badge, Name, None } from "../../ui/values.js";
+
+export function Due({ of: { when, zone } }: { of: Schedule }) {
+  switch (when.case) {
+    case "cron":
+      return (
+        <>
+          <code class="schedule-cron">{when.value}</code> <span class="quiet">{zone || "UTC"}</span>
+        </>
+      );
+    case "every":
+      return <>every {span(msOf(when.value))}</>;
+    case "at":
+      return <>once, at {moment(msOf(when.value))}</>;
+    default:
+      return <None />; // the credential may not see its queue
+  }
+}
+
+export function QueueLink({ of: { queue } }: { of: Schedule }) {
+  return queue === "" ? (
+    <None />
+  ) : (
+    <a href={href("queues", { name: queue })}>
+      <Name of={queue} />
+    </a>
+  );
+}
+
+export function State({ of: { paused, when }, next }: { of: Schedule; next: Timestamp | undefined }) {
+  if (paused) {
+    return (
+      <Badge tone="warn" icon="paused">
+        paused
+      </Badge>
+    );
+  }
+  return when.case === undefined ? <None /> : next === undefined ? <Badge>over</Badge> : <Badge tone="good">running</Badge>;
+}
+
+/** catchingUp says what becomes of runs that a pause or an outage has kept from being sent. */
+export function catchingUp({ catchUp = 1 }: Schedule): string {
+  return catchUp === 0 ? "left out" : catchUp === 1 ? "the newest is made up for" : `the newest ${catchUp} are made up for`;
+}
+
+export function PauseButton({ of: schedule }: { of: Schedule }) {
+  const { name, paused: resume, queue } = schedule;
+  if (!may("queue-send", name) || (resume && !may("queue-send", queue))) {
+    return <None />;
+  }
+  const verb = resume ? "Resume" : "Pause";
+  const request = { namespace: namespace.value, name, resume };
+  const asked = () =>
+    ask({
+      title: (
+        <>
+          {verb} <Name of={name} />?
+        </>
+      ),
+      verb,
+      body: (
+        <p>
+          {resume ? "It sends again." : "It sends nothing until it is resumed. Messages that it has sent stay."} Runs that fall into the
+          pause: {catchingUp(schedule)}.
+        </p>
+      ),
+      command: command(`schedule ${verb.toLowerCase()}`, [name]),
+      run: async (requestId) => {
+        await api.unary(ScheduleService.method.pauseSchedule, { ...request, requestId });
+        return (
+          <>
+            <Name of={name} /> {resume ? "runs again" : "is paused"}.
+          </>
+        );
+      },
+    });
+  return (
+    <button type="button" onClick={asked} aria-label={`${verb} ${spell(name)}`}>
+      {verb}
+    </button>
+  );
+}

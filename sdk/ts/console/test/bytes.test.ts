@@ -1,0 +1,103 @@
+// Properties of what reads users' bytes, on inputs by chance from a fixed seed.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { it } from "node:test";
+import { compare } from "../src/compare.js";
+import { type Folder, listFolder, type Range } from "../src/pages/keys/folder.js";
+import { indented, quoted, spell, textOf, unspell } from "../src/text.js";
+
+let state = 1;
+function below(n: number): number {
+  state = (state * 48_271) % 2_147_483_647;
+  return state % n;
+}
+const oneOf = <T>(list: readonly T[]) => list[below(list.length)] as T;
+const some = <T>(most: number, make: () => T) => Array.from({ length: below(most + 1) }, make);
+
+const pieces = ["a", "\\", "x", "5c", "ff", "'", '"', "!", "$", " ", "\n", "\t", "=", "~", "é", "ש", "😀", "\u202e", "\ufeff", "\x7f"].map(
+  (p) => Buffer.from(p),
+);
+const name = () => Uint8Array.from(Buffer.concat(some(8, () => (below(12) === 0 ? Buffer.of(1 + below(255)) : oneOf(pieces)))));
+
+it("spells every name so that it can be read back, with nothing unseen in it", () => {
+  for (let i = 0; i < 5000; i++) {
+    const bytes = name();
+    assert.deepEqual(unspell(spell(bytes)), bytes, spell(bytes));
+    assert.doesNotMatch(spell(bytes), /[\p{Cc}\u202e\ufeff]/u);
+  }
+});
+
+it("quotes every word so that a shell passes it on", () => {
+  const words = Array.from({ length: 1000 }, name);
+  const printed = execFileSync("bash", { input: `printf '%s\\0' ${words.map(quoted).join(" ")}` });
+  assert.deepEqual(printed, Buffer.concat(words.flatMap((word) => [word, Buffer.of(0)])));
+});
+
+it("lays JSON out as the language does, and changes no token", () => {
+  const value = (depth: number): unknown =>
+    oneOf([
+      () => Buffer.from(name()).toString() + oneOf(["", "{ }", "[", ", ", ": "]),
+      () => oneOf([null, true, -1.5e300, 0]),
+      () => some(depth, () => value(depth - 1)),
+      () => Object.fromEntries(some(depth, () => [Buffer.from(name()).toString(), value(depth - 1)])),
+    ])();
+  for (let i = 0; i < 2000; i++) {
+    const made = [value(4)];
+    const text = JSON.stringify(made, null, below(3));
+    assert.equal(indented(text), JSON.stringify(made, null, 2));
+    assert.equal(indented(text.slice(0, below(text.length))), undefined);
+  }
+  assert.equal(indented('{"2":1.0,"1":12345678901234567890,"1":[ ]}'), '{\n  "2": 1.0,\n  "1": 12345678901234567890,\n  "1": []\n}');
+  assert.ok((indented("[".repeat(3000) + "]".repeat(3000))?.length ?? 0) < 250_000);
+});
+
+it("reads text as editors save it", () => {
+  const wide = Buffer.from("\ufeffgrüß", "utf16le");
+  for (const saved of [Buffer.from("grüß"), Buffer.from("\ufeffgrüß"), wide, Buffer.from(wide).swap16()]) {
+    assert.equal(textOf(saved), "grüß");
+  }
+  assert.equal(textOf(Buffer.from("grüß", "latin1")), undefined);
+  assert.equal(textOf(Buffer.of(0x41, 0)), undefined);
+});
+
+it("shows a difference wherever there is one, and each line as it is", () => {
+  const lines = () => some(12, () => oneOf(["a", "b", "a b", "a  c", "", "😀😁", "😀😂"]));
+  for (let i = 0; i < 2000; i++) {
+    const [before, after] = [
+      ["first", ...lines(), "last"],
+      ["first", ...lines(), "last"],
+    ];
+    const found = compare(Buffer.from(before.join("\n")), Buffer.from(after.join("\n")));
+    assert.equal(found === "same", before.join("\n") === after.join("\n"));
+    if (typeof found === "object") {
+      assert.equal(found.added - found.removed, after.length - before.length);
+      for (const { sign, number = 0, text } of found.lines.filter((line) => line.sign !== "⋯")) {
+        assert.equal(text.join(""), (sign === "-" ? before : after)[number - 1]);
+      }
+    }
+  }
+  for (const other of ["a\r\nb", "a\nb\n", "\ufeffa\nb"]) {
+    const found = compare(Buffer.from("a\nb"), Buffer.from(other));
+    assert.ok(typeof found === "object" && found.added > 0, JSON.stringify(other));
+  }
+  const numbers = (from: number) => Buffer.from(Array.from({ length: 100_000 }, (_, i) => from + i).join("\n"));
+  assert.equal(compare(numbers(0), numbers(1e6)), "apart");
+});
+
+it("lists the children of a folder page by page, also from the reads of before a change", async () => {
+  const keys = () => [...new Set(some(120, () => `p${some(5, () => oneOf(["a", "/", "/", "0", ".", "\0", "\xff"])).join("")}`))].sort();
+  let earlier: Folder | undefined;
+  for (let i = 0; i < 500; i++) {
+    const all = keys();
+    const range: Range = async ({ start, limit }) => {
+      const found = all.filter((key) => key >= start);
+      return { keys: found.slice(0, limit).map((path) => ({ path, key: { revision: 1n, lease: 0n } })), more: found.length > limit };
+    };
+    const listed = [];
+    for (let from: string | undefined = ""; from !== undefined; from = earlier.next) {
+      earlier = await listFolder(range, "p", from, 1 + below(9), earlier);
+      listed.push(...earlier.children.map(({ path }) => path));
+    }
+    assert.deepEqual(listed, [...new Set(all.map((key) => key.replace(/\/.*/s, "/")))]);
+  }
+});

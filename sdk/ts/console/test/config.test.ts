@@ -1,0 +1,137 @@
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { createClient } from "@flotilla/client";
+import type { Page } from "playwright-core";
+import { cluster, inspect, open, overOutage, press, setUp, signIn } from "./rig.js";
+
+const limits = (orders: number, region = "eu") =>
+  `# What the shop takes\norders_max: ${orders}\nretries: 3\ntimeout: 5s\nqueue: mails\nregion: ${region}\n`;
+const yaml = { contentType: "yaml" };
+let ada: { id: string; secret: string };
+
+setUp({}, async () => {
+  ada = await cluster.client.tenant.createApiKey({ description: "Ada's laptop" });
+});
+
+const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
+const text = (page: Page) => page.getByLabel("The document");
+const served = async (name: string) => (await cluster.client.configs.get(name))?.text();
+
+it("shows who changed what, and rolls back by keyboard", async (t) => {
+  using hers = createClient({ url: cluster.apiUrl, apiKey: ada.secret });
+  await hers.configs.publish("limits", limits(100), { ...yaml, comment: "first limits" });
+  await hers.configs.publish("limits", limits(500), { ...yaml, comment: "more for the sale" });
+  await hers.configs.publish("limits", limits(900, "us"), { ...yaml, comment: "try another region", rollout: { percent: 10 } });
+  const page = await open(t, "#/config");
+  await page.getByRole("row", { name: /limits version 2 version 3 to 10 % of callers .* Ada's laptop try another region/ }).waitFor();
+  await inspect(page, "config-list");
+  await press(page, page.getByRole("link", { name: "limits" }));
+  await page.locator("ins", { hasText: "orders_max: 900" }).waitFor();
+  await inspect(page, "config");
+
+  await press(page, page.getByRole("link", { name: /^Version 1/ }));
+  await press(page, button(page, "Roll back to this"));
+  await page.getByRole("dialog").locator("del", { hasText: "orders_max: 500" }).waitFor();
+  await inspect(page, "config-rollback");
+  await press(page, button(page, "Roll back"));
+  await page.getByText("Version 1 is served again, as version 4.").waitFor();
+  assert.equal(await served("limits"), limits(100));
+});
+
+it("rolls nothing back over a version that was not seen", async (t) => {
+  const { configs } = cluster.client;
+  await configs.publish("raced", "1");
+  await configs.publish("raced", "2");
+  const page = await open(t, "#/config?name=raced&version=1");
+  await button(page, "Roll back to this").click();
+  const line = await page.locator("dialog .command code").innerText();
+  await configs.publish("raced", "3");
+  await button(page, "Roll back").click();
+  await page.getByText("was faster, and has published version 3").waitFor();
+  await assert.rejects(cluster.shell(line));
+  assert.equal(await served("raced"), "3");
+  await cluster.shell(line.replace("--expect 2", "--expect 3"));
+  assert.equal(await served("raced"), "1");
+});
+
+it("tells the slower of two who edit, and keeps the work of both", async (t) => {
+  await cluster.client.configs.publish("shared", limits(100).replaceAll("\n", "\r\n"), yaml);
+  const [first, second] = await Promise.all([open(t, "#/config?name=shared", { key: ada.secret }), open(t, "#/config?name=shared")]);
+  for (const [page, typed] of [
+    [first, limits(200)],
+    [second, limits(100, "us")],
+  ] as const) {
+    await page.getByText("The whole document").waitFor();
+    assert.equal(await text(page).count(), 0, "editing begins by a click");
+    await press(page, button(page, "Edit"));
+    await text(page).fill(typed);
+    await press(page, button(page, "Review and publish"));
+  }
+  await press(first, button(first, "Publish"));
+  await first.getByText("Version 2 is published.").waitFor();
+  await press(second, button(second, "Publish"));
+  await second.getByRole("alert").filter({ hasText: "Ada's laptop published version 2" }).waitFor();
+  assert.equal(await text(second).inputValue(), limits(100, "us"));
+  await inspect(second, "config-overtaken");
+
+  await press(second, button(second, "Take their changes into my text"));
+  await press(second, button(second, "Review and publish"));
+  await press(second, button(second, "Publish"));
+  await first.locator("ins", { hasText: "region: us" }).waitFor();
+  assert.equal(await served("shared"), limits(200, "us").replaceAll("\n", "\r\n"));
+});
+
+it("keeps a draft over an ended token, another page, an outage and a refusal", async (t) => {
+  await cluster.client.configs.publish("kept", "{}");
+  const brief = await cluster.client.tenant.createApiKey();
+  using client = createClient({ url: cluster.apiUrl, apiKey: brief.secret });
+  const page = await open(t, "#/config?name=kept", { key: (await client.tenant.token()).token });
+  await button(page, "Edit").click();
+  await text(page).fill('{"half": ');
+  await cluster.client.tenant.revokeApiKey(brief.id);
+  await page.getByRole("dialog", { name: "Sign in again" }).waitFor();
+  await inspect(page, "sign-in-again");
+  await page.keyboard.press("Escape");
+  await signIn(page, cluster.apiKey);
+  await page.getByRole("link", { name: "Configuration" }).first().click();
+  await page
+    .getByRole("row", { name: /kept your draft/ })
+    .getByRole("link")
+    .click();
+  assert.equal(await text(page).inputValue(), '{"half": ');
+
+  await button(page, "Review and publish").click();
+  await button(page, "Publish").click();
+  await page.getByRole("dialog").getByRole("alert").filter({ hasText: /JSON/ }).waitFor();
+  await page.keyboard.press("Escape");
+  await text(page).fill('{"half": "and whole"}');
+  await button(page, "Review and publish").click();
+  await overOutage(page, () => button(page, "Publish").click());
+  // The call is tried for some time by itself. If the node has taken longer to start, the dialog says so and the person tries again.
+  const published = page.getByText("version 2 is served");
+  await published.or(page.getByRole("dialog").getByRole("alert")).first().waitFor();
+  if (await page.getByRole("dialog").getByRole("alert").isVisible()) {
+    await button(page, "Publish").click();
+  }
+  await published.waitFor();
+  assert.equal(await served("kept"), '{"half": "and whole"}');
+});
+
+it("writes a new document, whose command does the same whatever it holds", async (t) => {
+  const [name, typed] = ["-<b>'שלום'</b>", "it's $HOME `id` \\n !!\n\t<script>alert(1)</script>\nمرحبا\n"];
+  await cluster.client.tenant.createNamespaces(["other"]);
+  const page = await open(t, "#/config?ns=other");
+  await press(page, button(page, "New document"));
+  await page.keyboard.type(`${name}\n`);
+  await press(page, button(page, "Write it"));
+  await text(page).fill(typed);
+  await page.getByLabel("Type").selectOption("text/plain");
+  await page.getByLabel("Why").fill("--help 'me'");
+  await button(page, "Review and publish").click();
+  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+  await press(page, page.getByRole("dialog").getByRole("button", { name: "Copy as command" }));
+  await button(page, "Copied").waitFor();
+  await cluster.shell(await page.evaluate(() => navigator.clipboard.readText()));
+  const made = await cluster.client.namespace("other").configs.get(name);
+  assert.deepEqual([made?.text(), made?.comment], [typed, "--help 'me'"]);
+});

@@ -1,0 +1,48 @@
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { cluster, inspect, open, overOutage, press, setUp } from "./rig.js";
+
+setUp({}, async () => {
+  const { schedules } = cluster.client;
+  await schedules.put("nightly", { cron: "30 2 * * *", zone: "Europe/Berlin", queue: "reports", body: '{"report":"all"}' });
+  await schedules.put("<i>launch</i>", { at: new Date("2099-01-31T08:00:00Z"), queue: "mails", body: Uint8Array.of(0, 255) });
+  await schedules.put("tick", { everyMs: 1000, queue: "ticks" });
+  await schedules.run("nightly");
+});
+
+const isPaused = async (name: string) => (await cluster.client.schedules.get(name))?.paused;
+
+it("pauses a schedule by keyboard, and resumes it by its command", async (t) => {
+  const page = await open(t, "#/schedules");
+  await page.getByRole("row", { name: /nightly 30 2 \* \* \* Europe\/Berlin reports in / }).waitFor();
+  await press(page, page.getByRole("button", { name: "Pause <i>launch</i>" }));
+  await inspect(page, "schedules-pause");
+  assert.equal(await isPaused("<i>launch</i>"), false, "nothing happens before the yes");
+  await press(page, page.getByRole("button", { name: "Pause", exact: true }));
+  await page.getByRole("row", { name: /launch.* paused/ }).waitFor();
+  assert.equal(await isPaused("<i>launch</i>"), true);
+  await inspect(page, "schedules");
+
+  await press(page, page.getByRole("button", { name: "Resume <i>launch</i>" }));
+  await cluster.shell(await page.locator("dialog .command code").innerText());
+  assert.equal(await isPaused("<i>launch</i>"), false);
+});
+
+it("draws what was sent and what is to come as a calendar", async (t) => {
+  const page = await open(t, "#/schedules?name=nightly");
+  await page.getByRole("row", { name: /sent, going on by hand/ }).waitFor();
+  assert.equal(await page.getByRole("table", { name: "Next runs" }).getByRole("row").count(), 1 + 5);
+  await inspect(page, "schedule");
+  await press(page, page.getByRole("button", { name: "The month after" }));
+  await page.getByRole("cell", { name: "15 1 to come" }).waitFor();
+});
+
+it("enters what was left out, also over an outage", async (t) => {
+  const page = await open(t, "#/schedules?name=tick");
+  await page.getByText("the run before was still going on").first().waitFor();
+  await overOutage(page);
+  await page.getByText("missed in a pause or an outage").first().waitFor();
+  await press(page, page.getByRole("link", { name: /left out/ }).first());
+  await page.getByRole("heading", { name: /^Ledger of \d{4}-\d\d-\d\d$/ }).waitFor();
+  await inspect(page, "schedule-left-out");
+});
