@@ -53,3 +53,9 @@ func (h *Host) ReplicasStop() bool {
 
 // AdoptHostname is adoptHostname.
 var AdoptHostname = adoptHostname
+
+// KnowsGroup reports whether the engine tells of a shard's group.
+func (h *Host) KnowsGroup(id shards.ShardID) bool {
+	_, ok := h.groupHere(id)
+	return ok
+}

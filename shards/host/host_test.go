@@ -427,3 +427,14 @@ func TestLogIsShortenedWhenAsked(t *testing.T) {
 	_, err = n.host.ShortenLog(t.Context(), 99)
 	require.ErrorIs(t, err, shards.ErrShardNotFound)
 }
+
+// TestWorkersMayOutliveTheEngine, as they do when a stop is out of time.
+func TestWorkersMayOutliveTheEngine(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, host.Config{})
+	n.put(1, "a", "1")
+	h := n.host
+	require.True(t, h.KnowsGroup(dataShard))
+	n.stop()
+	require.False(t, h.KnowsGroup(dataShard))
+}

@@ -105,7 +105,11 @@ func lastCommitted(log dragonboat.ReadonlyLogReader, first, committed uint64) (c
 
 // groupHere is what this node's replica knows of its group, without asking anybody.
 func (h *Host) groupHere(id shards.ShardID) (dragonboat.ShardInfo, bool) {
-	for _, info := range h.node.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}).ShardInfoList {
+	all := h.node.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true})
+	if all == nil { // a stop that is out of time closes the engine before the workers have ended
+		return dragonboat.ShardInfo{}, false
+	}
+	for _, info := range all.ShardInfoList {
 		if info.ShardID == uint64(id) {
 			return info, !info.Pending
 		}
