@@ -15,7 +15,7 @@ const drainToldTimeout = time.Second
 func (n *Node) drain(ctx context.Context) (func() error, error) {
 	return func() error {
 		n.serving.Store(false) // probes send nobody here any more
-		if n.host == nil || n.alone() || !n.isMember() {
+		if n.host == nil || n.alone() || n.life.killed || !n.isMember() {
 			return nil
 		}
 		ctx, cancel := n.life.until(ctx, drainedBy)

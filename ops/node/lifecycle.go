@@ -22,6 +22,11 @@ const (
 	shardsBy   = peersBy + time.Second/2    // nothing waits for a shard
 )
 
+// ErrKilled is a cause for ending the context of Run. It stops the node as abruptly as a process
+// can stop a part of itself: it hands over no shard, and cuts off the calls that are under way. Unlike
+// kill -9, it closes its files and takes back its sign of life.
+var ErrKilled = errors.New("the node is killed")
+
 // HungError says that a node did not stop, or did not even start, in the time that it
 // has. Parts of it may still run: the process must end, which is to the data as a crash
 // is. What was acknowledged is on disk.
@@ -52,6 +57,8 @@ type lifecycle struct {
 	doing atomic.Pointer[string]
 	// stopping is when the stop began.
 	stopping time.Time
+	// killed is whether the stop was caused by ErrKilled.
+	killed bool
 }
 
 // fail ends the node.
@@ -88,7 +95,7 @@ func (l *lifecycle) runParts(ctx context.Context, parts []part, ready func(conte
 	var stops []func() error
 	defer func() {
 		l.end(nil) // from now on run counts the time
-		l.stopping = time.Now()
+		l.stopping, l.killed = time.Now(), errors.Is(context.Cause(ctx), ErrKilled)
 		for i, stop := range slices.Backward(stops) {
 			l.note("stopping " + started[i].name)
 			err = errors.Join(err, stop())
@@ -123,5 +130,8 @@ func (l *lifecycle) note(doing string) { l.doing.Store(&doing) }
 
 // until is the context of a step of the stop.
 func (l *lifecycle) until(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
+	if l.killed {
+		by = 0
+	}
 	return context.WithDeadline(context.WithoutCancel(ctx), l.stopping.Add(by))
 }

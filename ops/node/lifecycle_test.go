@@ -126,3 +126,27 @@ func TestStepsOfAStopLeaveTimeForTheNext(t *testing.T) {
 	}
 	require.Less(t, stopMax, 9*time.Second, "the last lines are still to be printed")
 }
+
+func TestKilledNodeWaitsForNothing(t *testing.T) {
+	t.Parallel()
+	for cause, takes := range map[error]time.Duration{ErrKilled: 0, context.Canceled: answeredBy} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, stop := context.WithCancelCause(t.Context())
+			var l lifecycle
+			patient := part{"patient", func(ctx context.Context) (func() error, error) {
+				return func() error {
+					ctx, cancel := l.until(ctx, answeredBy)
+					defer cancel()
+					<-ctx.Done()
+					return nil
+				}, nil
+			}}
+			began := time.Now()
+			require.NoError(t, l.run(ctx, []part{patient}, func(context.Context) error {
+				stop(cause)
+				return nil
+			}))
+			require.Equal(t, takes, time.Since(began), cause)
+		})
+	}
+}
