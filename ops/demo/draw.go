@@ -1,0 +1,131 @@
+package demo
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// A style is a terminal's code for a color or a weight. Pictures always have styles, and the screen
+// takes them out where they are not wanted. So no style may be all that tells two things apart.
+type style string
+
+const (
+	normal style = ""
+	strong style = "1"
+	faint  style = "2"
+	bad    style = "31"
+	good   style = "32"
+	busy   style = "33"
+	accent style = "36"
+)
+
+const resetStyle = "\x1b[0m"
+
+var styleCodes = regexp.MustCompile("\x1b\\[[0-9]*m")
+
+// of formats text in the style.
+func (s style) of(format string, args ...any) string {
+	text := fmt.Sprintf(format, args...)
+	if s == normal || text == "" {
+		return text
+	}
+	return "\x1b[" + string(s) + "m" + text + resetStyle
+}
+
+func unstyled(text string) string { return styleCodes.ReplaceAllString(text, "") }
+
+// width returns how many columns text takes. The demo uses no character that takes two.
+func width(text string) int { return utf8.RuneCountInString(unstyled(text)) }
+
+func spaces(count int) string { return strings.Repeat(" ", max(0, count)) }
+
+// clip shortens text to a number of columns, and marks that it has.
+func clip(text string, columns int) string {
+	if width(text) <= columns {
+		return text
+	}
+	var kept strings.Builder
+	for room := columns - 1; room > 0; {
+		if text[0] == '\x1b' {
+			code := styleCodes.FindString(text)
+			kept.WriteString(code)
+			text = text[len(code):]
+			continue
+		}
+		r, size := utf8.DecodeRuneInString(text)
+		kept.WriteRune(r)
+		text, room = text[size:], room-1
+	}
+	return kept.String() + "…" + resetStyle
+}
+
+// fit makes text take exactly a number of columns.
+func fit(text string, columns int) string { return clip(text, columns) + spaces(columns-width(text)) }
+
+// box draws lines in a frame that takes a number of columns. The frame of a failure is dashed.
+func box(frame style, columns int, title string, lines ...string) []string {
+	across, down := "─", "│"
+	if frame == bad {
+		across, down = "╌", "╎"
+	}
+	title = clip(title, columns-6)
+	drawn := []string{frame.of("╭%s ", across) + strong.of("%s", title) + frame.of(" %s╮", strings.Repeat(across, columns-5-width(title)))}
+	for _, line := range lines {
+		drawn = append(drawn, frame.of("%s", down)+" "+fit(line, columns-4)+" "+frame.of("%s", down))
+	}
+	return append(drawn, frame.of("╰%s╯", strings.Repeat(across, columns-2)))
+}
+
+// beside puts blocks of lines next to each other, with a gap of some columns.
+func beside(gap int, blocks ...[]string) []string {
+	var lines []string
+	left := 0
+	for _, block := range blocks {
+		right := left
+		for i, line := range block {
+			if i == len(lines) {
+				lines = append(lines, "")
+			}
+			lines[i] += spaces(left-width(lines[i])) + line
+			right = max(right, left+width(line))
+		}
+		left = right + gap
+	}
+	return lines
+}
+
+// bar draws a part of a whole in a number of columns.
+func bar(s style, part, whole, columns int) string {
+	filled := min(max(0, part*columns/max(1, whole)), columns)
+	return s.of("%s", strings.Repeat("█", filled)) + faint.of("%s", strings.Repeat("░", columns-filled))
+}
+
+// sparkline draws a column for each count, and a dot where it is zero.
+func sparkline(counts []int) string {
+	levels, highest := []rune("▁▂▃▄▅▆▇"), 1
+	for _, count := range counts {
+		highest = max(highest, count)
+	}
+	var line strings.Builder
+	for _, count := range counts {
+		if count == 0 {
+			line.WriteRune('·')
+		} else {
+			line.WriteRune(levels[(count*len(levels)-1)/highest])
+		}
+	}
+	return accent.of("%s", line.String())
+}
+
+// The columns of a picture, and of each of three boxes that stand next to each other in it.
+const (
+	pictureColumns = 76
+	thirdColumns   = 24
+)
+
+// arrows draws the line between two rows of boxes, with an arrow for each of some thirds.
+func arrows(thirds int) []string {
+	return []string{faint.of("%s", strings.Repeat(spaces(thirdColumns/2)+"↓"+spaces(thirdColumns/2+1), thirds-1)+spaces(thirdColumns/2)+"↓")}
+}

@@ -1,0 +1,135 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// The size of the terminal that slides are made for.
+const (
+	Columns = 80
+	Rows    = 24
+)
+
+const margin = "  "
+
+// A screen shows slides on a terminal, or appends lines to a file or a pipe.
+//
+// On a terminal it draws from the top left corner and leaves the terminal's modes alone. So
+// there is nothing to restore however the process ends, and the next frame repairs what was typed
+// over this one.
+type screen struct {
+	out   io.Writer
+	size  func() (columns, rows int) // nil without a terminal
+	color bool
+	// fail is told when the output cannot be written.
+	fail func(error)
+	// shown is the last frame. It is not drawn again, which would drop what the user has selected.
+	shown string
+}
+
+func (s *screen) isTerminal() bool { return s.size != nil }
+
+// turn makes room for the next slide. What the terminal shows goes to its scrollback.
+func (s *screen) turn(ctx context.Context) {
+	if !s.isTerminal() {
+		return
+	}
+	_, rows := s.size()
+	s.shown = ""
+	s.write(ctx, strings.Repeat("\n", rows)+"\x1b[H")
+}
+
+// draw replaces what a terminal shows.
+func (s *screen) draw(ctx context.Context, lines []string) {
+	columns, rows := s.size()
+	var frame strings.Builder
+	frame.WriteString("\x1b[H")
+	for i, line := range squeeze(lines, columns, rows-1) { // the echo of Enter takes the last row
+		if i > 0 {
+			frame.WriteString("\n")
+		}
+		if !isLink(line) {
+			line = clip(line, columns-1)
+		}
+		if !s.color {
+			line = unstyled(line)
+		}
+		frame.WriteString(line)
+		if line == "" || width(line)%columns != 0 { // in the last column it would erase the last character
+			frame.WriteString("\x1b[K")
+		}
+	}
+	frame.WriteString("\x1b[J")
+	if frame.String() != s.shown {
+		s.shown = frame.String()
+		s.write(ctx, s.shown)
+	}
+}
+
+// isLink reports whether a line is a link. It is never clipped: the terminal wraps it, and it can be copied whole.
+func isLink(line string) bool { return strings.HasPrefix(unstyled(line), "http://") }
+
+// squeeze makes lines fit a terminal. Empty lines go first, then others from the top. The heading and the
+// last line, which says how to go on, stay.
+func squeeze(lines []string, columns, rows int) []string {
+	lines = slices.Clone(lines)
+	for len(lines) > 2 {
+		taken, drop := len(lines), 1
+		for i, line := range lines {
+			if isLink(line) {
+				taken += (width(line) - 1) / columns
+			}
+			if line == "" {
+				drop = i
+			}
+		}
+		if taken <= rows {
+			break
+		}
+		lines = slices.Delete(lines, drop, drop+1)
+	}
+	return lines
+}
+
+// add appends lines without styles.
+func (s *screen) add(ctx context.Context, lines ...string) {
+	var text strings.Builder
+	for _, line := range lines {
+		text.WriteString(strings.TrimRight(unstyled(line), " ") + "\n")
+	}
+	s.write(ctx, text.String())
+}
+
+// write gives up when ctx ends: a reader that has stopped must not keep the demo from cleaning up.
+func (s *screen) write(ctx context.Context, text string) {
+	if ctx.Err() != nil {
+		return
+	}
+	written := make(chan error, 1)
+	go func() {
+		_, err := io.WriteString(s.out, text)
+		written <- err
+	}()
+	select {
+	case err := <-written:
+		if err != nil {
+			s.fail(fmt.Errorf("write the demo's output: %w", err))
+		}
+	case <-ctx.Done():
+	}
+}
+
+// indented puts the margin before all lines but links.
+func indented(lines ...string) []string {
+	lines = slices.Clone(lines)
+	for i, line := range lines {
+		if line != "" && !isLink(line) {
+			lines[i] = margin + line
+		}
+	}
+	return lines
+}
