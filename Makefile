@@ -166,6 +166,11 @@ bench-etcd: ## Measure flotilla beside etcd on this machine
 bench-plots: ## Measure puts and gets beside etcd for six minutes, and draw them to docs/performance
 	cd tests/bench && $(GO) run . -workloads none -plots ../../docs/performance -rounds 4 -slice 1500ms $(if $(FLOTILLA_KEYS),-plots-keys $(FLOTILLA_KEYS))
 
+.PHONY: picture-demo
+picture-demo: ## Play flotilla demo for a minute, and record it to docs/pictures/demo.svg
+	mkdir -p docs/pictures
+	$(GO) run ./ops/demo/record docs/pictures/demo.svg
+
 .PHONY: bench-ts
 bench-ts: ## Measure the TypeScript SDK beside npm's etcd3 on an etcd
 	cd tests/bench && $(GO) build -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
