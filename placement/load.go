@@ -8,6 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -38,6 +41,7 @@ type Loads struct {
 	// mu guards what follows.
 	mu     sync.Mutex
 	said   map[string]saidLoad // by node id
+	silent map[string]bool     // the ids of those that did not answer in the last round
 	asked  time.Time           // when the last round began
 	asking chan struct{}       // closed at the end of the round that is under way; nil if none is
 }
@@ -65,6 +69,14 @@ func (l *Loads) Known(ctx context.Context) map[string]*internalv1.LoadResponse {
 // Fresh is the same of two seconds ago at most.
 func (l *Loads) Fresh(ctx context.Context) map[string]*internalv1.LoadResponse {
 	return l.ofLately(ctx, loadFresh)
+}
+
+// Silent is the set of nodes, by id, that did not answer when they were last asked. The dead are not asked.
+// The caller must not change it.
+func (l *Loads) Silent() map[string]bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.silent
 }
 
 func (l *Loads) ofLately(ctx context.Context, age time.Duration) map[string]*internalv1.LoadResponse {
@@ -111,6 +123,7 @@ func (l *Loads) round(ctx context.Context, done chan struct{}) {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 	nodes := l.directory.Nodes()
+	silent := make(map[string]bool)
 	var asking sync.WaitGroup
 	for id, node := range nodes {
 		if node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED || node.GetDeadSinceMs() != 0 {
@@ -118,19 +131,22 @@ func (l *Loads) round(ctx context.Context, done chan struct{}) {
 		}
 		asking.Go(func() {
 			load, err := l.ask(ctx, id)
-			if err != nil || load.GetNodeId() != id {
-				return // another one may have its address by now
-			}
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.said[id] = saidLoad{load, time.Now()}
+			switch {
+			case status.Code(err) == codes.Unimplemented: // an earlier version, which does answer
+			case err != nil || load.GetNodeId() != id: // another one may have its address by now
+				silent[id] = true
+			default:
+				l.said[id] = saidLoad{load, time.Now()}
+			}
 		})
 	}
 	asking.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	maps.DeleteFunc(l.said, func(id string, said saidLoad) bool { return nodes[id] == nil || time.Since(said.at) >= loadKept })
-	l.asking = nil
+	l.silent, l.asking = silent, nil
 	close(done)
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/placement/plan"
@@ -37,7 +39,7 @@ func TestNodesAreAskedForTheirLoad(t *testing.T) {
 				<-ctx.Done()
 				return nil, ctx.Err()
 			case "is older":
-				return nil, errors.New("unknown method")
+				return nil, status.Error(codes.Unimplemented, "unknown method")
 			case "is another":
 				return &internalv1.LoadResponse{NodeId: "somebody"}, nil
 			default:
@@ -61,12 +63,19 @@ func TestNodesAreAskedForTheirLoad(t *testing.T) {
 		requireRound(1, loads.Known(t.Context()))
 		require.Zero(t, time.Since(began), "nobody waits")
 		requireRound(2, loads.Fresh(t.Context()))
+		require.Equal(t, map[string]bool{"hangs": true, "is another": true}, loads.Silent())
 
 		down = true
 		<-time.After(loadKept / 2)
 		requireRound(2, loads.Fresh(t.Context()))
+		require.True(t, loads.Silent()["works"], "although what it said before still holds")
 		<-time.After(loadKept / 2)
 		require.Empty(t, loads.Fresh(t.Context()), "what it said last does not hold for ever")
+
+		down = false
+		<-time.After(loadFresh)
+		loads.Fresh(t.Context())
+		require.False(t, loads.Silent()["works"])
 	})
 }
 

@@ -79,7 +79,7 @@ func (t *loadTeller) replica(shard uint64, r *internalv1.ReplicaRecord) *adminv1
 	}
 	return &adminv1.ReplicaLoad{
 		AppliedIndex: said.GetAppliedIndex(), Behind: t.farthest[shard] - said.GetAppliedIndex(),
-		Reads: said.GetReads(), Applying: said.GetApplying(), DiskBytes: said.GetDiskBytes(),
+		Reads: said.GetReads(), Applying: said.GetApplying(), DiskBytes: said.GetDiskBytes(), Leads: said.GetLeads(),
 	}
 }
 

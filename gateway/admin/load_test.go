@@ -31,7 +31,7 @@ func TestOperatorsAreWarnedOfLoad(t *testing.T) {
 	told := newPlacementTeller(view, nil, map[string]*internalv1.LoadResponse{
 		"n1": {DataBytes: 5, Replicas: []*internalv1.ReplicaLoad{{Shard: 7, Replica: 1, Leads: true, AppliedIndex: 50_000, AppliedBytes: 99}}},
 		"n2": {Replicas: []*internalv1.ReplicaLoad{{Shard: 7, Replica: 2, AppliedIndex: 20_000}}},
-	}).answer(0)
+	}).answer(nil)
 	require.Equal(t, []string{
 		"n2 uses 87 % of its disk: it takes no replicas, and those that it has go to others",
 		"the replica of shard 7 on n2 is 30000 log entries behind",
@@ -42,5 +42,7 @@ func TestOperatorsAreWarnedOfLoad(t *testing.T) {
 	require.InDelta(t, 12, shard.GetLoad().GetWrites(), 0)
 	require.InDelta(t, 99, shard.GetLoad().GetWrittenBytes(), 0)
 	require.Zero(t, shard.GetReplicas()[0].GetLoad().GetBehind())
+	require.True(t, shard.GetReplicas()[0].GetLoad().GetLeads())
+	require.False(t, shard.GetReplicas()[1].GetLoad().GetLeads())
 	require.Nil(t, shard.GetReplicas()[2].GetLoad())
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -16,24 +17,26 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// stepsAheadMax bounds the steps of one PlanPlacement.
-const stepsAheadMax = 1000
+const (
+	// stepsAheadMax bounds the steps of one PlanPlacement.
+	stepsAheadMax = 1000
+	// namespacesAskedMax bounds the namespaces of one GetPlacement.
+	namespacesAskedMax = 100
+)
+
+// A shardSet is the shards that an answer tells of; nil is all.
+type shardSet map[uint64]bool
+
+func (s shardSet) has(shard uint64) bool { return s == nil || s[shard] }
 
 // GetPlacement implements AdminService.
 func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlacementRequest) (*adminv1.GetPlacementResponse, error) {
-	var only shards.ShardID
-	if req.GetTenant() != "" || req.GetNamespace() != "" {
-		tenant, err := tenantID(req.GetTenant())
-		if err != nil {
-			return nil, err
-		}
-		route, err := h.catalog.Route(ctx, tenant, cmp.Or(req.GetNamespace(), "default"))
-		if err != nil {
-			return nil, err
-		}
-		only = route.Shard
+	only, byName, err := h.shardsAskedFor(ctx, req)
+	if err != nil {
+		return nil, err
 	}
 	said := h.loads.Fresh(ctx)
 	view, pause, err := h.steering.View(ctx)
@@ -41,6 +44,11 @@ func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlac
 		return nil, err
 	}
 	response := newPlacementTeller(view, h.leader, said).answer(only)
+	response.NamespaceShards = byName
+	silent := h.loads.Silent()
+	for _, n := range response.GetNodes() {
+		n.Silent = silent[n.GetId()] && n.GetDeadSince() == nil
+	}
 	if pause != nil {
 		response.Pause = &adminv1.PlacementPause{Since: timeOf(pause.GetSinceMs()), By: pause.GetBy(), Reason: pause.GetReason(), Lifted: pause.GetLifted()}
 	}
@@ -63,11 +71,44 @@ func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlac
 	return response, err
 }
 
-// placementWaits tells what waits of one shard, or of all.
-func placementWaits(view plan.View, policy plan.Policy, only shards.ShardID) []*adminv1.PlacementWait {
+// shardsAskedFor finds the shards of the namespaces that a request names, and which of them has each one of its list.
+func (h *operatorHandler) shardsAskedFor(ctx context.Context, req *adminv1.GetPlacementRequest) (shardSet, map[string]uint64, error) {
+	names := req.GetNamespaces()
+	switch {
+	case req.GetTenant() == "" && req.GetNamespace() == "" && len(names) == 0:
+		return nil, nil, nil
+	case len(names) > namespacesAskedMax:
+		return nil, nil, &mvcc.InvalidError{Field: "namespaces", Message: fmt.Sprintf("takes up to %d names", namespacesAskedMax)}
+	case len(names) > 0 && req.GetNamespace() != "":
+		return nil, nil, &mvcc.InvalidError{Field: "namespaces", Message: "must be empty if namespace is set"}
+	}
+	tenant, err := tenantID(req.GetTenant())
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(names) == 0 {
+		route, err := h.catalog.Route(ctx, tenant, cmp.Or(req.GetNamespace(), "default"))
+		return shardSet{uint64(route.Shard): true}, nil, err
+	}
+	only, byName := shardSet{}, make(map[string]uint64, len(names))
+	for _, name := range names {
+		route, err := h.catalog.Route(ctx, tenant, name)
+		if errors.Is(err, tenancy.ErrNamespaceNotFound) {
+			continue // it may have been deleted since the caller listed it
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		only[uint64(route.Shard)], byName[name] = true, uint64(route.Shard)
+	}
+	return only, byName, nil
+}
+
+// placementWaits tells what waits of some shards.
+func placementWaits(view plan.View, policy plan.Policy, only shardSet) []*adminv1.PlacementWait {
 	var waits []*adminv1.PlacementWait
 	for _, w := range plan.Waits(view, policy) {
-		if only == 0 || uint64(only) == w.Shard {
+		if only.has(w.Shard) {
 			waits = append(waits, &adminv1.PlacementWait{Shard: w.Shard, NodeId: w.Node, Reason: w.Reason})
 		}
 	}
@@ -97,13 +138,13 @@ func (h *operatorHandler) KeepShard(ctx context.Context, req *adminv1.KeepShardR
 	return &adminv1.KeepShardResponse{}, h.catalog.RemoveShard(ctx, shards.ShardID(req.GetShard()), true)
 }
 
-// namespaceMoves tells of the namespaces that go to a shard, or from it; 0 is any.
-func (h *operatorHandler) namespaceMoves(ctx context.Context, only shards.ShardID) ([]*adminv1.NamespaceMove, error) {
+// namespaceMoves tells of the namespaces that go to some shards, or from them.
+func (h *operatorHandler) namespaceMoves(ctx context.Context, only shardSet) ([]*adminv1.NamespaceMove, error) {
 	moves, err := h.catalog.Moves(ctx)
 	var list []*adminv1.NamespaceMove
 	for _, m := range moves {
 		r := m.Record
-		if only != 0 && uint64(only) != r.GetFromShardId() && uint64(only) != r.GetToShardId() {
+		if !only.has(r.GetFromShardId()) && !only.has(r.GetToShardId()) {
 			continue
 		}
 		list = append(list, &adminv1.NamespaceMove{
@@ -146,8 +187,8 @@ func newPlacementTeller(view plan.View, leader func(shards.ShardID) string, said
 	return &placementTeller{view: view, leader: leader, load: newLoadTeller(said), nodes: make(map[string]*adminv1.PlacementNode)}
 }
 
-// answer tells of one shard, or of all.
-func (t *placementTeller) answer(only shards.ShardID) *adminv1.GetPlacementResponse {
+// answer tells of all nodes, and of some shards.
+func (t *placementTeller) answer(only shardSet) *adminv1.GetPlacementResponse {
 	response := &adminv1.GetPlacementResponse{}
 	for _, n := range t.view.Nodes {
 		told := t.node(n)
@@ -158,7 +199,7 @@ func (t *placementTeller) answer(only shards.ShardID) *adminv1.GetPlacementRespo
 	}
 	slices.SortFunc(response.Nodes, func(a, b *adminv1.PlacementNode) int { return cmp.Compare(a.GetName(), b.GetName()) })
 	for _, s := range t.view.Shards {
-		if shard := t.shard(s); only == 0 || only == shards.ShardID(s.ID) {
+		if shard := t.shard(s); only.has(s.ID) {
 			response.Shards = append(response.Shards, shard)
 		}
 	}
@@ -253,7 +294,7 @@ func (h *operatorHandler) PlanPlacement(ctx context.Context, req *adminv1.PlanPl
 	view.Paused, view.Lifted = false, false // it tells what would be done
 	steps, after := plan.LookAheadTo(view, h.policy, most+1)
 	if response.More = len(steps) > most; !response.More {
-		response.Waits = placementWaits(after, h.policy, 0)
+		response.Waits = placementWaits(after, h.policy, nil)
 	}
 	for _, step := range steps[:min(len(steps), most)] {
 		response.Steps = append(response.Steps, &adminv1.PlacementStep{

@@ -28,7 +28,9 @@ type GetPlacementRequest struct {
 	// A tenant, whose namespace's shard is told alone.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Its namespace.
-	Namespace     string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// In the place of `namespace`: up to 100 of the tenant's namespaces, whose shards are told alone.
+	Namespaces    []string `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -77,6 +79,13 @@ func (x *GetPlacementRequest) GetNamespace() string {
 	return ""
 }
 
+func (x *GetPlacementRequest) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
 // GetPlacementResponse is where everything is, and what is on its way.
 type GetPlacementResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -91,9 +100,11 @@ type GetPlacementResponse struct {
 	// Namespaces that are going to other shards.
 	Moves []*NamespaceMove `protobuf:"bytes,10,rep,name=moves,proto3" json:"moves,omitempty"`
 	// Changes of replicas that are due and cannot be made yet.
-	Waits         []*PlacementWait `protobuf:"bytes,11,rep,name=waits,proto3" json:"waits,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Waits []*PlacementWait `protobuf:"bytes,11,rep,name=waits,proto3" json:"waits,omitempty"`
+	// The shard of each of the request's `namespaces`, by name. Those that do not exist are left out.
+	NamespaceShards map[string]uint64 `protobuf:"bytes,12,rep,name=namespace_shards,json=namespaceShards,proto3" json:"namespace_shards,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetPlacementResponse) Reset() {
@@ -164,6 +175,13 @@ func (x *GetPlacementResponse) GetMoves() []*NamespaceMove {
 func (x *GetPlacementResponse) GetWaits() []*PlacementWait {
 	if x != nil {
 		return x.Waits
+	}
+	return nil
+}
+
+func (x *GetPlacementResponse) GetNamespaceShards() map[string]uint64 {
+	if x != nil {
+		return x.NamespaceShards
 	}
 	return nil
 }
@@ -254,7 +272,10 @@ type PlacementNode struct {
 	// Who wants it without replicas; absent if nobody does.
 	Drain *NodeDrain `protobuf:"bytes,9,opt,name=drain,proto3" json:"drain,omitempty"`
 	// What it has to do, and what room it has; absent if it does not say.
-	Load          *NodeLoad `protobuf:"bytes,10,opt,name=load,proto3" json:"load,omitempty"`
+	Load *NodeLoad `protobuf:"bytes,10,opt,name=load,proto3" json:"load,omitempty"`
+	// It did not answer when it was last asked for its load, and is not noted as dead yet. The load of the node
+	// and of its replicas is what it said before.
+	Silent        bool `protobuf:"varint,11,opt,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -357,6 +378,13 @@ func (x *PlacementNode) GetLoad() *NodeLoad {
 		return x.Load
 	}
 	return nil
+}
+
+func (x *PlacementNode) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
 }
 
 // NodeLoad is a node's load, as it was a few seconds ago.
@@ -783,7 +811,9 @@ type ReplicaLoad struct {
 	// For which part of the time it applies entries, from 0 to 1.
 	Applying float64 `protobuf:"fixed64,4,opt,name=applying,proto3" json:"applying,omitempty"`
 	// What its state takes on disk, as an estimate; 0 if that is not known.
-	DiskBytes     uint64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	DiskBytes uint64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	// It says that it leads. The node that answers cannot know that of a shard of which it has no replica.
+	Leads         bool `protobuf:"varint,6,opt,name=leads,proto3" json:"leads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -851,6 +881,13 @@ func (x *ReplicaLoad) GetDiskBytes() uint64 {
 		return x.DiskBytes
 	}
 	return 0
+}
+
+func (x *ReplicaLoad) GetLeads() bool {
+	if x != nil {
+		return x.Leads
+	}
+	return false
 }
 
 // ReplicaMove is a replica that is wanted on another node.
@@ -2821,10 +2858,13 @@ var File_flotilla_admin_v1_placement_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/admin/v1/placement.proto\x12\x11flotilla.admin.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"K\n" +
+	"!flotilla/admin/v1/placement.proto\x12\x11flotilla.admin.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"k\n" +
 	"\x13GetPlacementRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
-	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"\xce\x02\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\x03 \x03(\tR\n" +
+	"namespaces\"\xfb\x03\n" +
 	"\x14GetPlacementResponse\x126\n" +
 	"\x05nodes\x18\x01 \x03(\v2 .flotilla.admin.v1.PlacementNodeR\x05nodes\x129\n" +
 	"\x06shards\x18\x02 \x03(\v2!.flotilla.admin.v1.PlacementShardR\x06shards\x127\n" +
@@ -2832,11 +2872,15 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\bwarnings\x18\x04 \x03(\tR\bwarnings\x126\n" +
 	"\x05moves\x18\n" +
 	" \x03(\v2 .flotilla.admin.v1.NamespaceMoveR\x05moves\x126\n" +
-	"\x05waits\x18\v \x03(\v2 .flotilla.admin.v1.PlacementWaitR\x05waits\"V\n" +
+	"\x05waits\x18\v \x03(\v2 .flotilla.admin.v1.PlacementWaitR\x05waits\x12g\n" +
+	"\x10namespace_shards\x18\f \x03(\v2<.flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntryR\x0fnamespaceShards\x1aB\n" +
+	"\x14NamespaceShardsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"V\n" +
 	"\rPlacementWait\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xc5\x02\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xdd\x02\n" +
 	"\rPlacementNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -2849,7 +2893,8 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x05leads\x18\b \x01(\rR\x05leads\x122\n" +
 	"\x05drain\x18\t \x01(\v2\x1c.flotilla.admin.v1.NodeDrainR\x05drain\x12/\n" +
 	"\x04load\x18\n" +
-	" \x01(\v2\x1b.flotilla.admin.v1.NodeLoadR\x04load\"\xec\x01\n" +
+	" \x01(\v2\x1b.flotilla.admin.v1.NodeLoadR\x04load\x12\x16\n" +
+	"\x06silent\x18\v \x01(\bR\x06silent\"\xec\x01\n" +
 	"\bNodeLoad\x12\x1c\n" +
 	"\tprocessor\x18\x01 \x01(\x01R\tprocessor\x12\x16\n" +
 	"\x06memory\x18\x02 \x01(\x01R\x06memory\x12\x12\n" +
@@ -2881,14 +2926,15 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x122\n" +
-	"\x04load\x18\x04 \x01(\v2\x1e.flotilla.admin.v1.ReplicaLoadR\x04load\"\x9b\x01\n" +
+	"\x04load\x18\x04 \x01(\v2\x1e.flotilla.admin.v1.ReplicaLoadR\x04load\"\xb1\x01\n" +
 	"\vReplicaLoad\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x16\n" +
 	"\x06behind\x18\x02 \x01(\x04R\x06behind\x12\x14\n" +
 	"\x05reads\x18\x03 \x01(\x01R\x05reads\x12\x1a\n" +
 	"\bapplying\x18\x04 \x01(\x01R\bapplying\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\x05 \x01(\x04R\tdiskBytes\"\xc1\x01\n" +
+	"disk_bytes\x18\x05 \x01(\x04R\tdiskBytes\x12\x14\n" +
+	"\x05leads\x18\x06 \x01(\bR\x05leads\"\xc1\x01\n" +
 	"\vReplicaMove\x12 \n" +
 	"\ffrom_node_id\x18\x01 \x01(\tR\n" +
 	"fromNodeId\x12\x1c\n" +
@@ -3010,7 +3056,7 @@ func file_flotilla_admin_v1_placement_proto_rawDescGZIP() []byte {
 	return file_flotilla_admin_v1_placement_proto_rawDescData
 }
 
-var file_flotilla_admin_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_flotilla_admin_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_flotilla_admin_v1_placement_proto_goTypes = []any{
 	(*GetPlacementRequest)(nil),         // 0: flotilla.admin.v1.GetPlacementRequest
 	(*GetPlacementResponse)(nil),        // 1: flotilla.admin.v1.GetPlacementResponse
@@ -3060,7 +3106,8 @@ var file_flotilla_admin_v1_placement_proto_goTypes = []any{
 	(*SnapshotShardRequest)(nil),        // 45: flotilla.admin.v1.SnapshotShardRequest
 	(*SnapshotShardResponse)(nil),       // 46: flotilla.admin.v1.SnapshotShardResponse
 	(*ReplicaSnapshot)(nil),             // 47: flotilla.admin.v1.ReplicaSnapshot
-	(*timestamppb.Timestamp)(nil),       // 48: google.protobuf.Timestamp
+	nil,                                 // 48: flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntry
+	(*timestamppb.Timestamp)(nil),       // 49: google.protobuf.Timestamp
 }
 var file_flotilla_admin_v1_placement_proto_depIdxs = []int32{
 	3,  // 0: flotilla.admin.v1.GetPlacementResponse.nodes:type_name -> flotilla.admin.v1.PlacementNode
@@ -3068,30 +3115,31 @@ var file_flotilla_admin_v1_placement_proto_depIdxs = []int32{
 	11, // 2: flotilla.admin.v1.GetPlacementResponse.pause:type_name -> flotilla.admin.v1.PlacementPause
 	33, // 3: flotilla.admin.v1.GetPlacementResponse.moves:type_name -> flotilla.admin.v1.NamespaceMove
 	2,  // 4: flotilla.admin.v1.GetPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
-	48, // 5: flotilla.admin.v1.PlacementNode.dead_since:type_name -> google.protobuf.Timestamp
-	5,  // 6: flotilla.admin.v1.PlacementNode.drain:type_name -> flotilla.admin.v1.NodeDrain
-	4,  // 7: flotilla.admin.v1.PlacementNode.load:type_name -> flotilla.admin.v1.NodeLoad
-	48, // 8: flotilla.admin.v1.NodeDrain.since:type_name -> google.protobuf.Timestamp
-	8,  // 9: flotilla.admin.v1.PlacementShard.replicas:type_name -> flotilla.admin.v1.PlacementReplica
-	10, // 10: flotilla.admin.v1.PlacementShard.move:type_name -> flotilla.admin.v1.ReplicaMove
-	38, // 11: flotilla.admin.v1.PlacementShard.removal:type_name -> flotilla.admin.v1.ShardRemoval
-	7,  // 12: flotilla.admin.v1.PlacementShard.load:type_name -> flotilla.admin.v1.ShardLoad
-	9,  // 13: flotilla.admin.v1.PlacementReplica.load:type_name -> flotilla.admin.v1.ReplicaLoad
-	48, // 14: flotilla.admin.v1.ReplicaMove.since:type_name -> google.protobuf.Timestamp
-	48, // 15: flotilla.admin.v1.ReplicaMove.until:type_name -> google.protobuf.Timestamp
-	48, // 16: flotilla.admin.v1.PlacementPause.since:type_name -> google.protobuf.Timestamp
-	14, // 17: flotilla.admin.v1.PlanPlacementResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
-	2,  // 18: flotilla.admin.v1.PlanPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
-	48, // 19: flotilla.admin.v1.PlacementStep.time:type_name -> google.protobuf.Timestamp
-	14, // 20: flotilla.admin.v1.ListPlacementStepsResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
-	48, // 21: flotilla.admin.v1.NamespaceMove.since:type_name -> google.protobuf.Timestamp
-	48, // 22: flotilla.admin.v1.ShardRemoval.since:type_name -> google.protobuf.Timestamp
-	47, // 23: flotilla.admin.v1.SnapshotShardResponse.replicas:type_name -> flotilla.admin.v1.ReplicaSnapshot
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	48, // 5: flotilla.admin.v1.GetPlacementResponse.namespace_shards:type_name -> flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntry
+	49, // 6: flotilla.admin.v1.PlacementNode.dead_since:type_name -> google.protobuf.Timestamp
+	5,  // 7: flotilla.admin.v1.PlacementNode.drain:type_name -> flotilla.admin.v1.NodeDrain
+	4,  // 8: flotilla.admin.v1.PlacementNode.load:type_name -> flotilla.admin.v1.NodeLoad
+	49, // 9: flotilla.admin.v1.NodeDrain.since:type_name -> google.protobuf.Timestamp
+	8,  // 10: flotilla.admin.v1.PlacementShard.replicas:type_name -> flotilla.admin.v1.PlacementReplica
+	10, // 11: flotilla.admin.v1.PlacementShard.move:type_name -> flotilla.admin.v1.ReplicaMove
+	38, // 12: flotilla.admin.v1.PlacementShard.removal:type_name -> flotilla.admin.v1.ShardRemoval
+	7,  // 13: flotilla.admin.v1.PlacementShard.load:type_name -> flotilla.admin.v1.ShardLoad
+	9,  // 14: flotilla.admin.v1.PlacementReplica.load:type_name -> flotilla.admin.v1.ReplicaLoad
+	49, // 15: flotilla.admin.v1.ReplicaMove.since:type_name -> google.protobuf.Timestamp
+	49, // 16: flotilla.admin.v1.ReplicaMove.until:type_name -> google.protobuf.Timestamp
+	49, // 17: flotilla.admin.v1.PlacementPause.since:type_name -> google.protobuf.Timestamp
+	14, // 18: flotilla.admin.v1.PlanPlacementResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
+	2,  // 19: flotilla.admin.v1.PlanPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
+	49, // 20: flotilla.admin.v1.PlacementStep.time:type_name -> google.protobuf.Timestamp
+	14, // 21: flotilla.admin.v1.ListPlacementStepsResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
+	49, // 22: flotilla.admin.v1.NamespaceMove.since:type_name -> google.protobuf.Timestamp
+	49, // 23: flotilla.admin.v1.ShardRemoval.since:type_name -> google.protobuf.Timestamp
+	47, // 24: flotilla.admin.v1.SnapshotShardResponse.replicas:type_name -> flotilla.admin.v1.ReplicaSnapshot
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_placement_proto_init() }
@@ -3105,7 +3153,7 @@ func file_flotilla_admin_v1_placement_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_admin_v1_placement_proto_rawDesc), len(file_flotilla_admin_v1_placement_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   48,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
