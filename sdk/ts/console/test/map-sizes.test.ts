@@ -1,0 +1,84 @@
+import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
+import { describe, it, type TestContext } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import type { Page } from "playwright-core";
+import { Cluster } from "./cluster.js";
+import { answerWith, madeUp } from "./map-answers.js";
+import { cluster, firstView, inspect, open, press, setUp, slow } from "./rig.js";
+
+const tabStops = (page: Page) => page.locator("main :is(a, button, input):not([tabindex='-1'])").count();
+
+async function assertQuick(t: TestContext, page: Page, what: string): Promise<void> {
+  const ms = await firstView(page, page.locator(".map-zone").last());
+  t.diagnostic(`first view of ${what}: ${ms} ms`);
+  assert.ok(ms <= 1000, `${ms} ms`);
+}
+
+/** percentOfCore is what the first node uses in the next while. */
+async function percentOfCore(of: Cluster, seconds: number): Promise<number> {
+  const hundredths = async () => {
+    const fields = (await readFile(`/proc/${of.node(0).pid}/stat`, "utf8")).split(") ")[1]?.split(" ") ?? [];
+    return Number(fields[11]) + Number(fields[12]);
+  };
+  const before = await hundredths();
+  await setTimeout(seconds * 1000);
+  return ((await hundredths()) - before) / seconds;
+}
+
+/** assertCheap opens several maps, whose cost stands out from how much an idle node's own varies. */
+async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<void> {
+  const pages = [];
+  for (let i = 0; i < tabs; i++) {
+    pages.push(await open(t, "#/map", { operator: true, of }));
+    await pages[i]?.getByRole("heading", { name: "All is well" }).waitFor({ timeout: 600_000 });
+  }
+  const watched = await percentOfCore(of, 60);
+  await Promise.all(pages.map((page) => page.close()));
+  const alone = await percentOfCore(of, 60);
+  const each = (watched - alone) / tabs;
+  t.diagnostic(`${watched.toFixed(2)} % of a core with ${tabs} open, ${alone.toFixed(2)} % with none: ${each.toFixed(2)} % each`);
+  assert.ok(each <= 1, `${each} %`);
+}
+
+describe("the map of a large cluster", slow, () => {
+  setUp({ nodes: 3 });
+
+  it("costs a node of three at most 1 % of a core", (t) => assertCheap(t, cluster, 1));
+
+  it("shows a hundred nodes within a second, from a made-up answer", async (t) => {
+    const page = await open(t, "#/tenants", { operator: true });
+    const answer = madeUp(100, 1000, "flotilla-prod-");
+    Object.assign(answer.nodes[57] ?? {}, { state: "dead" });
+    await answerWith(page, answer);
+    await press(page, page.getByRole("link", { name: "Map" }));
+    await page.getByRole("heading", { name: /flotilla-prod-58. is dead/ }).waitFor();
+    assert.equal(await page.locator(".map-lines a").first().innerText(), "flotilla-prod-58");
+    assert.equal(await page.locator(".map-lines a").count(), 100);
+    assert.ok((await tabStops(page)) < 150);
+    await inspect(page, "map-100-nodes");
+    await page.getByRole("searchbox").fill("777");
+    await page.keyboard.press("Enter");
+    await page.getByRole("heading", { name: "Shard 777" }).waitFor();
+    assert.equal(await page.locator(".map-lines [data-marked]").count(), 3);
+    await inspect(page, "map-100-nodes-shard");
+    await assertQuick(t, page, "100 nodes");
+  });
+
+  it("shows 1,000 shards within a second, for at most 1 % of a core", async (t) => {
+    const large = await Cluster.start();
+    t.after(() => large.stop());
+    await large.shell("flotilla shard add 500 && flotilla shard add 483");
+    const page = await open(t, "#/map", { operator: true, of: large });
+    await page.getByText("1 to 20 of 1,000").waitFor();
+    await press(page, page.getByRole("button", { name: "Next" }));
+    await page.getByText("21 to 40 of 1,000").waitFor();
+    await page.locator(".map-dots").click({ position: { x: 2, y: 2 } });
+    await page.getByRole("heading", { name: "Shard 1", exact: true }).waitFor();
+    assert.ok((await tabStops(page)) < 60);
+    await inspect(page, "map-1000-shards");
+    await assertQuick(t, page, "1,000 shards");
+    await page.close();
+    await assertCheap(t, large, 5);
+  });
+});

@@ -1,0 +1,136 @@
+import assert from "node:assert/strict";
+import { it, type TestContext } from "node:test";
+import type { Page } from "playwright-core";
+import { answerWith, madeUp } from "./map-answers.js";
+import { cluster, inspect, open, overOutage, press, reach, setUp } from "./rig.js";
+
+setUp({ nodes: 4, flags: ["--data-shards", "7"] });
+
+const verdict = (page: Page, name: string | RegExp) => page.getByRole("heading", { name });
+const card = (page: Page, name: string) => page.getByRole("article", { name, exact: true });
+const details = (page: Page) => page.getByRole("region", { name: "Details" });
+
+async function openWell(t: TestContext, address = "#/map"): Promise<Page> {
+  const page = await open(t, address, { operator: true });
+  await verdict(page, "All is well").waitFor();
+  return page;
+}
+
+async function find(page: Page, what: string): Promise<void> {
+  const search = page.getByRole("searchbox");
+  await reach(page, search);
+  await search.fill(what);
+  await page.keyboard.press("Enter");
+}
+
+it("shows nodes by zone, and leads by keyboard to why a replica is where it is", async (t) => {
+  const page = await openWell(t);
+  await page.getByText("4 nodes in 3 zones answer").waitFor();
+  await page.locator(".map-zone", { hasText: "Zone b" }).getByText("8 replicas").waitFor();
+  assert.deepEqual(await page.locator(".map-zone", { hasText: "Zone a" }).locator(".map-node-head a").allInnerTexts(), ["n1", "n4"]);
+  await inspect(page, "map");
+
+  await press(page, card(page, "n2").getByRole("link", { name: "n2" }));
+  await details(page).getByText("flotilla placement drain n2").waitFor();
+  await page.getByRole("heading", { name: "Shards on n2" }).waitFor();
+  await inspect(page, "map-node");
+
+  await press(page, page.getByRole("table").getByRole("link", { name: "shard 3" }));
+  await page.reload();
+  const why = details(page).getByText(/^add replica \d+ of shard 3 on n2: /);
+  const [said = ""] = (await why.innerText()).split(" · ");
+  assert.ok((await cluster.shell("flotilla placement history --limit 1000")).includes(said.replace(/^A/, "a")), said);
+  await card(page, "n2").locator("[data-marked]", { hasText: "3" }).waitFor();
+  assert.deepEqual([...new Set(await page.locator(".map-tile[data-marked]").allInnerTexts())], ["3"]);
+  await inspect(page, "map-shard");
+  await page.keyboard.press("Escape");
+  await details(page).waitFor({ state: "detached" });
+});
+
+it("finds the shard of a namespace, follows its move, and says what it cannot find", async (t) => {
+  const page = await open(t, "#/map", { operator: true });
+  const [, home] = (await cluster.shell("flotilla placement explain acme/default")).match(/^shard (\d+)/) ?? [];
+  await find(page, "acme");
+  await details(page)
+    .getByRole("heading", { name: `Shard ${home}` })
+    .waitFor();
+  const other = home === "2" ? "3" : "2";
+  await cluster.shell(`flotilla placement move-namespace acme/default ${other} --yes`);
+  await details(page)
+    .getByRole("heading", { name: `Shard ${other}` })
+    .waitFor();
+  await find(page, "acme/nothing");
+  await details(page).getByText("The shard of acme/nothing cannot be found").waitFor();
+  await find(page, "999");
+  await details(page).getByText("The cluster has no shard 999.").waitFor();
+  await find(page, "n4");
+  await details(page).getByRole("heading", { name: "n4" }).waitFor();
+});
+
+it("shows a pause with what is planned, and a drain that waits for it", async (t) => {
+  const markup = `<img src=x onerror=alert(1)> שלום`;
+  await cluster.shell(`flotilla placement pause '${markup}' && flotilla placement replicas 2 1 --yes && flotilla placement drain n4 --yes`);
+  const page = await open(t, "#/map", { operator: true });
+  await verdict(page, "Placement is paused").waitFor();
+  await page.getByText(markup).waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+  await card(page, "n4")
+    .getByText(/^drain(ing|ed)$/)
+    .waitFor();
+  await page.getByRole("heading", { name: "Planned next" }).waitFor();
+  await inspect(page, "map-paused");
+  await cluster.shell("flotilla placement replicas 2 3 --yes");
+  await cluster.shell(await page.locator("code", { hasText: "resume" }).innerText());
+  await card(page, "n4").getByText("drained").waitFor();
+  await verdict(page, "All is well").waitFor();
+});
+
+it("shows a node that is killed, and does not call an outage well", async (t) => {
+  const page = await openWell(t);
+  await cluster.node(2).kill();
+  await verdict(page, /n3. is dead/).waitFor();
+  await card(page, "n3").getByText("Dead for").waitFor();
+  await page.getByText("Every shard is served. 8 shards have too few working replicas.").waitFor();
+  await inspect(page, "map-dead");
+  await cluster.node(2).start();
+  await verdict(page, "All is well").waitFor();
+  await overOutage(page, async () => {
+    await verdict(page, "The state of the cluster is not known").waitFor();
+    await card(page, "n1").waitFor();
+  });
+  await verdict(page, "All is well").waitFor();
+});
+
+// A real cluster passes through these states too quickly, and takes no such names.
+it("draws all that can be amiss or on its way, from a made-up answer", async (t) => {
+  const page = await open(t, "#/tenants", { operator: true });
+  const answer = madeUp(9, 24);
+  const [first, second, third] = answer.nodes;
+  assert.ok(first && second && third);
+  first.name = "<b>שלום</b>\u202e";
+  second.silent = true;
+  third.drain = { $typeName: "flotilla.admin.v1.NodeDrain", by: "operator:eve", replicas: 12, left: 8 };
+  const replica = (shard: number, i: number) => answer.shards[shard]?.replicas[i] ?? assert.fail();
+  replica(1, 2).state = "catching_up";
+  replica(4, 2).state = "removing";
+  Object.assign(replica(2, 0).load ?? {}, { behind: 25_000n });
+  answer.moves.push({
+    $typeName: "flotilla.admin.v1.NamespaceMove",
+    ...{ tenant: "acme", namespace: "live", fromShard: 2n, toShard: 5n, state: "copying", by: "", reason: "", keysDone: 300n, keys: 1200n },
+  });
+  await answerWith(page, answer);
+  await press(page, page.getByRole("link", { name: "Map" }));
+  await verdict(page, /node-2. does not answer/).waitFor();
+  await card(page, second.name).getByText("no answer").waitFor();
+  await page.locator(".map-node-head", { hasText: "<b>שלום</b>\\xe2\\x80\\xae" }).waitFor();
+  for (const words of ["4 of 12 replicas", "300 of 1,200 keys", /shard 2 on \S+ catches up/, /shard 5 on \S+ is being removed/, "25,000"]) {
+    await page.getByText(words).waitFor();
+  }
+  await inspect(page, "map-amiss");
+  await page.getByRole("link", { name: "shard 3 lags" }).click();
+  await details(page).getByText("25,000 behind").waitFor();
+  await details(page).getByText("No step is known").first().waitFor();
+
+  third.state = "dead";
+  await verdict(page, "8 shards have no quorum").waitFor();
+});
