@@ -1,5 +1,23 @@
-import { Page } from "../../ui/page.js";
+import { TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { usePoll } from "../../poll.js";
+import { api, identity } from "../../session.js";
+import { Loaded, Page } from "../../ui/page.js";
+import { PeriodChoice, UsageCharts } from "./charts.js";
+import { LimitsCard } from "./limits.js";
+import { shownPeriod, useUsage } from "./periods.js";
 
 export function UsagePage() {
-  return <Page title="Usage" />;
+  const used = useUsage((request, signal) => api.unary(TenantService.method.getUsage, request, { signal }));
+  // This call is cheap, and is what notices an outage. It takes 4 % of the rate that a tenant's administrators share.
+  const limits = usePoll((signal) => api.unary(TenantService.method.getLimits, {}, { signal }), [], { everyMs: 5000 });
+  return (
+    <Page
+      title="Usage"
+      lead={`What ${identity.value?.name} has used in the last ${shownPeriod()}, in all its namespaces.`}
+      tools={<PeriodChoice />}
+    >
+      <Loaded of={used}>{(value) => <UsageCharts used={value} />}</Loaded>
+      <Loaded of={limits}>{(value) => <LimitsCard limits={value.limits} plan={value.plan} />}</Loaded>
+    </Page>
+  );
 }

@@ -1,0 +1,69 @@
+import "./usage.css";
+import type { ComponentChildren } from "preact";
+import type { Limits } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { count, size, span } from "../../format.js";
+import { Card } from "../../ui/page.js";
+import { Badge } from "../../ui/values.js";
+
+type Limit = Exclude<keyof Limits, `$${string}`>;
+
+const groups = ["Rates, over all nodes", "What is stored", "One request", "On one node"] as const;
+
+/** A limit that the API gains has to be given words here, or this does not compile. */
+const limitWords: Record<Limit, readonly [group: (typeof groups)[number], words: string, format?: (n: bigint) => string]> = {
+  requestsPerSecond: [groups[0], "Requests a second"],
+  requestsBurst: [groups[0], "Requests at once"],
+  bytesPerSecond: [groups[0], "Bytes a second", size],
+  bytesBurst: [groups[0], "Bytes at once", size],
+  namespacesMax: [groups[1], "Namespaces"],
+  storedBytesMax: [groups[1], "Bytes in a namespace", size],
+  keysMax: [groups[1], "Keys in a namespace"],
+  leasesMax: [groups[1], "Leases in a namespace"],
+  messagesMax: [groups[1], "Messages in a queue"],
+  historySeconds: [groups[1], "History", (n) => span(Number(n) * 1000)],
+  keyBytesMax: [groups[2], "Key", size],
+  valueBytesMax: [groups[2], "Value", size],
+  requestBytesMax: [groups[2], "Whole request", size],
+  txnOperationsMax: [groups[2], "Operations in a transaction"],
+  batchOperationsMax: [groups[2], "Operations in a batch"],
+  rangeKeysMax: [groups[2], "Keys in an answer"],
+  connectionsMax: [groups[3], "Connections"],
+  watchesMax: [groups[3], "Watches"],
+  watchStreamsMax: [groups[3], "Streams of watches"],
+};
+
+interface Props {
+  readonly limits: Limits | undefined;
+  readonly plan: string;
+  /** Those that the tenant has in the place of its plan's; only operators are told. */
+  readonly own?: Limits | undefined;
+  readonly children?: ComponentChildren;
+}
+
+export function LimitsCard({ limits, plan, own, children }: Props) {
+  const all = Object.entries(limitWords) as [Limit, (typeof limitWords)[Limit]][];
+  return (
+    <Card title="Limits" tools={<Badge>plan {plan}</Badge>}>
+      <div class="usage-limits">
+        {groups.map((group) => (
+          <div key={group}>
+            <h3>{group}</h3>
+            <dl>
+              {all
+                .filter(([, [of]]) => of === group)
+                .map(([limit, [, words, format = count]]) => (
+                  <div key={limit}>
+                    <dt>{words}</dt>
+                    <dd class="number">
+                      {own?.[limit] ? <Badge>own</Badge> : null} {limits?.[limit] ? format(limits[limit]) : "no limit"}
+                    </dd>
+                  </div>
+                ))}
+            </dl>
+          </div>
+        ))}
+      </div>
+      {children}
+    </Card>
+  );
+}

@@ -1,0 +1,42 @@
+// The time that usage is shown for. It stands in the address.
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import type { GetUsageResponse } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { type Polled, usePoll } from "../../poll.js";
+import { param } from "../../route.js";
+
+export const hourMs = 3_600_000;
+
+export const periods = { "24 hours": 24, "7 days": 7 * 24, "30 days": 30 * 24 } as const;
+export type Period = keyof typeof periods;
+
+export function shownPeriod(): Period {
+  return (Object.keys(periods) as Period[]).find((period) => String(periods[period]) === param("hours")) ?? "24 hours";
+}
+
+export interface Used {
+  readonly usage: GetUsageResponse | undefined;
+  /** The beginning of each hour, in milliseconds since 1970; the last one is still running. */
+  readonly hours: readonly number[];
+  /** When it was asked for. */
+  readonly at: number;
+}
+
+/** For each answer a node asks the shards of all the tenant's namespaces. Other nodes write their counts every ten seconds. */
+const everyMs = 15_000;
+
+type Ask = (request: { startTime: ReturnType<typeof timestampFromMs> }, signal: AbortSignal) => Promise<GetUsageResponse | undefined>;
+
+/** useUsage asks for the usage of the period that is shown: more seldom, the more namespaces the tenant is known to have. */
+export function useUsage(ask: Ask, namespaces = 0): Polled<Used> {
+  const length = periods[shownPeriod()];
+  return usePoll(
+    async (signal) => {
+      const at = Date.now();
+      const first = (Math.floor(at / hourMs) - length + 1) * hourMs;
+      const usage = await ask({ startTime: timestampFromMs(first) }, signal);
+      return { usage, at, hours: Array.from({ length }, (_, i) => first + i * hourMs) };
+    },
+    [length],
+    { everyMs: everyMs + 10 * namespaces, keep: true },
+  );
+}
