@@ -1,0 +1,77 @@
+import { AdminService, type Tenant } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
+import type { APIKey } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { permissionOf } from "#sdk/permission.js";
+import { count, msOf } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { param } from "../../route.js";
+import { api } from "../../session.js";
+import { command } from "../../ui/command.js";
+import { type Column, Pager, Table } from "../../ui/list.js";
+import { Card, Empty, Loaded } from "../../ui/page.js";
+import { Badge, Name, When } from "../../ui/values.js";
+
+const perPage = 20;
+const permissionsShown = 3;
+
+function Allows({ of: { permissions } }: { of: APIKey }) {
+  return (
+    <>
+      {permissions.length === 0 && "everything"}
+      {permissions.slice(0, permissionsShown).map((permission, i) => (
+        <div key={i}>
+          {permissionOf(permission).actions.join(", ")}
+          {permission.namespace && ` in ${permission.namespace}`}
+          {permission.prefix.length > 0 && [" under ", <Name key="prefix" of={permission.prefix} max={40} />]}
+        </div>
+      ))}
+      {permissions.length > permissionsShown && <span class="quiet">and {count(permissions.length - permissionsShown)} more</span>}
+    </>
+  );
+}
+
+const columns: readonly Column<APIKey>[] = [
+  {
+    title: "Key",
+    cell: ({ id, description, replacedBy }) => (
+      <>
+        <div class="mono">
+          {id} {replacedBy && <Badge>replaced</Badge>}
+        </div>
+        {description && <Name of={description} />}
+      </>
+    ),
+  },
+  { title: "Allows", cell: (key) => <Allows of={key} /> },
+  { title: "Last used", number: true, minor: true, cell: ({ lastUseTime }) => (lastUseTime ? <When at={lastUseTime} /> : "never") },
+  {
+    title: "Ends",
+    number: true,
+    cell: ({ expireTime }) =>
+      expireTime === undefined ? "never" : msOf(expireTime) < Date.now() ? <Badge tone="warn">ended</Badge> : <When at={expireTime} />,
+  },
+];
+
+export function ApiKeys({ tenant: { name: tenant, apiKeys: total } }: { tenant: Tenant }) {
+  const listed = usePoll((signal) => api.unary(AdminService.method.listAPIKeys, { tenant }, { signal }), [total], {
+    everyMs: 30_000,
+    keep: true,
+  });
+  return (
+    <Card flush title="API keys">
+      <Loaded of={listed}>
+        {({ apiKeys }) => {
+          // The API lists all of them at once, by id.
+          const rest = apiKeys.filter(({ id }) => id > param("key"));
+          return apiKeys.length === 0 ? (
+            <Empty command={command("key create", [], { tenant })}>There are no API keys.</Empty>
+          ) : (
+            <>
+              <Table label="API keys" rows={rest.slice(0, perPage)} keyOf={({ id }) => id} columns={columns} />
+              <Pager name="key" next={rest.length > perPage ? rest[perPage - 1]?.id : undefined} />
+            </>
+          );
+        }}
+      </Loaded>
+    </Card>
+  );
+}
