@@ -24,6 +24,7 @@ const (
 	batchMax          = 1000
 	receiveMax        = 100
 	peekMax           = 100
+	peekSkipMax       = 10_000
 	listMax           = 100
 	deliveriesMax     = 1000
 	inFlightMax       = 1_000_000
@@ -213,7 +214,11 @@ func checkLimits(s *flotillav1.QueueSettings) error {
 }
 
 func checkPeek(req *flotillav1.PeekMessagesRequest) error {
-	return cmp.Or(checkNamed(req), procedure.CheckSize("peek_messages_max", int(req.GetLimit()), peekMax, "receive them to see more"))
+	return cmp.Or(
+		checkNamed(req),
+		procedure.CheckSize("peek_messages_max", int(req.GetLimit()), peekMax, "receive them to see more"),
+		procedure.Require(req.GetSkip() <= peekSkipMax, "skip", "must be at most 10,000"),
+	)
 }
 
 func checkList(req *flotillav1.ListQueuesRequest) error {

@@ -61,18 +61,33 @@ func (q *queue) servableLanes(most int) iter.Seq[*lane] {
 
 func peek(rows procedure.Rows, req *flotillav1.PeekMessagesRequest) (*flotillav1.PeekMessagesResponse, error) {
 	q := openQueue(rows, req.GetQueue())
-	limit := cmp.Or(int(req.GetLimit()), 10)
+	limit, skip := cmp.Or(int(req.GetLimit()), 10), int(req.GetSkip())
 	response, size := &flotillav1.PeekMessagesResponse{}, 0
-	for l := range q.servableLanes(limit) {
+	for l := range q.servableLanes(skip + limit) {
 		for l.ready() > 0 && len(response.GetMessages()) < limit && size < answerBytesMax {
-			m := q.readMessage(q.messageKey(l.id, l.next()))
+			place := l.next()
 			l.pass() // here alone
-			if m.GetTakenOut() {
+			if skip > 0 && l.GetTakenOut() == 0 {
+				skip-- // each place has a message, so it need not be read
 				continue
+			}
+			m := q.readMessage(q.messageKey(l.id, place))
+			if m.GetTakenOut() {
+				l.TakenOut--
+				continue
+			}
+			if skip > 0 {
+				skip--
+				continue
+			}
+			body := m.GetMessage().GetBody()
+			size += len(body)
+			if most := int(req.GetBodyBytesMax()); most > 0 {
+				response.BodySizes = append(response.BodySizes, uint32(len(body)))
+				m.Message.Body = body[:min(len(body), most)]
 			}
 			m.Message.Deliveries++
 			response.Messages = append(response.Messages, m.GetMessage())
-			size += len(m.GetMessage().GetBody())
 		}
 		if len(response.GetMessages()) == limit || size >= answerBytesMax {
 			break

@@ -2111,8 +2111,12 @@ type PeekMessagesRequest struct {
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	// At most so many, up to 100; 0 is 10.
-	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// At most so many, up to 100; 0 is 10. An answer ends early after 1 MiB of bodies, cut or not.
+	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Leave out the first so many, up to 10,000. Messages move up as those before them leave.
+	Skip uint32 `protobuf:"varint,4,opt,name=skip,proto3" json:"skip,omitempty"`
+	// Cut each body to this many bytes; 0 leaves them whole.
+	BodyBytesMax  uint32 `protobuf:"varint,5,opt,name=body_bytes_max,json=bodyBytesMax,proto3" json:"body_bytes_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2168,11 +2172,27 @@ func (x *PeekMessagesRequest) GetLimit() uint32 {
 	return 0
 }
 
+func (x *PeekMessagesRequest) GetSkip() uint32 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
+func (x *PeekMessagesRequest) GetBodyBytesMax() uint32 {
+	if x != nil {
+		return x.BodyBytesMax
+	}
+	return 0
+}
+
 // PeekMessagesResponse is messages.
 type PeekMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Without receipts, group by group, the group first that is served first.
-	Messages      []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	Messages []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	// The size of each whole body in bytes, in the order of the messages, if `body_bytes_max` was set.
+	BodySizes     []uint32 `protobuf:"varint,2,rep,packed,name=body_sizes,json=bodySizes,proto3" json:"body_sizes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2210,6 +2230,13 @@ func (*PeekMessagesResponse) Descriptor() ([]byte, []int) {
 func (x *PeekMessagesResponse) GetMessages() []*Message {
 	if x != nil {
 		return x.Messages
+	}
+	return nil
+}
+
+func (x *PeekMessagesResponse) GetBodySizes() []uint32 {
+	if x != nil {
+		return x.BodySizes
 	}
 	return nil
 }
@@ -3350,13 +3377,17 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05limit\x18\x04 \x01(\rR\x05limit\"T\n" +
 	"\x12ListQueuesResponse\x12*\n" +
 	"\x06queues\x18\x01 \x03(\v2\x12.flotilla.v1.QueueR\x06queues\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"_\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\x99\x01\n" +
 	"\x13PeekMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\rR\x05limit\"H\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x12\n" +
+	"\x04skip\x18\x04 \x01(\rR\x04skip\x12$\n" +
+	"\x0ebody_bytes_max\x18\x05 \x01(\rR\fbodyBytesMax\"g\n" +
 	"\x14PeekMessagesResponse\x120\n" +
-	"\bmessages\x18\x01 \x03(\v2\x14.flotilla.v1.MessageR\bmessages\"\xa8\x01\n" +
+	"\bmessages\x18\x01 \x03(\v2\x14.flotilla.v1.MessageR\bmessages\x12\x1d\n" +
+	"\n" +
+	"body_sizes\x18\x02 \x03(\rR\tbodySizes\"\xa8\x01\n" +
 	"\x11PurgeQueueRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
