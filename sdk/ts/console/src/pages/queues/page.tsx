@@ -1,5 +1,9 @@
-import { Page } from "../../ui/page.js";
+import "./queues.css";
+import { param } from "../../route.js";
+import { QueueList } from "./list.js";
+import { QueueDetails } from "./queue.js";
 
 export function QueuesPage() {
-  return <Page title="Queues" />;
+  const name = param("name");
+  return name === "" ? <QueueList /> : <QueueDetails key={name} name={name} />;
 }

@@ -1,0 +1,87 @@
+import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
+import { maySee, namespace } from "../../access.js";
+import { about, count, counted } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { here } from "../../route.js";
+import { api } from "../../session.js";
+import { Loaded, Notice, Page, Stat, Stats } from "../../ui/page.js";
+import { Name, When } from "../../ui/values.js";
+import { Charts } from "./charts.js";
+import { type Recent, recentOf } from "./history.js";
+import { DeadLetters, WaitingMessages } from "./messages.js";
+import { usePeek } from "./peek.js";
+import { pauseFor, record, type Seen } from "./seen.js";
+import { Settings } from "./settings.js";
+import { isForLetters, judge, lettersOf, State } from "./state.js";
+
+export function QueueDetails({ name }: { name: string }) {
+  const seen = usePoll(
+    async (signal) => {
+      const { queue } = await api.unary(QueueService.method.getQueue, { namespace: namespace.value, queue: name }, { signal });
+      return record(queue ? [queue] : [])[0];
+    },
+    [],
+    { everyMs: (one) => pauseFor(one ? [one.queue] : []) },
+  );
+  const { queue, history = [] } = seen.value ?? {};
+  const stamp = queue && [queue.ready, queue.counts?.sent, queue.counts?.delivered].join();
+  const first = usePeek(queue && name, "from", stamp);
+  const letters = usePeek(
+    queue?.dead && maySee("queue-receive", lettersOf(queue)) ? lettersOf(queue) : undefined,
+    "letters",
+    [queue?.dead, queue?.counts?.dead].join(),
+  );
+  const forLetters = isForLetters(name) || (first.value?.messages.some(({ deadFrom }) => deadFrom !== "") ?? false);
+  const recent = recentOf(history);
+  const verdict = queue && judge(queue, recent, forLetters);
+  return (
+    <Page
+      title={name}
+      under={{ title: "Queues", href: here({ name: undefined, from: undefined, letters: undefined }) }}
+      state={queue && <State verdict={verdict} recent={recent} />}
+    >
+      <Loaded of={seen}>
+        {(one) =>
+          one && (
+            <>
+              <Notice tone={verdict?.tone ?? "busy"}>{verdict?.sentence ?? "It takes a few seconds to see how this queue moves."}</Notice>
+              <Figures {...one} recent={recent} />
+              <Charts history={history} />
+              {one.queue.dead > 0n &&
+                (maySee("queue-receive", lettersOf(one.queue)) ? (
+                  <DeadLetters queue={lettersOf(one.queue)} origin={name} total={one.queue.dead} peeked={letters} pager="letters" />
+                ) : (
+                  <Notice tone="warn">
+                    This key may not look at <Name of={lettersOf(one.queue)} />, which has {counted(one.queue.dead, "dead letter")}.
+                  </Notice>
+                ))}
+              {forLetters ? (
+                <DeadLetters queue={name} total={one.queue.ready} peeked={first} pager="from" />
+              ) : (
+                <WaitingMessages queue={name} total={one.queue.ready} peeked={first} pager="from" />
+              )}
+              <Settings queue={one.queue} />
+            </>
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}
+
+function Figures({ queue, recent: { flow } }: Seen & { recent: Recent }) {
+  return (
+    <Stats>
+      <Stat label="Waiting">{count(queue.ready)}</Stat>
+      <Stat label="In flight">{count(queue.inFlight)}</Stat>
+      <Stat label="Delayed">{count(queue.delayed)}</Stat>
+      <Stat label="Oldest">
+        <When at={queue.oldestAt} since />
+      </Stat>
+      <Stat label="In / out a second">{flow ? `${about(flow.sent)} / ${about(flow.left)}` : "…"}</Stat>
+      <Stat label="Dead letters" tone={queue.dead > 0n ? "bad" : undefined}>
+        {count(queue.dead)}
+      </Stat>
+    </Stats>
+  );
+}

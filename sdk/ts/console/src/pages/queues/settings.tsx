@@ -1,0 +1,60 @@
+import type { Duration } from "@bufbuild/protobuf/wkt";
+import type { Queue } from "#sdk/gen/flotilla/v1/queue_pb.js";
+import { count, msOf, span } from "../../format.js";
+import { href } from "../../route.js";
+import { Command, command } from "../../ui/command.js";
+import { Card, Facts } from "../../ui/page.js";
+import { Name } from "../../ui/values.js";
+import { lettersOf } from "./state.js";
+
+const time = (duration: Duration | undefined) => duration && (msOf(duration) < 1000 ? `${msOf(duration)} ms` : span(msOf(duration)));
+const limit = (n: number | bigint | undefined) => (n ? count(n) : undefined);
+const pace = (perSecond: number | undefined) =>
+  perSecond ? (perSecond >= 1 ? `${count(perSecond)} a second` : `one in ${span(1000 / perSecond)}`) : undefined;
+
+/** Settings shows a queue's settings and its totals. Limits that are not set are left out. */
+export function Settings({ queue }: { queue: Queue }) {
+  const { settings, counts } = queue;
+  return (
+    <div class="columns">
+      <Card title="Settings">
+        <Facts
+          of={{
+            Order: settings?.fifo
+              ? `first in, first out${settings.stops ? "; a group stops at a failure" : ""}`
+              : "by priority, groups in turn",
+            Visibility: time(settings?.visibility) ?? "30 s",
+            "Deliveries at most": limit(settings?.deliveriesMax) ?? "any number",
+            "Dead letters go to": (
+              <a href={href("queues", { name: lettersOf(queue) })}>
+                <Name of={lettersOf(queue)} />
+              </a>
+            ),
+            Retention: time(settings?.retention) ?? "for good",
+            "Dedup window": time(settings?.dedupWindow) ?? "5 min",
+            Delay: time(settings?.delay),
+            "Messages at most": limit(settings?.messagesMax),
+            "In flight at most": limit(settings?.inFlightMax),
+            "Delivery rate": pace(settings?.deliveriesPerSecond),
+            "In flight for each group": limit(settings?.groupInFlightMax),
+            "Delivery rate for each group": pace(settings?.groupDeliveriesPerSecond),
+          }}
+        />
+      </Card>
+      <Card title="Totals">
+        <Facts
+          of={{
+            Sent: count(counts?.sent ?? 0),
+            Delivered: count(counts?.delivered ?? 0),
+            Acknowledged: count(counts?.acked ?? 0),
+            "Given back": count(counts?.returned ?? 0),
+            "Given up": count(counts?.dead ?? 0),
+            Expired: limit(counts?.expired),
+            Canceled: limit(counts?.canceled),
+          }}
+        />
+        <Command text={command("queue stats", [queue.name])} />
+      </Card>
+    </div>
+  );
+}
