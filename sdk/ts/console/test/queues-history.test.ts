@@ -30,6 +30,7 @@ it("says why a queue is as it is", () => {
   const done = (n: number) => ({ delivered: n, acked: n, left: n });
   const cases: [string | undefined, Partial<Figures>, (second: number) => Partial<Sample>][] = [
     ["nobody receives", {}, (s) => ({ waiting: s, sent: s })],
+    ["waiting", {}, (s) => ({ waiting: s === 11 ? 9 : 0 })],
     ["stalled", { inFlight: 2n }, () => ({ waiting: 9 })],
     ["falling behind", {}, (s) => ({ waiting: 3 * s, sent: 5 * s, ...done(2 * s) })],
     ["coming due", {}, (s) => ({ waiting: 3 * s, ...done(s) })],

@@ -92,11 +92,11 @@ it("pages through dead letters, and sends back one, or all by name", async (t) =
   await bury(queue, orders(1013));
   const page = await open(t, "#/queues?ns=letters&name=mails");
   await page.getByText("1–10 of 1,013").waitFor();
-  await inspect(page, "queue-letters");
   await press(page, button(page, "Next"));
   await page.getByText("11–20 of 1,013").waitFor();
 
   await press(page, button(page, /^Send back \d/).first());
+  await inspect(page, "queue-send-one");
   assert.match(await cluster.shell(await commandOf(page)), /^1 sent back/);
   await press(page, page.getByRole("dialog").getByRole("button", { name: "Send back" }));
   await page.getByText("somebody else has sent it back").waitFor();
@@ -163,7 +163,7 @@ it("keeps odd names, reasons and bodies as they are, and fetches a body once", a
   await press(page, button(page, /^Open message/).first());
   await page.getByText("This is the beginning.").waitFor();
   await inspect(page, "queue-message");
-  assert.match(await cluster.shell(await commandOf(page)), /longlong/);
+  assert.match(await cluster.shell(await commandOf(page)), /xé+the end/);
   await page.keyboard.press("Escape");
   await button(page, /^Open message/)
     .last()

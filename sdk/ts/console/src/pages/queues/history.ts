@@ -83,6 +83,8 @@ export interface Recent {
   readonly flow?: Flow;
   /** Absent until there are enough samples to tell. */
   readonly trend?: "grows" | "shrinks" | "steady";
+  /** Messages have waited for several samples: they have not just arrived. */
+  readonly standing?: boolean;
 }
 
 /** recentOf says how a queue has moved lately, since the last gap at most. */
@@ -103,5 +105,9 @@ export function recentOf(history: History): Recent {
   const depths = samples.map(({ waiting }) => waiting);
   const [early, late] = [depths.slice(0, third), depths.slice(-third)];
   const clear = (upper: number[], lower: number[]) => Math.min(...upper) - Math.max(...lower) >= 2;
-  return { flow, trend: clear(late, early) ? "grows" : clear(early, late) && last.waiting > 0 ? "shrinks" : "steady" };
+  return {
+    flow,
+    standing: depths.slice(-4).every((depth) => depth > 0),
+    trend: clear(late, early) ? "grows" : clear(early, late) && last.waiting > 0 ? "shrinks" : "steady",
+  };
 }

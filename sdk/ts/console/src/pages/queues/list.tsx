@@ -1,18 +1,15 @@
-import { decode } from "#sdk/bytes.js";
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
 import { namespace } from "../../access.js";
 import { about, count, counted } from "../../format.js";
-import { usePoll } from "../../poll.js";
 import { here, param } from "../../route.js";
 import { api } from "../../session.js";
-import { unspell } from "../../text.js";
 import { command } from "../../ui/command.js";
-import { type Column, Filter, Pager, pageSize, shownPrefix, Table } from "../../ui/list.js";
+import { type Column, Filter, Pager, shownPrefix, Table, useListing } from "../../ui/list.js";
 import { Card, Empty, Loaded, Page, Stat, Stats } from "../../ui/page.js";
-import { Badge, Name, None, When } from "../../ui/values.js";
+import { Name, None, When } from "../../ui/values.js";
 import { Depth } from "./depth.js";
 import { type Recent, recentOf } from "./history.js";
-import { pauseFor, record, type Seen } from "./seen.js";
+import { pauseAfter, record, type Seen } from "./seen.js";
 import { isForLetters, judge, lettersOf, State } from "./state.js";
 import type { Verdict } from "./verdict.js";
 
@@ -30,9 +27,9 @@ interface Listed {
 }
 
 export function QueueList() {
-  const window = { prefix: decode(unspell(shownPrefix(actions))), after: param("after"), limit: pageSize };
-  const listed = usePoll<Listed>(
-    async (signal) => {
+  const listed = useListing<Listed>(
+    actions,
+    async (window, signal) => {
       const { queues, more } = await api.unary(QueueService.method.listQueues, { namespace: namespace.value, ...window }, { signal });
       const rows = record(queues).map((seen) => {
         const [recent, forLetters] = [recentOf(seen.history), isForLetters(seen.queue.name, queues)];
@@ -40,8 +37,7 @@ export function QueueList() {
       });
       return { rows, more };
     },
-    [window.prefix, window.after],
-    { keep: true, everyMs: ({ rows }) => pauseFor(rows.map(({ queue }) => queue)) },
+    ({ rows }) => pauseAfter(rows.map(({ queue }) => queue)),
   );
   return (
     <Page
@@ -107,8 +103,7 @@ const columns: readonly Column<Row>[] = [
         <a href={here({ name: queue.name })}>
           <Name of={queue.name} max={48} />
         </a>
-        <State verdict={verdict} recent={recent} />
-        {queue.dead > 0n && <Badge tone="bad">{counted(queue.dead, "dead letter")}</Badge>}
+        <State verdict={verdict} recent={recent} dead={queue.dead} />
       </div>
     ),
   },

@@ -10,7 +10,7 @@ import { Charts } from "./charts.js";
 import { type Recent, recentOf } from "./history.js";
 import { DeadLetters, WaitingMessages } from "./messages.js";
 import { usePeek } from "./peek.js";
-import { pauseFor, record, type Seen } from "./seen.js";
+import { pauseAfter, record, type Seen } from "./seen.js";
 import { Settings } from "./settings.js";
 import { isForLetters, judge, lettersOf, State } from "./state.js";
 
@@ -21,7 +21,7 @@ export function QueueDetails({ name }: { name: string }) {
       return record(queue ? [queue] : [])[0];
     },
     [],
-    { everyMs: (one) => pauseFor(one ? [one.queue] : []) },
+    { everyMs: (one) => pauseAfter(one ? [one.queue] : []) },
   );
   const { queue, history = [] } = seen.value ?? {};
   const stamp = queue && [queue.ready, queue.counts?.sent, queue.counts?.delivered].join();
@@ -38,7 +38,7 @@ export function QueueDetails({ name }: { name: string }) {
     <Page
       title={name}
       under={{ title: "Queues", href: here({ name: undefined, from: undefined, letters: undefined }) }}
-      state={queue && <State verdict={verdict} recent={recent} />}
+      state={queue && <State verdict={verdict} recent={recent} dead={queue.dead} />}
     >
       <Loaded of={seen}>
         {(one) =>

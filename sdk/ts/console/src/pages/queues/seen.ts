@@ -15,8 +15,8 @@ const lateMs = 2000;
 
 const kept = new Map<string, { history: History; dueAt: number }>();
 
-/** pauseFor is the time until the next question. To find a queue's oldest message a node reads the first of up to 100 groups. */
-export function pauseFor(queues: readonly Queue[]): number {
+/** pauseAfter is the time until the next question. To find a queue's oldest message a node reads the first of up to 100 groups. */
+export function pauseAfter(queues: readonly Queue[]): number {
   return Math.max(
     1000,
     queues.reduce((ms, { ready }) => ms + 10 + Math.min(100, Number(ready)), 500),
@@ -26,7 +26,7 @@ export function pauseFor(queues: readonly Queue[]): number {
 /** record adds the figures of one answer to the histories. */
 export function record(queues: readonly Queue[]): Seen[] {
   const at = Date.now();
-  const dueAt = at + pauseFor(queues) + lateMs;
+  const dueAt = at + pauseAfter(queues) + lateMs;
   const seen = queues.map((queue) => {
     const key = `${namespace.value} ${queue.name}`;
     const before = kept.get(key);

@@ -1,4 +1,5 @@
 import type { Queue } from "#sdk/gen/flotilla/v1/queue_pb.js";
+import { counted } from "../../format.js";
 import { Badge } from "../../ui/values.js";
 import type { Recent } from "./history.js";
 import { type Verdict, verdictOf } from "./verdict.js";
@@ -22,7 +23,7 @@ export function judge(queue: Queue, recent: Recent, forLetters: boolean): Verdic
     : verdictOf(queue, recent);
 }
 
-export function State({ verdict, recent }: { verdict: Verdict | undefined; recent: Recent }) {
+export function State({ verdict, recent, dead }: { verdict: Verdict | undefined; recent: Recent; dead: bigint }) {
   return (
     <span class="queue-state">
       {recent.trend === "grows" && (
@@ -33,6 +34,7 @@ export function State({ verdict, recent }: { verdict: Verdict | undefined; recen
         </span>
       )}
       {verdict === undefined ? <span class="quiet small">measuring…</span> : <Badge tone={verdict.tone}>{verdict.label}</Badge>}
+      {dead > 0n && <Badge tone="bad">{counted(dead, "dead letter")}</Badge>}
     </span>
   );
 }

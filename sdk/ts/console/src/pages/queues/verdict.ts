@@ -25,7 +25,7 @@ export function verdictOf(queue: Figures, recent: Recent): Verdict | undefined {
   return faultOf(queue, recent) ?? movementOf(queue, recent);
 }
 
-function faultOf(queue: Figures, { flow, trend }: Recent): Verdict | undefined {
+function faultOf(queue: Figures, { flow, trend, standing }: Recent): Verdict | undefined {
   const { ready, inFlight, delayed, stopped, settings } = queue;
   if (stopped > 0n) {
     const sentence = `${counted(stopped, "group has", "groups have")} stopped at a message that had all its deliveries. Nothing behind that message is delivered until the group is resumed.`;
@@ -56,7 +56,7 @@ function faultOf(queue: Figures, { flow, trend }: Recent): Verdict | undefined {
       : "All groups that have messages are at their limits. More workers would not help.";
     return { tone, label: "groups wait", sentence };
   }
-  if (flow === undefined || trend === undefined || flow.delivered > 0 || flow.acked > 0) {
+  if (flow === undefined || !standing || flow.delivered > 0 || flow.acked > 0) {
     return undefined;
   }
   return inFlight > 0n
@@ -89,12 +89,17 @@ function movementOf({ ready, inFlight, delayed }: Figures, { flow, trend }: Rece
     }
   }
   if (ready > 0n) {
-    return trend && { tone: "busy", label: "working", sentence: "Workers receive messages, and have not acknowledged one lately." };
+    return (
+      trend &&
+      (flow?.delivered
+        ? { tone: "busy", label: "working", sentence: "Workers receive messages, and have not acknowledged one lately." }
+        : { tone: "busy", label: "waiting", sentence: "Messages have just arrived." })
+    );
   }
   if (inFlight > 0n) {
     return { tone: "busy", label: "working", sentence: `Nothing waits, and workers have ${counted(inFlight, "message")}.` };
   }
   return delayed > 0n
     ? { label: "nothing due", sentence: `${counted(delayed, "message is", "messages are")} delayed, and none is due yet.` }
-    : { label: "empty", sentence: "It has no messages." };
+    : { label: "empty", sentence: "No message waits, is in flight or is delayed." };
 }
