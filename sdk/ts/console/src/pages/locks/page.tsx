@@ -1,5 +1,9 @@
-import { Page } from "../../ui/page.js";
+import "./locks.css";
+import { param } from "../../route.js";
+import { LockList } from "./list.js";
+import { LockDetails } from "./lock.js";
 
 export function LocksPage() {
-  return <Page title="Locks" />;
+  const name = param("name");
+  return name === "" ? <LockList /> : <LockDetails key={name} name={name} />;
 }

@@ -1,0 +1,73 @@
+import { FlotillaError } from "#sdk/errors.js";
+import { type GetLeaseResponse, LeaseService } from "#sdk/gen/flotilla/v1/lease_pb.js";
+import { may, namespace } from "../../access.js";
+import { count, msOf, span } from "../../format.js";
+import { pauseFor, usePoll } from "../../poll.js";
+import { href } from "../../route.js";
+import { api } from "../../session.js";
+import { spell, unspell } from "../../text.js";
+import { Facts } from "../../ui/page.js";
+import { Bar, Name } from "../../ui/values.js";
+
+const keysShown = 8;
+
+/** askLease is undefined if the lease has just ended, or if the credential may not know. */
+async function askLease(id: bigint, keys: boolean, signal: AbortSignal): Promise<GetLeaseResponse | undefined> {
+  try {
+    return await api.unary(LeaseService.method.getLease, { namespace: namespace.value, id, keys }, { signal });
+  } catch (error) {
+    if (error instanceof FlotillaError && (error.reason === "LEASE_NOT_FOUND" || error.reason === "PERMISSION_DENIED")) {
+      return undefined;
+    }
+    throw error;
+  }
+}
+
+/** Lease shows what can be learned of a holder: whether it is alive, and which keys go with it. */
+export function Lease({ id }: { id: bigint }) {
+  const { value: times } = usePoll(async (signal) => (may("lease") ? askLease(id, false, signal) : undefined), [id]);
+  const { value: keys } = usePoll(
+    async (signal) => {
+      const all = may("lease") ? (await askLease(id, true, signal))?.keys : undefined;
+      const bytes = all?.reduce((n, key) => n + key.length + 100, 0) ?? 0;
+      return all && { first: all.slice(0, keysShown).map(spell), count: all.length, bytes };
+    },
+    [id],
+    { everyMs: (found) => pauseFor(found?.bytes ?? 0, 5000) },
+  );
+  if (!may("lease")) {
+    return <p class="quiet small">The lease's time and keys take the permission lease, which this key does not have.</p>;
+  }
+  const [left, ttl] = [times?.remainingTtl, times?.grantedTtl].map((time) => time && msOf(time));
+  // The SDKs renew a lease after a third of its time.
+  const late = left !== undefined && ttl !== undefined && left < ttl / 3;
+  return (
+    <>
+      {left !== undefined && ttl !== undefined && (
+        <div class="lock-lease">
+          <p>
+            The lease ends in <strong>{span(left)}</strong> unless it is renewed for another {span(ttl)}.
+            {late && <strong> It has not been renewed for {span(ttl - left)}.</strong>}
+          </p>
+          <Bar share={left / ttl} tone={late ? "warn" : "good"} />
+        </div>
+      )}
+      {keys !== undefined && keys.count > 0 && (
+        <Facts
+          of={{
+            "Keys on the same lease": (
+              <>
+                {keys.first.map((key) => (
+                  <a key={key} class="lock-key" href={href("keys", { key })}>
+                    <Name of={unspell(key)} />
+                  </a>
+                ))}
+                {keys.count > keysShown && <span class="quiet">and {count(keys.count - keysShown)} more</span>}
+              </>
+            ),
+          }}
+        />
+      )}
+    </>
+  );
+}

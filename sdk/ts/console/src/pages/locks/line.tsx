@@ -1,0 +1,44 @@
+import type { Lock, LockClaim } from "#sdk/gen/flotilla/v1/lock_pb.js";
+import { count } from "../../format.js";
+import { here, param } from "../../route.js";
+import { Icon } from "../../ui/icon.js";
+import { Pager } from "../../ui/list.js";
+import { Card } from "../../ui/page.js";
+import { When } from "../../ui/values.js";
+
+const pageSize = 12;
+
+/** Line draws those who hold a lock, and behind them those who wait, in their order. Each leads to its details. */
+export function Line({ lock, chosen }: { lock: Lock; chosen: LockClaim }) {
+  const claims = [...lock.holders, ...lock.waiters];
+  const asked = Number.parseInt(param("from"), 10);
+  const from = asked > 0 && asked < claims.length ? asked : 0;
+  const end = from + pageSize;
+  const untold = lock.waiterCount - lock.waiters.length;
+  return (
+    <Card flush title="The line" tools={<span class="quiet small">First come, first served.</span>}>
+      <ol class="lock-line" aria-label="The line">
+        {claims.slice(from, end).map((claim, i) => {
+          const place = from + i - lock.holders.length + 1;
+          return (
+            <li key={String(claim.token)} data-holds={place < 1 || undefined}>
+              <a href={here({ token: String(claim.token) })} aria-current={claim === chosen || undefined}>
+                <strong>
+                  {place < 1 && <Icon name={lock.election ? "leader" : "locks"} />}
+                  {place < 1 ? (lock.election ? "Leads" : "Holds") : place === 1 ? "Next" : `No. ${place}`}
+                  {claim.shared && <span class="quiet small">shared</span>}
+                </strong>{" "}
+                <span>
+                  token {String(claim.token)}, for <When at={claim.since} since />
+                </span>{" "}
+                <span class="quiet">lease {String(claim.lease)}</span>
+              </a>
+            </li>
+          );
+        })}
+        {untold > 0 && end >= claims.length && <li class="quiet">and {count(untold)} more behind them</li>}
+      </ol>
+      <Pager name="from" next={end < claims.length ? String(end) : undefined} />
+    </Card>
+  );
+}

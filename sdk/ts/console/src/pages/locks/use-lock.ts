@@ -1,0 +1,50 @@
+import { type Lock, type LockClaim, LockService } from "#sdk/gen/flotilla/v1/lock_pb.js";
+import { namespace } from "../../access.js";
+import { type Polled, usePoll } from "../../poll.js";
+import { api } from "../../session.js";
+import { leaderOf } from "./leaders.js";
+
+/** A Change is how the holders differ between two looks. Whoever came and went between them is not seen. */
+export interface Change {
+  readonly at: number;
+  readonly came: Some | undefined;
+  readonly went: Some | undefined;
+}
+
+export interface Some {
+  readonly first: LockClaim;
+  readonly count: number;
+}
+
+export interface Watched {
+  /** Absent while it is free. */
+  readonly lock: Lock | undefined;
+  /** The leader's, of an election. */
+  readonly value: Uint8Array | undefined;
+  /** The newest first. */
+  readonly changes: readonly Change[];
+}
+
+const changesMax = 10;
+/** The pause grows by this for each holder: a shared lock can have a thousand, and the answer has them all. */
+const holderMs = 2;
+
+export function useLock(name: string): Polled<Watched> {
+  return usePoll<Watched>(
+    async (signal, last) => {
+      const { lock } = await api.unary(LockService.method.getLock, { namespace: namespace.value, name }, { signal });
+      const leader = lock?.election ? await leaderOf(name, signal) : undefined;
+      const change = { at: Date.now(), came: onlyIn(lock, last?.lock), went: onlyIn(last?.lock, lock) };
+      const changes = last && (change.came || change.went) ? [change, ...last.changes].slice(0, changesMax) : (last?.changes ?? []);
+      return { lock, value: leader?.token === lock?.holders[0]?.token ? leader?.value : undefined, changes };
+    },
+    [name],
+    { everyMs: ({ lock }) => Math.max(1000, (lock?.holderCount ?? 0) * holderMs) },
+  );
+}
+
+function onlyIn(one: Lock | undefined, other: Lock | undefined): Some | undefined {
+  const tokens = new Set(other?.holders.map(({ token }) => token));
+  const claims = one?.holders.filter(({ token }) => !tokens.has(token)) ?? [];
+  return claims[0] && { first: claims[0], count: claims.length };
+}
