@@ -1,5 +1,9 @@
-import { Page } from "../../ui/page.js";
+import "./services.css";
+import { param } from "../../route.js";
+import { ServiceList } from "./list.js";
+import { ServiceDetails } from "./service.js";
 
 export function ServicesPage() {
-  return <Page title="Services" />;
+  const name = param("name");
+  return name === "" ? <ServiceList /> : <ServiceDetails key={name} name={name} />;
 }
