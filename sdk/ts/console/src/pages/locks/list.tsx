@@ -78,7 +78,7 @@ function Totals({ locks, partial }: { locks: readonly Lock[]; partial: boolean }
       <Stat label="Elections" note={note}>
         {count(elections.length)}
       </Stat>
-      <Stat label="Candidates standing by" note={note}>
+      <Stat label="Standing by to lead" note={note}>
         {count(waiters(elections))}
       </Stat>
     </Stats>
