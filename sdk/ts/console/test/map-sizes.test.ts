@@ -65,20 +65,34 @@ describe("the map of a large cluster", slow, () => {
     await assertQuick(t, page, "100 nodes");
   });
 
+  it("draws a thousand replicas on each node in a few elements, from a made-up answer", async (t) => {
+    const page = await open(t, "#/tenants", { operator: true });
+    const answer = madeUp(3, 1000);
+    Object.assign(answer.nodes[2] ?? {}, { state: "dead" });
+    Object.assign(answer.shards[300]?.replicas[1]?.load ?? {}, { behind: 50_000n });
+    await answerWith(page, answer);
+    await page.evaluate('location.hash = "#/map?shard=500"');
+    await page.getByRole("img", { name: "Replicas (down: 1000)" }).waitFor();
+    assert.equal(await page.locator(".map-dots [data-role=marked]").count(), 3);
+    assert.ok((await page.locator("main *").count()) < 1500);
+    await inspect(page, "map-3000-replicas");
+  });
+
   it("shows 1,000 shards within a second, for at most 1 % of a core", async (t) => {
     const large = await Cluster.start();
     t.after(() => large.stop());
     await large.shell("flotilla shard add 500 && flotilla shard add 483");
     const page = await open(t, "#/map", { operator: true, of: large });
     await page.getByText("1 to 20 of 1,000").waitFor();
+    await page.getByRole("heading", { name: "All is well" }).waitFor({ timeout: 600_000 });
     await press(page, page.getByRole("button", { name: "Next" }));
     await page.getByText("21 to 40 of 1,000").waitFor();
     await page.locator(".map-dots").click({ position: { x: 2, y: 2 } });
     await page.getByRole("heading", { name: "Shard 1", exact: true }).waitFor();
     assert.ok((await tabStops(page)) < 60);
     await inspect(page, "map-1000-shards");
-    await assertQuick(t, page, "1,000 shards");
+    await t.test("first view", (t) => assertQuick(t, page, "1,000 shards"));
     await page.close();
-    await assertCheap(t, large, 5);
+    await t.test("cost", (t) => assertCheap(t, large, 5));
   });
 });

@@ -26,7 +26,7 @@ export function useCluster(): Polled<Seen> {
       const cluster = clusterOf(told);
       const { reads, writes } = totalsOf(cluster.nodes, cluster);
       const rates = [...(last?.rates ?? []), { reads, writes }].slice(-ratesKept);
-      return { cluster, at: Date.now(), layout: layoutOf(told), pauseMs: pauseFor(told), rates };
+      return { cluster, at: Date.now(), layout: layoutOf(told), pauseMs: placementPause(told), rates };
     },
     [],
     { everyMs: ({ pauseMs }) => pauseMs },
@@ -34,12 +34,12 @@ export function useCluster(): Polled<Seen> {
 }
 
 /**
- * pauseFor keeps an open map below 1 % of a core. For each answer the node reads the records of all shards, and connects to every
+ * placementPause keeps an open map below 1 % of a core. For each answer the node reads the records of all shards, and connects to every
  * other node to ask for its load, which it does every two seconds at most.
  */
-export function pauseFor({ nodes }: GetPlacementResponse): number {
+export function placementPause({ nodes }: GetPlacementResponse): number {
   // The nodes' counts are those of the whole cluster, also in an answer about a few shards.
-  return 2000 + sum(nodes, ({ leads, replicas }) => 100 + 4 * leads + 2 * replicas);
+  return 2000 + sum(nodes, ({ leads, replicas }) => 100 + 2 * leads + replicas);
 }
 
 function layoutOf({ nodes, shards, moves, pause }: GetPlacementResponse): string {

@@ -9,7 +9,7 @@ import { Card, Empty, Loaded } from "../../ui/page.js";
 import { Badge, Name, None, When } from "../../ui/values.js";
 import { ConditionBadge, NodeLink } from "../map/links.js";
 import { clusterOf } from "../map/model.js";
-import { pauseFor } from "../map/use-cluster.js";
+import { placementPause } from "../map/use-cluster.js";
 
 const pageSize = 10;
 
@@ -28,7 +28,7 @@ export function Namespaces({ tenant: { name: tenant, namespaces: total } }: { te
         shard: cluster?.shards.get(Number(cluster.told.namespaceShards[name])),
         move: cluster?.told.moves.find((m) => m.tenant === tenant && m.namespace === name && m.state === "copying" && m.toShard > 0),
       }));
-      return { rows, next: page.nextPageToken || undefined, pauseMs: told ? 2 * pauseFor(told) : 10_000 };
+      return { rows, next: page.nextPageToken || undefined, pauseMs: told ? 2 * placementPause(told) : 10_000 };
     },
     [after, total],
     { everyMs: ({ pauseMs }) => pauseMs, keep: true },

@@ -8,8 +8,8 @@ import { shownPeriod, useUsage } from "./periods.js";
 
 export function UsagePage() {
   const used = useUsage((request, signal) => api.unary(TenantService.method.getUsage, request, { signal }));
-  // This call is cheap, and is what notices an outage. It takes 4 % of the rate that a tenant's administrators share.
-  const limits = usePoll((signal) => api.unary(TenantService.method.getLimits, {}, { signal }), [], { everyMs: 5000 });
+  // This call is cheap and not held to the administrators' rate, so it is the one that notices an outage.
+  const limits = usePoll((signal) => api.unary(TenantService.method.getLimits, {}, { signal }), [], { everyMs: 2000 });
   return (
     <Page
       title="Usage"
