@@ -68,7 +68,7 @@ describe("the map of a large cluster", slow, () => {
   it("draws a thousand replicas on each node in a few elements, from a made-up answer", async (t) => {
     const page = await open(t, "#/tenants", { operator: true });
     const answer = madeUp(3, 1000);
-    Object.assign(answer.nodes[2] ?? {}, { state: "dead" });
+    Object.assign(answer.nodes[2] ?? {}, { silent: true });
     Object.assign(answer.shards[300]?.replicas[1]?.load ?? {}, { behind: 50_000n });
     await answerWith(page, answer);
     await page.evaluate('location.hash = "#/map?shard=500"');

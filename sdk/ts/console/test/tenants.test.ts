@@ -17,6 +17,8 @@ setUp({ flags: ["--data-shards", "3"] }, async () => {
   await Promise.all(Array.from({ length: 123 }, (_, i) => cluster.client.kv.put(`k${i}`, "v")));
   await cluster.shell(`flotilla key create --tenant acme --description '${markup}' --allow read,watch:default:config/ --expires 720h`);
   await cluster.shell("flotilla tenant set-limits acme --limit keys_max=4321");
+  // This has the node write its counts, of which a kill would lose the last ten seconds.
+  await cluster.shell("flotilla tenant usage acme");
 });
 
 const row = (page: Page, table: string, text: string) => page.getByRole("table", { name: table }).locator("tr", { hasText: text });
@@ -58,9 +60,12 @@ it("goes to a tenant by name, and from there to where its load goes", async (t) 
   await page.getByText("It has the namespace acme/shop-21.").waitFor();
 });
 
-it("says that there is no such tenant, until there is", async (t) => {
+it("says that there is no such tenant until there is, and keeps it over an outage", async (t) => {
   const page = await open(t, "#/tenants?name=late", { operator: true });
   await page.getByRole("alert").waitFor();
   await cluster.shell("flotilla tenant create late");
   await row(page, "Namespaces", "default").waitFor();
+  await overOutage(page, () => row(page, "Namespaces", "default").waitFor());
+  await cluster.shell("flotilla namespace create later --tenant late");
+  await row(page, "Namespaces", "later").waitFor();
 });

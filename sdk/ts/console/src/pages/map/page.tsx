@@ -42,8 +42,8 @@ function Find({ cluster }: { cluster: Cluster }) {
       <input
         name="what"
         type="search"
-        aria-label="Find a node, a shard or tenant/namespace"
-        placeholder="Node, shard, tenant/namespace"
+        aria-label="Find a node, shard or tenant/namespace"
+        placeholder="Find a node, shard or tenant"
         dir="auto"
         spellcheck={false}
         autocapitalize="off"

@@ -126,7 +126,9 @@ function NodeCard({ node, chosen, marked, dots }: Props & { node: Node; dots: bo
         )}
       </div>
       {node.down ? (
-        <p class="map-absent">{told.deadSince ? ["Dead for ", <When key="when" at={told.deadSince} since />] : "Not declared dead yet."}</p>
+        <p class="map-absent">
+          {told.deadSince ? ["Dead for ", <When key="when" at={told.deadSince} since />] : told.silent && "Not declared dead yet."}
+        </p>
       ) : told.load ? (
         <Meters load={told.load} />
       ) : (

@@ -51,7 +51,7 @@ export function Namespaces({ tenant: { name: tenant, namespaces: total } }: { te
                     title: "Shard",
                     cell: ({ name, shard, move }) => (
                       <>
-                        {shard ? <a href={href("map", { of: `${tenant}/${name}` })}>shard {shard.id}</a> : <None />}{" "}
+                        {shard ? <a href={href("map", { of: `${tenant}/${name}` })}>shard&nbsp;{shard.id}</a> : <None />}{" "}
                         {move && <Badge tone="busy">moves to {String(move.toShard)}</Badge>}
                       </>
                     ),

@@ -71,8 +71,8 @@ function GoToTenant() {
       <input
         name="name"
         type="search"
-        aria-label="Go to the tenant named"
-        placeholder="Go to the tenant named…"
+        aria-label="Go to a tenant by name"
+        placeholder="Go to a tenant by name"
         dir="auto"
         spellcheck={false}
         autocapitalize="off"
