@@ -34,6 +34,10 @@ PACKAGES := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 need = command -v $(1) >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
+# $(call failures-last,COMMAND) runs Go's tests, and tells at the end again what has failed: the logs of nodes are long.
+failures-last = echo '$(1)'; kept=$$(mktemp -d); trap 'rm -rf "$$kept"' EXIT; { $(1) 2>&1 || touch "$$kept/failed"; } | tee "$$kept/output"; \
+	[ ! -e "$$kept/failed" ] || { grep -aE '^ *--- FAIL|^FAIL.|^panic:|Error Trace:|Error: |Messages: ' "$$kept/output" | cut -c 1-200 | head -n 20; exit 1; }
+
 .DEFAULT_GOAL := help
 
 .PHONY: help
@@ -77,7 +81,7 @@ test: $(BUF) ## Vet and test everything; continuous integration runs this
 		echo "$(GO) test ./... in $$module"; \
 		(cd "$$module" && $(GO) test -vet=all -timeout $(TEST_TIMEOUT) ./...); \
 	done
-	$(GO) test -vet=$(VET) -p $(PACKAGES) -timeout $(TEST_TIMEOUT) ./...
+	@$(call failures-last,$(GO) test -vet=$(VET) -p $(PACKAGES) -timeout $(TEST_TIMEOUT) ./...)
 	$(MAKE) test-ts
 
 .PHONY: test-ts
@@ -90,6 +94,22 @@ test-ts: $(BUF) ## Check and test the TypeScript SDK and the console, also in a 
 	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm test
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm run test:console
+
+.PHONY: test-console
+test-console: ## Try the console with large lists, and keep it open for ten minutes; on a quiet machine with Linux
+	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test
+	cd $(TS) && FLOTILLA_SLOW_TESTS=1 FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node --test --test-concurrency=1 build/console/console/test/*.test.js
+
+.PHONY: pictures
+pictures: picture-console picture-demo ## Make the pictures of the console and the recording of the demo, in docs/pictures
+
+.PHONY: picture-console
+picture-console:
+	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test && node console/build.js $(CONSOLE_PAGE)
+	cd $(TS) && npm install --no-save --no-audit --no-fund @fontsource-variable/inter@5.3.2
+	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node build/console/console/test/take-pictures.js
 
 .PHONY: test-race
 test-race: ## Test with the race detector and the assertions that it turns on

@@ -154,7 +154,8 @@ func TestSBOMNamesModulesOnce(t *testing.T) {
 	for _, c := range *bom.Components {
 		refs = append(refs, c.BOMRef)
 	}
-	require.Equal(t, []string{"flotilla", "flotilla-buckets", "pkg:golang/example.com/library@v2.0.0%2Bincompatible", "pkg:golang/stdlib@1.26.0"}, refs)
+	require.Equal(t, []string{"flotilla", "flotilla-buckets", "pkg:golang/example.com/library@v2.0.0%2Bincompatible", "pkg:golang/stdlib@1.26.0"}, refs[:4])
+	require.Regexp(t, `^pkg:npm/%40bufbuild/protobuf@[\d.]+ .* pkg:npm/preact@[\d.]+`, strings.Join(refs[4:], " "))
 	require.Equal(t, fmt.Sprintf("%x", sha256.Sum256([]byte("for linux/arm64"))), (*(*bom.Components)[0].Hashes)[0].Value)
 }
 

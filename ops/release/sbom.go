@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
+	"io/fs"
 	"maps"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -13,12 +15,17 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// sbom lists what the programs of a platform are made of, in CycloneDX: the modules that the linker has recorded in them, and Go.
+// sbom lists what the programs of a platform are made of, in CycloneDX: the modules that the linker has recorded in them, Go, and the
+// packages in the console.
 func (r *release) sbom(b build) ([]byte, error) {
 	whole := cdx.Component{
 		BOMRef: r.nameOf(b), Type: cdx.ComponentTypeApplication, Name: "flotilla", Version: r.version,
 		PackageURL: packageURL(module, "v"+r.version), Licenses: &cdx.Licenses{{License: &cdx.License{ID: "Apache-2.0"}}},
 		Properties: &[]cdx.Property{{Name: "commit", Value: r.commit}, {Name: "platform", Value: b.String()}},
+	}
+	embedded, err := r.consolePackages()
+	if err != nil {
+		return nil, err
 	}
 	components, programs := make(map[string]cdx.Component), []string(nil)
 	dependencies := []cdx.Dependency{{Ref: whole.BOMRef, Dependencies: &programs}}
@@ -39,6 +46,11 @@ func (r *release) sbom(b build) ([]byte, error) {
 			}
 			components[ref], uses = library, append(uses, ref)
 		}
+		if i == 0 { // flotilla itself
+			for _, library := range embedded {
+				components[library.BOMRef], uses = library, append(uses, library.BOMRef)
+			}
+		}
 		dependencies = append(dependencies, cdx.Dependency{Ref: program.path, Dependencies: &uses})
 	}
 	var list []cdx.Component
@@ -49,8 +61,20 @@ func (r *release) sbom(b build) ([]byte, error) {
 	bom.Metadata = &cdx.Metadata{Timestamp: r.time.Format(time.RFC3339), Component: &whole}
 	bom.Components, bom.Dependencies = &list, &dependencies
 	var text bytes.Buffer
-	err := cdx.NewBOMEncoder(&text, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(bom, cdx.SpecVersion1_6)
+	err = cdx.NewBOMEncoder(&text, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(bom, cdx.SpecVersion1_6)
 	return text.Bytes(), err
+}
+
+// noticeHead begins the notice of each package that is bundled into the console: see sdk/ts/console/build.js.
+var noticeHead = regexp.MustCompile(`(?m)^(\S+) (\d+\.\d+\.\d+): `)
+
+func (r *release) consolePackages() (packages []cdx.Component, err error) {
+	notices, err := fs.ReadFile(r.tree, "gateway/console/page/licenses.txt")
+	for _, head := range noticeHead.FindAllStringSubmatch(string(notices), -1) {
+		ref := "pkg:npm/" + strings.ReplaceAll(head[1], "@", "%40") + "@" + head[2]
+		packages = append(packages, cdx.Component{BOMRef: ref, Type: cdx.ComponentTypeLibrary, Name: head[1], Version: head[2], PackageURL: ref})
+	}
+	return packages, err
 }
 
 func packageURL(path, version string) string {

@@ -35,7 +35,7 @@ func checkStrays(t *Tree) ([]Finding, error) {
 					Why: "a program that was tried there has left it behind, or a room is missing in the list of tests/tidy/strays.go",
 				})
 			}
-		case f.InTestdata():
+		case f.InTestdata(), strings.HasPrefix(f.Path, "docs/pictures/") && strings.HasSuffix(f.Path, ".png"):
 		case bytes.IndexByte(f.Data, 0) >= 0:
 			findings = append(findings, Finding{
 				Path: f.Path, What: "is no text",

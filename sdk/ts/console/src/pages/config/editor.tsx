@@ -5,6 +5,7 @@ import { encode } from "#sdk/bytes.js";
 import { ConflictError } from "#sdk/errors.js";
 import { type ConfigDocument, ConfigService, type GetConfigResponse } from "#sdk/gen/flotilla/v1/config_pb.js";
 import { namespace } from "../../access.js";
+import { clock, msOf } from "../../format.js";
 import { usePoll } from "../../poll.js";
 import { go, href } from "../../route.js";
 import { api } from "../../session.js";
@@ -13,7 +14,7 @@ import { ask } from "../../ui/act.js";
 import { command } from "../../ui/command.js";
 import { Diff } from "../../ui/diff.js";
 import { Card, Loaded, Notice } from "../../ui/page.js";
-import { Name, When } from "../../ui/values.js";
+import { Name } from "../../ui/values.js";
 import { type Draft, keeper } from "./drafts.js";
 import { Author, type Authors } from "./parts.js";
 import { readVersion } from "./read.js";
@@ -143,7 +144,7 @@ function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorPro
                   <strong>
                     <Author of={theirs.author} authors={authors} />
                   </strong>{" "}
-                  published version {String(theirs.version)} <When at={theirs.publishTime} />
+                  published version {String(theirs.version)} at {theirs.publishTime && clock(msOf(theirs.publishTime))}
                   {theirs.comment && [": ", <Name key="why" of={theirs.comment} max={200} />]}.
                 </>
               )}{" "}

@@ -1,0 +1,94 @@
+// What a console costs that is left open: the node's processor, and the browser's memory.
+import assert from "node:assert/strict";
+import { readdir, readFile } from "node:fs/promises";
+import { it, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Page } from "playwright-core";
+import { cluster, open, setUp, slow } from "./rig.js";
+import { stock, work } from "./shop.js";
+
+const addresses = [
+  "#/keys?key=orders/today",
+  "#/keys?key=orders/eu/1000",
+  "#/queues",
+  "#/queues?name=invoices",
+  "#/locks",
+  "#/locks?name=reports",
+  "#/services",
+  "#/services?name=orders",
+  "#/config?name=limits",
+  "#/schedules?name=tick",
+  "#/usage",
+  "#/map",
+  "#/tenants?name=acme",
+];
+const show = (t: TestContext, address: string) => open(t, address, { operator: /^#\/(map|tenants)/.test(address) });
+
+if (!slow.skip) {
+  setUp({}, () => stock(cluster.client));
+}
+
+/** shareOfCore is what the node takes of one core over some time, while a key changes: else the keys would not be read again. */
+async function shareOfCore(seconds: number): Promise<number> {
+  const tasks = `/proc/${cluster.node(0).pid}/task`;
+  const spentNs = async () => {
+    const stats = await Promise.all((await readdir(tasks)).map((task) => readFile(`${tasks}/${task}/schedstat`, "utf8")));
+    return stats.reduce((sum, stat) => sum + Number.parseInt(stat, 10), 0);
+  };
+  const [before, began] = [await spentNs(), performance.now()];
+  for (let i = 0; i < seconds; i++) {
+    await Promise.all([cluster.client.kv.put("orders/today", String(i)), sleep(1000)]);
+  }
+  return ((await spentNs()) - before) / 1e6 / (performance.now() - began);
+}
+
+it("costs a node at most 1 % of a core", slow, async (t) => {
+  await work(cluster.client, AbortSignal.timeout(15_000));
+  const percent = (share: number) => `${(share * 100).toFixed(2)} %`;
+  const alone = await shareOfCore(30);
+  t.diagnostic(`nobody looks: ${percent(alone)}`);
+  const over = [];
+  for (const address of addresses) {
+    const page = await show(t, address);
+    await page.getByRole("heading", { level: 1 }).waitFor();
+    const more = (await shareOfCore(15)) - alone;
+    await page.close();
+    t.diagnostic(`${address}: ${percent(more)} more`);
+    over.push(...(more > 0.01 ? [address] : []));
+  }
+  assert.deepEqual(over, []);
+});
+
+async function memoryOf(page: Page): Promise<{ heap: number; nodes: number }> {
+  const session = await page.context().newCDPSession(page);
+  await session.send("HeapProfiler.collectGarbage");
+  const [{ usedSize }, { nodes, jsEventListeners }] = [
+    await session.send("Runtime.getHeapUsage"),
+    await session.send("Memory.getDOMCounters"),
+  ];
+  await session.detach();
+  return { heap: usedSize, nodes: nodes + jsEventListeners };
+}
+
+it("keeps its memory flat over ten minutes of changes", slow, async (t) => {
+  const ending = new AbortController();
+  const working = work(cluster.client, ending.signal);
+  const pages = [];
+  for (const address of addresses) {
+    pages.push(await show(t, address));
+  }
+  await sleep(120_000); // code is compiled, and lists fill
+  const before = await Promise.all(pages.map(memoryOf));
+  await sleep(600_000);
+  const after = await Promise.all(pages.map(memoryOf));
+  ending.abort();
+  await working;
+  const grown = addresses.filter((address, i) => {
+    const [{ heap = 0, nodes = 0 } = {}, now = { heap: 0, nodes: 0 }] = [before[i], after[i]];
+    t.diagnostic(
+      `${address}: ${(heap / 1e6).toFixed(1)} to ${(now.heap / 1e6).toFixed(1)} MB, ${nodes} to ${now.nodes} nodes and listeners`,
+    );
+    return now.heap > heap + 1e6 || now.nodes > nodes * 1.5 + 200;
+  });
+  assert.deepEqual(grown, []);
+});

@@ -1,0 +1,17 @@
+import { createHash } from "node:crypto";
+import { readdir, readFile } from "node:fs/promises";
+
+/** Paths are from sdk/ts, where the tests run. */
+export const folder = "../../docs/pictures";
+/** The file that says of which source the pictures were taken. */
+export const stampFile = `${folder}/console.sha256`;
+
+/** stamp is a hash of what decides how the pictured pages look. */
+export async function stamp(): Promise<string> {
+  const pictured = /^(app\.\w+|base\.css|pages\/(map|queues)\/.*\.(tsx|css))$/;
+  const hash = createHash("sha256");
+  for (const file of (await readdir("console/src", { recursive: true })).filter((path) => pictured.test(path)).sort()) {
+    hash.update(await readFile(`console/src/${file}`));
+  }
+  return `${hash.digest("hex")}\n`;
+}
