@@ -119,7 +119,8 @@ var readers = map[string]reader{
 		has: limits + `export EDITOR='sed -i s/1000/1500/'
 printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > limits.schema.json; printf 'orders_max: 2000\n' > wrong.yaml` + "\n",
 	},
-	"etcd.md": {etcdctl: true},
+	"console.md": {shows: map[string]string{"operator console": `^http://\S+/console/#token=ey`}},
+	"etcd.md":    {etcdctl: true},
 	"from-etcd.md": {
 		etcdctl: true, etcd: true,
 		has: "for key in a b c; do etcdctl --endpoints $ETCD put $key 1; done\n" +
