@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 
+	"github.com/flotillakv/flotilla/gateway/rest"
 	"github.com/flotillakv/flotilla/gateway/traces"
 )
 
@@ -57,22 +58,25 @@ func routeOf(path string) string {
 	if path == "/v1/metrics" {
 		return path
 	}
-	base, rest := "/v1/", strings.TrimPrefix(path, "/v1/")
-	if after, ok := strings.CutPrefix(rest, "ns/"); ok {
+	base, below := "/v1/", strings.TrimPrefix(path, "/v1/")
+	if after, ok := strings.CutPrefix(below, "ns/"); ok {
 		base = "/v1/ns/{namespace}/"
-		_, rest, _ = strings.Cut(after, "/")
+		_, below, _ = strings.Cut(after, "/")
 	}
-	if rest == "kv" || rest == "kv/" {
+	if route := rest.Route(path); route != "" {
+		return base + route
+	}
+	if below == "kv" || below == "kv/" {
 		return base + "kv"
 	}
-	if strings.HasPrefix(rest, "kv/") {
+	if strings.HasPrefix(below, "kv/") {
 		return base + "kv/{key}"
 	}
-	rest, ok := strings.CutPrefix(rest, "queues/")
+	below, ok := strings.CutPrefix(below, "queues/")
 	if !ok {
 		return ""
 	}
-	_, verb, _ := strings.Cut(rest, "/")
+	_, verb, _ := strings.Cut(below, "/")
 	switch verb, receipt, _ := strings.Cut(verb, "/"); {
 	case verb == "messages" && receipt != "":
 		return base + "queues/{queue}/messages/{receipt}"

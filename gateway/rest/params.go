@@ -4,10 +4,14 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy/timespan"
 )
 
 // headerOf is all that a header says, also if it comes in several lines.
@@ -28,4 +32,44 @@ func (p *params) fence() *flotillav1.Fence {
 		return nil
 	}
 	return &flotillav1.Fence{Lock: value[:at], Token: token}
+}
+
+// text is a parameter that the API has as a string.
+func (p *params) text(name string) string {
+	if !utf8.ValidString(p.Get(name)) {
+		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be UTF-8"})
+	}
+	return p.Get(name)
+}
+
+// duration is a parameter that is a time, as on the command line; nil if it is left out.
+func (p *params) duration(name string) *durationpb.Duration {
+	if !p.Has(name) {
+		return nil
+	}
+	d, err := timespan.Parse(p.Get(name))
+	if err != nil || d < 0 {
+		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be a time such as 30s, 5m or 7d"})
+	}
+	return durationpb.New(d)
+}
+
+const (
+	// waitedMax is the longest time that a request really waits, whatever it says: nginx and other proxies give up
+	// after a minute, and their callers would see an error.
+	waitedMax = 50 * time.Second
+	// waitMax is the longest wait that a request may name.
+	waitMax = time.Minute
+)
+
+// wait is how long a request waits for a message or a lock.
+func (p *params) wait() *durationpb.Duration {
+	wait := p.duration("wait")
+	if wait.AsDuration() > waitMax {
+		p.refuse(&mvcc.InvalidError{Field: "wait", Message: "takes up to 1m: ask again to wait for longer"})
+	}
+	if wait.AsDuration() > waitedMax {
+		return durationpb.New(waitedMax)
+	}
+	return wait
 }

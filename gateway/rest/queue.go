@@ -5,11 +5,9 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/intercept"
@@ -18,19 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
-	"github.com/flotillakv/flotilla/tenancy/timespan"
 )
-
-// receiveTimeout is how long a request for messages may take: it may wait for a minute.
-const receiveTimeout = time.Minute + timeout
-
-// timeoutOf is how long a request may take.
-func timeoutOf(r *http.Request) time.Duration {
-	if q, ok := queueOf(r); ok && q.verb == "receive" {
-		return receiveTimeout
-	}
-	return timeout
-}
 
 // queueTarget is what a path under /v1/queues names.
 type queueTarget struct {
@@ -87,15 +73,10 @@ func (h *Handler) serveQueue(w http.ResponseWriter, r *http.Request, t queueTarg
 
 func (h *Handler) send(w http.ResponseWriter, r *http.Request, t queueTarget, limits tenancy.Limits) error {
 	query := onlyParams(r, "delay", "priority", "group", "dedup_id", "unique_key", "unique_until", "fence")
-	for _, name := range []string{"group", "dedup_id", "unique_key"} {
-		if !utf8.ValidString(query.Get(name)) {
-			query.refuse(&mvcc.InvalidError{Field: name, Message: "must be UTF-8"})
-		}
-	}
 	message := &flotillav1.NewMessage{
-		Group: query.Get("group"), DedupId: query.Get("dedup_id"), Delay: query.duration("delay"),
+		Group: query.text("group"), DedupId: query.text("dedup_id"), Delay: query.duration("delay"),
 		Priority:  uint32(min(query.uint("priority"), 1<<31)), // a greater one is refused
-		UniqueKey: query.Get("unique_key"), UniqueUntil: query.uniqueUntil(),
+		UniqueKey: query.text("unique_key"), UniqueUntil: query.uniqueUntil(),
 	}
 	fence := query.fence()
 	if query.err != nil {
@@ -124,26 +105,15 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t queueTarget, li
 	return writeJSON(w, map[string]any{"id": strconv.FormatUint(sent.GetId(), 10), "duplicate": sent.GetDuplicate()})
 }
 
-const (
-	// receiveWaitMax is the longest time that a receive really waits, whatever the request says: nginx and other proxies give up
-	// after a minute, and their callers would see an error.
-	receiveWaitMax = 50 * time.Second
-	// queueWaitMax is the longest wait that a request may name.
-	queueWaitMax = time.Minute
-)
-
 // receive answers with the body of one message, as it was sent, and all else in headers.
 func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t queueTarget) error {
 	query := onlyParams(r, "wait", "visibility")
 	req := &flotillav1.ReceiveMessagesRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name,
-		Wait: query.duration("wait"), Visibility: query.duration("visibility"),
+		Wait: query.wait(), Visibility: query.duration("visibility"),
 	}
 	if query.err != nil {
 		return query.err
-	}
-	if wait := req.GetWait().AsDuration(); wait > receiveWaitMax && wait <= queueWaitMax { // a longer one is refused
-		req.Wait = durationpb.New(receiveWaitMax)
 	}
 	if req.GetWait().AsDuration() > 0 {
 		if err := intercept.HoldOf(r.Context()).Resize(intercept.CallBytes); err != nil {
@@ -216,28 +186,6 @@ func (h *Handler) cancel(w http.ResponseWriter, r *http.Request, t queueTarget, 
 	return err
 }
 
-func (h *Handler) ack(w http.ResponseWriter, r *http.Request, t queueTarget) error {
-	query := onlyParams(r, "fence")
-	fence := query.fence()
-	if query.err != nil {
-		return query.err
-	}
-	if !utf8.ValidString(t.receipt) {
-		return &mvcc.InvalidError{Field: "receipt", Message: "is none that was given"}
-	}
-	response, err := route.Do[*flotillav1.AckMessagesResponse](r.Context(), h.kv, &flotillav1.AckMessagesRequest{
-		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Receipts: []string{t.receipt}, Fence: fence,
-	})
-	if err != nil {
-		return err
-	}
-	if refused := response.GetResults()[0].GetError(); refused != nil {
-		return apierr.FromProto(refused)
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
-}
-
 // uniqueUntil is for how long a message keeps others with its unique key out.
 func (p *params) uniqueUntil() flotillav1.UniqueUntil {
 	switch p.Get("unique_until") {
@@ -250,16 +198,4 @@ func (p *params) uniqueUntil() flotillav1.UniqueUntil {
 	}
 	p.refuse(&mvcc.InvalidError{Field: "unique_until", Message: "must be begun or done"})
 	return flotillav1.UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED
-}
-
-// duration is a parameter that is a time, as on the command line; nil if it is left out.
-func (p *params) duration(name string) *durationpb.Duration {
-	if !p.Has(name) {
-		return nil
-	}
-	d, err := timespan.Parse(p.Get(name))
-	if err != nil || d < 0 {
-		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be a time such as 30s, 5m or 7d"})
-	}
-	return durationpb.New(d)
 }

@@ -10,6 +10,11 @@
 //	POST   /v1/queues/{queue}/messages            sends the body as a message
 //	POST   /v1/queues/{queue}/receive?wait=       receives one
 //	DELETE /v1/queues/{queue}/messages/{receipt}  acknowledges it
+//	POST   .../{receipt}/extend, .../{receipt}/nack   keeps it for longer, or gives it back
+//	POST   /v1/locks/{lock}?ttl=&wait=            takes a lock; GET shows it
+//	POST   /v1/locks/{lock}/{token}/renew         renews it
+//	DELETE /v1/locks/{lock}/{token}               releases it
+//	GET    /v1/services?format=prometheus         instances, for Prometheus to find
 //	GET    /v1/metrics             the tenant's metrics, for Prometheus
 //
 // Another namespace than "default" is reached under /v1/ns/{namespace}/kv.
@@ -46,6 +51,14 @@ import (
 // timeout is how long a request may take.
 const timeout = 10 * time.Second
 
+// timeoutOf is how long a request may take, with what it may wait for.
+func timeoutOf(r *http.Request) time.Duration {
+	if q, ok := queueOf(r); ok && q.verb == "receive" || r.Method == http.MethodPost && Route(r.URL.EscapedPath()) == "locks/{lock}" {
+		return waitMax + timeout
+	}
+	return timeout
+}
+
 // listKeysDefault is how many keys a list holds if the request does not say.
 const listKeysDefault = 1000
 
@@ -74,7 +87,8 @@ func New(
 // Serves reports whether a path belongs to this surface. It is asked before any
 // cleaning of the path: "a//b" and "../c" are keys like others.
 func Serves(path string) bool {
-	return strings.HasPrefix(path, "/v1/kv") || strings.HasPrefix(path, "/v1/queues/") || strings.HasPrefix(path, "/v1/ns/") || path == metricsPath
+	return strings.HasPrefix(path, "/v1/kv") || strings.HasPrefix(path, "/v1/queues/") || strings.HasPrefix(path, "/v1/ns/") ||
+		strings.HasPrefix(path, "/v1/locks/") || path == "/v1/services" || path == metricsPath
 }
 
 // NotFound answers a request of a path at which there is nothing, whoever sends it.
@@ -89,7 +103,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, id := intercept.WithRequestID(r.Context())
 	w.Header().Set(intercept.RequestIDHeader, id)
 	watching, err := asksToWatch(r)
-	watching = watching && r.URL.Path != metricsPath
+	watching = watching && r.URL.Path != metricsPath && Route(r.URL.EscapedPath()) == ""
 	procedure := procedureOf(r, watching && err == nil)
 	logged := access.From(ctx)
 	logged.Is(procedure, id)
@@ -128,6 +142,12 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // procedureOf names a request in metrics, as the interface's RPCs are named.
 // Watches are by themselves: they last as long as their callers like.
 func procedureOf(r *http.Request, watching bool) string {
+	if m, ok := endpointOf(r.URL.EscapedPath()); ok {
+		if m.handler(r.Method) == nil {
+			return "other /v1/" + m.path
+		}
+		return r.Method + " /v1/" + m.path
+	}
 	if q, ok := queueOf(r); ok {
 		switch call := r.Method + " " + q.verb; call {
 		case "POST messages", "POST receive", "DELETE messages":
@@ -180,6 +200,9 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	r = r.WithContext(ctx)
+	if m, ok := endpointOf(r.URL.EscapedPath()); ok {
+		return m.serve(h, w, r)
+	}
 	if q, ok := queueOf(r); ok {
 		return h.serveQueue(w, r, q, principal.Limits)
 	}

@@ -27,8 +27,7 @@ func (h *Handler) leaseOf(r *http.Request, t target, ttl *durationpb.Duration, f
 		if apierr.ReasonOf(err) != flotillav1.Reason_REASON_LEASE_EXISTS {
 			return id, err
 		}
-		kept, err := route.Do[*flotillav1.KeepAliveResponse](r.Context(), h.kv, &flotillav1.KeepAliveRequest{Namespace: t.namespace, Ids: []int64{id}})
-		if err != nil || kept.GetLeases()[0].GetTtl().AsDuration() > 0 || n == leaseAttemptsMax {
+		if left, err := h.keepAlive(r.Context(), t.namespace, id); err != nil || left > 0 || n == leaseAttemptsMax {
 			return id, err // if it has ended the write says so
 		}
 	}

@@ -136,6 +136,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		has: plain + program("hold", waits) + "echo $KEY > key; flotilla lock reports -- ./hold >held & until grep -q work held; do :; done\n" +
 			"for key in a b c; do flotilla kv put config/$key 1; done; cursor=$(fl \"$FLOTILLA/v1/kv?limit=2\" | sed 's/.*\"cursor\":\"\\([^\"]*\\)\".*/\\1/')\n",
 		names:  []string{"reports:7", "reports:1"},
+		shows:  map[string]string{"$token/renew": `"ttl_seconds":30`},
 		goOn:   map[string]goesOn{"watch=true": {then: "flotilla kv put config/a 1", shows: `"key":"config/a"`}},
 		leaves: map[string]string{"flotilla dev --allow": "it runs already", "...": "it is a part of a command"},
 	},

@@ -28,15 +28,20 @@ func startPrometheus(t *testing.T, c *process.Cluster, certs string) *prometheus
 	write(t, dir, "alerts.yaml", read(t, deployed+"/alerts.yaml"))
 	write(t, dir, "ca.crt", read(t, filepath.Join(certs, "ca.crt")))
 	write(t, dir, "tenant.key", c.Info.APIKey+"\n")
-	config := write(t, dir, "prometheus.yaml", strings.NewReplacer(
+	return runPrometheus(t, write(t, dir, "prometheus.yaml", strings.NewReplacer(
 		"n1.example.com:7703", host(c.OpsURL(0)), "n2.example.com:7703", host(c.OpsURL(1)), "n3.example.com:7703", host(c.OpsURL(2)),
 		"flotilla.example.com:7700", host(c.APIURLs(0)[0]), "15s", "1s",
-	).Replace(read(t, deployed+"/prometheus.yaml")))
+	).Replace(read(t, deployed+"/prometheus.yaml"))))
+}
+
+// runPrometheus runs a configuration, and keeps the data beside it.
+func runPrometheus(t *testing.T, config string) *prometheus {
+	t.Helper()
 	promtool(t, "check", "config", config)
 
 	address := process.FreeAddress(t)
 	cmd := exec.CommandContext(t.Context(), installed(t, "prometheus"),
-		"--config.file", config, "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", address)
+		"--config.file", config, "--storage.tsdb.path", filepath.Join(filepath.Dir(config), "data"), "--web.listen-address", address)
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output
 	process.EndWithTest(cmd)

@@ -1,0 +1,208 @@
+package rest
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/lock"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+)
+
+// A lock that is taken here has a lease of its own, which callers never see: they name the lock and their fencing token.
+
+// lockTTLDefault leaves a script time to do something before it has to renew.
+const lockTTLDefault = time.Minute
+
+// takeLock serves POST /v1/locks/{lock}.
+func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request) error {
+	ctx, namespace, name, retried := r.Context(), r.PathValue("namespace"), r.PathValue("lock"), r.Header.Get("Idempotency-Key")
+	query := onlyParams(r, "ttl", "wait", "shared", "permits")
+	ttl := query.duration("ttl")
+	if ttl == nil {
+		ttl = durationpb.New(lockTTLDefault)
+	}
+	req := &flotillav1.AcquireLockRequest{
+		Namespace: namespace, RequestId: retried, Name: name, Lease: leaseOfLock(name, retried),
+		Wait: query.wait(), Shared: query.bool("shared"), Permits: uint32(min(query.uint("permits"), 1<<31)), // a greater one is refused
+	}
+	if query.err != nil {
+		return query.err
+	}
+	lease := req.GetLease()
+	_, err := route.Do[*flotillav1.GrantLeaseResponse](ctx, h.kv, &flotillav1.GrantLeaseRequest{Namespace: namespace, Id: lease, Ttl: ttl})
+	again := retried != "" && apierr.ReasonOf(err) == flotillav1.Reason_REASON_LEASE_EXISTS
+	if err != nil && !again {
+		return err
+	}
+	taken, err := h.acquire(ctx, req, ttl.AsDuration())
+	if err != nil {
+		// With a key, another attempt may hold the lock on this lease, or be about to: then it is left to end by itself.
+		if retried == "" || !again && apierr.ReasonOf(err) == flotillav1.Reason_REASON_LOCK_HELD {
+			h.dropLease(ctx, namespace, lease)
+		}
+		return err
+	}
+	return h.renew(w, r, taken.GetToken()) // its time begins now, and a late retry learns that it is over
+}
+
+// acquire keeps the lease alive while it waits, which may be for longer than the lease lasts.
+func (h *Handler) acquire(ctx context.Context, req *flotillav1.AcquireLockRequest, ttl time.Duration) (*flotillav1.AcquireLockResponse, error) {
+	if req.GetWait().AsDuration() > 0 {
+		if err := intercept.HoldOf(ctx).Resize(intercept.CallBytes); err != nil {
+			return nil, err
+		}
+		waiting, end := context.WithCancel(ctx)
+		var keeper sync.WaitGroup
+		defer keeper.Wait()
+		defer end()
+		namespace, lease := req.GetNamespace(), req.GetLease()
+		keeper.Go(func() {
+			for tick := time.Tick(max(ttl, time.Second) / 3); ; {
+				select {
+				case <-waiting.Done():
+					return
+				case <-tick:
+					_, _ = h.keepAlive(waiting, namespace, lease) // if the lease ends, the wait says so
+				}
+			}
+		})
+	}
+	return route.Do[*flotillav1.AcquireLockResponse](ctx, h.kv, req)
+}
+
+// renewLock serves POST /v1/locks/{lock}/{token}/renew.
+func (h *Handler) renewLock(w http.ResponseWriter, r *http.Request) error {
+	token, err := tokenOf(r)
+	if err != nil {
+		return err
+	}
+	return h.renew(w, r, token)
+}
+
+// renew begins the time of a lock anew, and answers with what its holder needs.
+func (h *Handler) renew(w http.ResponseWriter, r *http.Request, token uint64) error {
+	lease, err := h.leaseOfHolder(r, token)
+	if err != nil {
+		return err
+	}
+	if lease == 0 {
+		return lock.ErrNoClaim
+	}
+	left, err := h.keepAlive(r.Context(), r.PathValue("namespace"), lease)
+	if err != nil {
+		return err
+	}
+	if left == 0 {
+		return lock.ErrNoClaim
+	}
+	spelled := strconv.FormatUint(token, 10)
+	w.Header().Set("Flotilla-Token", spelled)
+	return writeJSON(w, map[string]any{"token": spelled, "fence": r.PathValue("lock") + ":" + spelled, "ttl_seconds": left.Seconds()})
+}
+
+// releaseLock serves DELETE /v1/locks/{lock}/{token}.
+func (h *Handler) releaseLock(w http.ResponseWriter, r *http.Request) error {
+	namespace, name := r.PathValue("namespace"), r.PathValue("lock")
+	token, err := tokenOf(r)
+	if err != nil {
+		return err
+	}
+	lease, err := h.leaseOfHolder(r, token)
+	if err != nil {
+		return err
+	}
+	_, err = route.Do[*flotillav1.ReleaseLockResponse](r.Context(), h.kv, &flotillav1.ReleaseLockRequest{
+		Namespace: namespace, RequestId: r.Header.Get("Idempotency-Key"), Name: name, Token: token,
+	})
+	if err != nil {
+		return err
+	}
+	if lease>>leaseOwnBits == leaseOfLock(name, "")>>leaseOwnBits { // another program's lease may hold much else
+		h.dropLease(r.Context(), namespace, lease)
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// showLock serves GET /v1/locks/{lock}.
+func (h *Handler) showLock(w http.ResponseWriter, r *http.Request) error {
+	if query := onlyParams(r); query.err != nil {
+		return query.err
+	}
+	held, err := h.lockOf(r)
+	if err != nil {
+		return err
+	}
+	holders := []map[string]any{}
+	for _, holder := range held.GetHolders() {
+		holders = append(holders, map[string]any{"token": strconv.FormatUint(holder.GetToken(), 10), "since": holder.GetSince().AsTime(), "shared": holder.GetShared()})
+	}
+	return writeJSON(w, map[string]any{"holders": holders, "waiting": held.GetWaiterCount()})
+}
+
+// lockOf is nil if nobody holds it.
+func (h *Handler) lockOf(r *http.Request) (*flotillav1.Lock, error) {
+	got, err := route.Do[*flotillav1.GetLockResponse](r.Context(), h.kv, &flotillav1.GetLockRequest{Namespace: r.PathValue("namespace"), Name: r.PathValue("lock")})
+	return got.GetLock(), err
+}
+
+// leaseOfHolder is 0 if the token does not hold the lock.
+func (h *Handler) leaseOfHolder(r *http.Request, token uint64) (int64, error) {
+	held, err := h.lockOf(r)
+	for _, holder := range held.GetHolders() {
+		if holder.GetToken() == token {
+			return holder.GetLease(), nil
+		}
+	}
+	return 0, err
+}
+
+// tokenOf reads the token of a request that takes no parameters.
+func tokenOf(r *http.Request) (uint64, error) {
+	token, err := strconv.ParseUint(r.PathValue("token"), 10, 64)
+	if err != nil {
+		return 0, &mvcc.InvalidError{Field: "token", Message: "must be the number that taking the lock has returned; write a slash in the lock's name as %2F"}
+	}
+	return token, onlyParams(r).err
+}
+
+// keepAlive returns how long a lease lasts from now on, 0 if it has ended.
+func (h *Handler) keepAlive(ctx context.Context, namespace string, lease int64) (time.Duration, error) {
+	kept, err := route.Do[*flotillav1.KeepAliveResponse](ctx, h.kv, &flotillav1.KeepAliveRequest{Namespace: namespace, Ids: []int64{lease}})
+	if err != nil {
+		return 0, err
+	}
+	return kept.GetLeases()[0].GetTtl().AsDuration(), nil
+}
+
+// dropLease ends a lease, also for a caller that has gone. If that fails, the lease ends by itself.
+func (h *Handler) dropLease(ctx context.Context, namespace string, lease int64) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_, _ = route.Do[*flotillav1.RevokeLeaseResponse](ctx, h.kv, &flotillav1.RevokeLeaseRequest{Namespace: namespace, Id: lease})
+}
+
+// leaseOwnBits are the low bits of a lock's lease, which tell one taker from another. The high ones come from the lock's name, so any
+// node recognizes a lease that was made for it.
+const leaseOwnBits = 32
+
+// leaseOfLock is the same for retries with one key, and otherwise chosen by chance.
+func leaseOfLock(name, idempotencyKey string) int64 {
+	if idempotencyKey == "" {
+		idempotencyKey = rand.Text()
+	}
+	ofName, own := sha256.Sum256([]byte("lock\x00"+name)), sha256.Sum256([]byte(idempotencyKey))
+	return int64(binary.BigEndian.Uint32(ofName[:])>>1|1)<<leaseOwnBits | int64(binary.BigEndian.Uint32(own[:]))
+}

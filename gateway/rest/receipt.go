@@ -1,0 +1,70 @@
+package rest
+
+import (
+	"net/http"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+)
+
+// ack serves DELETE /v1/queues/{queue}/messages/{receipt}.
+func (h *Handler) ack(w http.ResponseWriter, r *http.Request, t queueTarget) error {
+	query := onlyParams(r, "fence")
+	fence := query.fence()
+	if query.err != nil {
+		return query.err
+	}
+	if !utf8.ValidString(t.receipt) {
+		return &mvcc.InvalidError{Field: "receipt", Message: "is none that was given"}
+	}
+	return settle[*flotillav1.AckMessagesResponse](h, w, r, &flotillav1.AckMessagesRequest{
+		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Receipts: []string{t.receipt}, Fence: fence,
+	})
+}
+
+// extend serves POST /v1/queues/{queue}/messages/{receipt}/extend.
+func (h *Handler) extend(w http.ResponseWriter, r *http.Request) error {
+	query := onlyParams(r, "visibility", "fence")
+	req := &flotillav1.ExtendMessagesRequest{
+		Namespace: r.PathValue("namespace"), RequestId: r.Header.Get("Idempotency-Key"), Queue: r.PathValue("queue"), Receipts: []string{r.PathValue("receipt")},
+		Visibility: query.duration("visibility"), Fence: query.fence(),
+	}
+	if query.err != nil {
+		return query.err
+	}
+	return settle[*flotillav1.ExtendMessagesResponse](h, w, r, req)
+}
+
+// nack serves POST /v1/queues/{queue}/messages/{receipt}/nack.
+func (h *Handler) nack(w http.ResponseWriter, r *http.Request) error {
+	query := onlyParams(r, "delay", "reason", "dead_letter", "untried", "fence")
+	req := &flotillav1.NackMessagesRequest{
+		Namespace: r.PathValue("namespace"), RequestId: r.Header.Get("Idempotency-Key"), Queue: r.PathValue("queue"), Receipts: []string{r.PathValue("receipt")},
+		Delay: query.duration("delay"), Reason: query.text("reason"), DeadLetter: query.bool("dead_letter"), Untried: query.bool("untried"), Fence: query.fence(),
+	}
+	if query.err != nil {
+		return query.err
+	}
+	return settle[*flotillav1.NackMessagesResponse](h, w, r, req)
+}
+
+// settle runs a request with one receipt, and answers with what became of that.
+func settle[A interface {
+	proto.Message
+	GetResults() []*flotillav1.ReceiptResult
+}](h *Handler, w http.ResponseWriter, r *http.Request, req route.Request) error {
+	response, err := route.Do[A](r.Context(), h.kv, req)
+	if err != nil {
+		return err
+	}
+	if refused := response.GetResults()[0].GetError(); refused != nil {
+		return apierr.FromProto(refused)
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}

@@ -1,0 +1,97 @@
+package rest
+
+import (
+	"cmp"
+	"maps"
+	"net"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// targetsBytesMax bounds the labels of one answer: some 40,000 instances without metadata.
+const targetsBytesMax = 16 << 20
+
+// A targetGroup is an instance as Prometheus's HTTP service discovery reads it.
+type targetGroup struct {
+	Targets []string          `json:"targets"`
+	Labels  map[string]string `json:"labels"`
+}
+
+// listTargets serves GET /v1/services?format=prometheus. The answer is whole or an error: Prometheus keeps its targets after an
+// error, and would drop those that a part leaves out.
+func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request) error {
+	namespace := cmp.Or(r.PathValue("namespace"), tenancy.DefaultNamespace)
+	query := onlyParams(r, "format", "service", "prefix", "healthy")
+	service, prefix, healthy := query.text("service"), query.text("prefix"), query.bool("healthy")
+	switch {
+	case query.err != nil:
+		return query.err
+	case query.Get("format") != "prometheus":
+		return &mvcc.InvalidError{Field: "format", Message: "must be prometheus"}
+	case query.Has("service") && query.Has("prefix"):
+		return &mvcc.InvalidError{Field: "prefix", Message: "cannot be combined with service: give one of them"}
+	}
+	services := []*flotillav1.ServiceInfo{{Name: service}}
+	if !query.Has("service") {
+		listed, err := route.Do[*flotillav1.ListServicesResponse](r.Context(), h.kv, &flotillav1.ListServicesRequest{Namespace: namespace, Prefix: prefix})
+		if err != nil {
+			return err
+		}
+		if services = listed.GetServices(); listed.GetMore() {
+			return &mvcc.InvalidError{Field: "prefix", Message: "must select at most " + strconv.Itoa(len(services)) + " services: give Prometheus one URL for each of several prefixes"}
+		}
+	}
+	groups, bytes := []targetGroup{}, 0
+	for _, s := range services {
+		resolved, err := route.Do[*flotillav1.ResolveServiceResponse](r.Context(), h.kv, &flotillav1.ResolveServiceRequest{Namespace: namespace, Service: s.GetName(), Healthy: healthy})
+		if err != nil {
+			return err
+		}
+		for _, instance := range resolved.GetInstances() {
+			if instance.GetPort() == 0 { // Prometheus would guess one
+				continue
+			}
+			group := targetOfInstance(namespace, s.GetName(), instance)
+			for name, value := range group.Labels {
+				bytes += len(name) + len(value) + len(`"":"",`)
+			}
+			groups = append(groups, group)
+		}
+		if bytes > targetsBytesMax {
+			return &mvcc.InvalidError{Field: "prefix", Message: "selects more than 16 MiB of instances: give Prometheus one URL for each of several prefixes or services"}
+		}
+	}
+	if bytes > intercept.SmallAnswerBytes {
+		if err := intercept.HoldOf(r.Context()).AtLeast(bytes); err != nil {
+			return err
+		}
+	}
+	return writeJSON(w, groups)
+}
+
+// notInLabel is what the name of a label cannot have before Prometheus 3.
+var notInLabel = regexp.MustCompile(`[^a-zA-Z0-9_]`)
+
+func targetOfInstance(namespace, service string, i *flotillav1.Instance) targetGroup {
+	const meta = "__meta_flotilla_" // such labels are there for rules, and are dropped afterwards
+	health := cmp.Or(i.GetHealth(), flotillav1.Health_HEALTH_PASSING)
+	labels := map[string]string{
+		"service": service, "zone": i.GetZone(), "version": i.GetVersion(),
+		meta + "namespace": namespace, meta + "id": i.GetId(), meta + "doubtful": strconv.FormatBool(i.GetDoubtful()),
+		meta + "health": strings.ToLower(strings.TrimPrefix(health.String(), "HEALTH_")),
+	}
+	for _, name := range slices.Sorted(maps.Keys(i.GetMetadata())) { // of two that are spelled alike, always the same one is left
+		labels[meta+"metadata_"+notInLabel.ReplaceAllString(name, "_")] = i.GetMetadata()[name]
+	}
+	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
+	return targetGroup{Targets: []string{net.JoinHostPort(i.GetAddress(), strconv.Itoa(int(i.GetPort())))}, Labels: labels}
+}
