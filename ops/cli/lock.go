@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,7 +58,7 @@ lost. A lock whose name is that of a subcommand stands behind the dashes:
 	for _, sub := range cmd.Commands() {
 		check := sub.Args
 		sub.Args = func(cmd *cobra.Command, args []string) error {
-			if cmd.ArgsLenAtDash() == 0 {
+			if cmd.ArgsLenAtDash() == 0 && (len(args) != 1 || !strings.HasPrefix(args[0], "-")) { // a lock's name may begin with a dash, and no command does
 				return usageError{fmt.Errorf("to run a command under the lock %q, name it behind the dashes: flotilla lock -- %s COMMAND", cmd.Name(), cmd.Name())}
 			}
 			return check(cmd, args)

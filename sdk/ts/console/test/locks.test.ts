@@ -101,7 +101,8 @@ it("follows a leader's value, and keeps odd names and values as they are", async
 
   await claim("odd", "-dash");
   await page.evaluate('location.hash = "#/locks?ns=odd&name=-dash"');
-  await page.getByText("takes this name for a flag").waitFor();
+  await cluster.shell(await page.locator(".command code", { hasText: "-- -dash" }).innerText());
+  assert.equal(await cluster.client.namespace("odd").locks.get("-dash"), undefined);
 });
 
 it("pages through a long line, and shows a key what it may see", async (t) => {

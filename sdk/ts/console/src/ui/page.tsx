@@ -5,7 +5,7 @@ import type { Polled } from "../poll.js";
 import { spell } from "../text.js";
 import { Command } from "./command.js";
 import { Icon } from "./icon.js";
-import type { Tone } from "./values.js";
+import { Name, type Tone } from "./values.js";
 
 interface PageProps {
   /** It may be a user's name for something. */
@@ -41,7 +41,7 @@ export function Page({ title, under, state, lead, tools, children }: PageProps) 
           )}
           <div class="row">
             <h1 ref={heading} tabIndex={-1}>
-              <bdi>{spell(title)}</bdi>
+              <Name of={title} />
             </h1>
             {state}
           </div>

@@ -73,11 +73,7 @@ function Claim({ lock, claim }: { lock: Lock; claim: LockClaim }) {
           ? "An administrator can put it out of the line:"
           : "An administrator can take it away. The next one in the line does not wait for this one to stop its work:"}
       </p>
-      {/^-./.test(lock.name) ? (
-        <p class="quiet small">The command line takes this name for a flag, so call ForceReleaseLock of the API with this token.</p>
-      ) : (
-        <Command text={command("lock force-release", [lock.name], { token: String(claim.token) })} />
-      )}
+      <Command text={command("lock force-release", [lock.name], { token: String(claim.token) })} />
     </Card>
   );
 }
