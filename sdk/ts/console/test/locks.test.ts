@@ -102,7 +102,7 @@ it("follows a leader's value, and keeps odd names and values as they are", async
   await claim("odd", "-dash");
   await page.evaluate('location.hash = "#/locks?ns=odd&name=-dash"');
   await cluster.shell(await page.locator(".command code", { hasText: "-- -dash" }).innerText());
-  assert.equal(await cluster.client.namespace("odd").locks.get("-dash"), undefined);
+  assert.deepEqual((await cluster.client.namespace("odd").locks.get("-dash")).holders, []);
 });
 
 it("pages through a long line, and shows a key what it may see", async (t) => {

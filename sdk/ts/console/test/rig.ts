@@ -91,6 +91,7 @@ export async function inspect(page: Page, name: string): Promise<void> {
     await page.locator(`html[style*="${colorScheme}"]`).waitFor();
     await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
     if (shots) {
+      await page.evaluate(() => scrollTo(0, 0)); // or the header would stand in the middle
       await page.screenshot({ path: join(shots, `${name}-${colorScheme}-${width}.png`), fullPage: true });
     }
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width, `${name} is wider than the screen`);
