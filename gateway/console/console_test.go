@@ -50,6 +50,7 @@ func TestAllFilesAreServed(t *testing.T) {
 		}
 		plain, answer := get(t, console.Tenants, path, "Accept-Encoding", "br, gzip;q=0.0"), get(t, console.Tenants, path, "Accept-Encoding", "br, GZip; q=0.5")
 		require.Equal(t, http.StatusOK, answer.Code, path)
+		require.NotEmpty(t, plain.Body.Bytes(), path)
 		packed += answer.Body.Len()
 		reader, err := gzip.NewReader(answer.Body)
 		require.NoError(t, err, path)

@@ -14,7 +14,7 @@ func TestPeekSkips(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	var messages []*flotillav1.NewMessage
-	for _, body := range strings.Fields("a1 a2 a3 a4 a5 b1 b2 c1 d1 d2") {
+	for body := range strings.FieldsSeq("a1 a2 a3 a4 a5 b1 b2 c1 d1 d2") {
 		messages = append(messages, &flotillav1.NewMessage{Body: []byte(body), Group: body[:1]})
 	}
 	n.send(messages...)

@@ -56,7 +56,8 @@ func TestLocksByPlainHTTP(t *testing.T) {
 	require.Equal(t, "GET, HEAD, POST", c.delete(t, lock).header.Get("Allow"))
 	require.Zero(t, leaseCount(t, c))
 
-	require.NotEqual(t, takeByHTTP(t, c, lock+"?shared=true"), takeByHTTP(t, c, lock+"?shared=true"))
+	reader := takeByHTTP(t, c, lock+"?shared=true")
+	require.NotEqual(t, reader, takeByHTTP(t, c, lock+"?shared=true"))
 }
 
 // TestARetryTakesALockOnce, and is not told that it holds one that was given back.

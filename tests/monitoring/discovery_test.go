@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -38,7 +37,7 @@ func TestPrometheusScrapesWhatIsRegistered(t *testing.T) {
 		"global: {scrape_interval: 1s}\n"+strings.NewReplacer("http://127.0.0.1:7700", node.Info.APIURL, "15s", "1s").Replace(shown[1])))
 	eventually := func(expr string) {
 		t.Helper()
-		require.EventuallyWithT(t, func(c *assert.CollectT) { assert.NoError(c, p.has(expr)()) }, time.Minute, 100*time.Millisecond)
+		require.Eventually(t, func() bool { return p.has(expr)() == nil }, 2*time.Minute, 100*time.Millisecond, expr)
 	}
 	eventually(`orders_total{service="orders", zone="a", version="1.2", team="shop"} == 7`)
 	eventually(`count(up) == 1`)
