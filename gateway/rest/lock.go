@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -34,27 +33,45 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request) error {
 		ttl = durationpb.New(lockTTLDefault)
 	}
 	req := &flotillav1.AcquireLockRequest{
-		Namespace: namespace, RequestId: retried, Name: name, Lease: leaseOfLock(name, retried),
+		Namespace: namespace, Name: name, Lease: leaseOfLock(name, retried),
 		Wait: query.wait(), Shared: query.bool("shared"), Permits: uint32(min(query.uint("permits"), 1<<31)), // a greater one is refused
 	}
 	if query.err != nil {
 		return query.err
 	}
 	lease := req.GetLease()
-	_, err := route.Do[*flotillav1.GrantLeaseResponse](ctx, h.kv, &flotillav1.GrantLeaseRequest{Namespace: namespace, Id: lease, Ttl: ttl})
-	again := retried != "" && apierr.ReasonOf(err) == flotillav1.Reason_REASON_LEASE_EXISTS
-	if err != nil && !again {
+	if err := h.grantOrRenew(ctx, &flotillav1.GrantLeaseRequest{Namespace: namespace, Id: lease, Ttl: ttl}); err != nil {
 		return err
+	}
+	if token := h.takenBefore(r, lease); token != 0 {
+		return h.renew(w, r, token)
 	}
 	taken, err := h.acquire(ctx, req, ttl.AsDuration())
-	if err != nil {
-		// With a key, another attempt may hold the lock on this lease, or be about to: then it is left to end by itself.
-		if retried == "" || !again && apierr.ReasonOf(err) == flotillav1.Reason_REASON_LOCK_HELD {
-			h.dropLease(ctx, namespace, lease)
-		}
-		return err
+	if err == nil {
+		return h.renew(w, r, taken.GetToken()) // its time begins now
 	}
-	return h.renew(w, r, taken.GetToken()) // its time begins now, and a late retry learns that it is over
+	if token := h.takenBefore(r, lease); token != 0 { // it has waited behind an earlier attempt
+		return h.renew(w, r, token)
+	}
+	if retried == "" { // else another attempt may be about to use the lease, which is left to end by itself
+		h.dropLease(ctx, namespace, lease)
+	}
+	return err
+}
+
+// takenBefore is the token under which an attempt with the same Idempotency-Key holds the lock; 0 if none is known to. Retries are known by their
+// lease and not by a request id: with one, the shard would keep a place in the line for a caller that has gone, and repeat a refusal once the lock is free.
+func (h *Handler) takenBefore(r *http.Request, lease int64) uint64 {
+	if r.Header.Get("Idempotency-Key") == "" {
+		return 0
+	}
+	held, _ := h.lockOf(r) // taking the lock fails in the same way
+	for _, holder := range held.GetHolders() {
+		if holder.GetLease() == lease {
+			return holder.GetToken()
+		}
+	}
+	return 0
 }
 
 // acquire keeps the lease alive while it waits, which may be for longer than the lease lasts.

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,7 +38,7 @@ link may do what the key does, for 15 minutes. Operators have 'flotilla operator
 			defer client.Close()
 			asked := &flotilla.TokenOptions{}
 			if readOnly {
-				if asked.Permissions, err = lookingPart(cmd, client); err != nil {
+				if asked.Permissions, err = lookingPart(cmd, env, client); err != nil {
 					return err
 				}
 			}
@@ -55,7 +56,7 @@ link may do what the key does, for 15 minutes. Operators have 'flotilla operator
 }
 
 // lookingPart is what the client's credential allows of looking.
-func lookingPart(cmd *cobra.Command, client *flotilla.Client) ([]*flotilla.Permission, error) {
+func lookingPart(cmd *cobra.Command, env *Env, client *flotilla.Client) ([]*flotilla.Permission, error) {
 	me, err := client.WhoAmI(cmd.Context())
 	if err != nil {
 		return nil, err
@@ -67,6 +68,9 @@ func lookingPart(cmd *cobra.Command, client *flotilla.Client) ([]*flotilla.Permi
 	part := allowed.Limited(looking)
 	if len(part) == 0 { // a token that names none would allow all
 		return nil, errNothingToSee
+	}
+	if !slices.ContainsFunc(part, func(p tenancy.Permission) bool { return p.Actions&tenancy.ActionInspect != 0 }) {
+		_ = say(env.Err, "the link shows no queues, locks or schedules: the key does not have the permission inspect")
 	}
 	return part.Proto(), nil
 }

@@ -107,7 +107,7 @@ func createKey(ctx context.Context, cat *catalog.Catalog, tenant tenancy.TenantI
 	}
 	hash := key.Hash()
 	_, err = cat.CreateAPIKey(ctx, catalog.APIKey{
-		ID: key.ID(), Tenant: tenant, SecretHash: hash[:], Description: "made when its node was started",
+		ID: key.ID(), Tenant: tenant, SecretHash: hash[:], Description: "first key",
 	})
 	return secret, err
 }

@@ -52,7 +52,7 @@ func newCluster(common node.Config, fail func(error)) *cluster {
 	c := &cluster{fail: fail, http: &http.Client{Transport: &http.Transport{}, Timeout: patience}}
 	for i := range c.members {
 		cfg := common
-		cfg.Name, cfg.Zone = fmt.Sprintf("n%d", i+1), fmt.Sprintf("zone-%c", 'a'+i)
+		cfg.Name, cfg.Zone = fmt.Sprintf("n%d", i+1), fmt.Sprintf("%c", 'a'+i)
 		cfg.DataDir = filepath.Join(common.DataDir, cfg.Name)
 		// Ports that were chosen in advance could be taken meanwhile, and nodes know each other by id.
 		cfg.Addresses = node.Addresses{ListenAPI: free, ListenOps: free, ListenEtcd: free, ListenPeer: free, ListenRaft: free}
@@ -235,4 +235,4 @@ func (v view) voters(i int) (votes, of int) {
 	return votes, len(v[i].Placements)
 }
 
-func (m *member) title() string { return m.cfg.Name + " · " + m.cfg.Zone }
+func (m *member) title() string { return m.cfg.Name + " · zone " + m.cfg.Zone }

@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"context"
 	"net/http"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,7 +38,7 @@ func TestLocksByPlainHTTP(t *testing.T) {
 	const lock = "/v1/locks/jobs%2Fnightly"
 	token := takeByHTTP(t, c, lock+"?ttl=1h")
 	c.do(t, http.MethodPost, lock, "").refused(t, http.StatusConflict, lockHeld)
-	c.do(t, http.MethodPost, lock+"?wait=100ms", "", "Idempotency-Key", "in vain").refused(t, http.StatusConflict, lockHeld)
+	c.do(t, http.MethodPost, lock+"?wait=100ms", "").refused(t, http.StatusConflict, lockHeld)
 	require.Contains(t, c.get(t, lock).ok(t).body, `"token":"`+token+`"`)
 	require.JSONEq(t, `{"fence":"jobs/nightly:`+token+`","token":"`+token+`","ttl_seconds":3600}`, c.do(t, http.MethodPost, lock+"/"+token+"/renew", "").ok(t).body)
 	c.put(t, "/v1/kv/k?fence=jobs/nightly:"+token, "v").ok(t)
@@ -60,17 +62,40 @@ func TestLocksByPlainHTTP(t *testing.T) {
 	require.NotEqual(t, reader, takeByHTTP(t, c, lock+"?shared=true"))
 }
 
-// TestARetryTakesALockOnce, and is not told that it holds one that was given back.
+// TestARetryTakesALockOnce, and one that was refused takes it when it is free.
 func TestARetryTakesALockOnce(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Dev(t))
 	const lock = "/v1/locks/once"
 	token := takeByHTTP(t, c, lock+"?ttl=1h", "Idempotency-Key", "a")
 	require.Equal(t, token, takeByHTTP(t, c, lock+"?ttl=1h", "Idempotency-Key", "a"))
-	require.Equal(t, http.StatusUnprocessableEntity, c.do(t, http.MethodPost, lock+"?shared=true", "", "Idempotency-Key", "a").status)
-	c.do(t, http.MethodPost, lock+"/"+token+"/renew", "").ok(t)
+	c.do(t, http.MethodPost, lock+"?wait=100ms", "", "Idempotency-Key", "b").refused(t, http.StatusConflict, lockHeld)
 	require.Equal(t, http.StatusNoContent, c.delete(t, lock+"/"+token).status)
-	c.do(t, http.MethodPost, lock+"?ttl=1h", "", "Idempotency-Key", "a").refused(t, http.StatusPreconditionFailed, tokenStale)
+	require.NotEqual(t, token, takeByHTTP(t, c, lock+"?wait=100ms", "Idempotency-Key", "b"))
+}
+
+// TestACallerThatHasGoneLeavesTheLine, also one that might come back with its key: it would hold the lock for nobody.
+func TestACallerThatHasGoneLeavesTheLine(t *testing.T) {
+	t.Parallel()
+	c := curlOf(process.Dev(t))
+	const lock = "/v1/locks/left"
+	takeByHTTP(t, c, lock+"?ttl=1h")
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.base+lock+"?ttl=1h&wait=1m", http.NoBody)
+	require.NoError(t, err)
+	request.Header = http.Header{"Authorization": {"Bearer " + c.key}, "Idempotency-Key": {"gone"}}
+	go func() {
+		if response, err := http.DefaultClient.Do(request); err == nil {
+			_ = response.Body.Close()
+		}
+	}()
+	waiting := func(count string) func() bool {
+		return func() bool { return strings.Contains(c.get(t, lock).body, `"waiting":`+count) }
+	}
+	require.Eventually(t, waiting("1"), 40*time.Second, 20*time.Millisecond)
+	leave()
+	require.Eventually(t, waiting("0"), 40*time.Second, 20*time.Millisecond)
 }
 
 // TestWaitingByPlainHTTPOutlastsItsTTL: the holder never renews, and loses the lock to one whose own time is shorter than the wait.

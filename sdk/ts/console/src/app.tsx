@@ -6,7 +6,7 @@ import { clock } from "./format.js";
 import { isAllowed, type PageEntry, pages } from "./pages.js";
 import { outage, usePoll } from "./poll.js";
 import { go, href, pageName } from "./route.js";
-import { api, audience, ended, identity, signOut } from "./session.js";
+import { api, audience, ended, identity, resuming, signOut } from "./session.js";
 import { SignIn, SignInAgain } from "./sign-in.js";
 import { changeTheme, dark } from "./theme.js";
 import { Acts } from "./ui/act.js";
@@ -62,6 +62,7 @@ export function App() {
       </nav>
       <main ref={main} tabIndex={-1}>
         <Outage />
+        <LinkRefused />
         <Content key={`${who.name} ${namespace.value} ${page?.name}`} page={page} />
       </main>
       <Acts />
@@ -97,7 +98,7 @@ function Content({ page }: { page: PageEntry | undefined }) {
     return (
       <Page title={page.title}>
         <Empty>
-          This page takes the permission {page.needs?.join(" or ")} in the namespace {namespace.value}, which this key does not have.
+          This page needs the permission {page.needs?.join(" or ")} in the namespace {namespace.value}, which this key does not have.
         </Empty>
       </Page>
     );
@@ -110,6 +111,19 @@ function Pulse() {
     <span class="pulse">Live</span>
   ) : (
     <Badge tone="bad">{ended.value ? "Signed out" : "No answer"}</Badge>
+  );
+}
+
+function LinkRefused() {
+  return typeof resuming.value !== "string" ? null : (
+    <div class="outage">
+      <Notice tone="bad">
+        The link did not sign in, so you are still {identity.value?.name}. {resuming.value}{" "}
+        <button type="button" onClick={() => (resuming.value = false)}>
+          Dismiss
+        </button>
+      </Notice>
+    </div>
   );
 }
 

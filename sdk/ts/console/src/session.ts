@@ -56,12 +56,17 @@ const authorize: Interceptor = (next) => async (request) => {
 export const api = connect({ transport: newTransport(base, [authorize]), timeoutMs });
 
 /** signIn tries what somebody has typed or pasted, and throws an error that says why it does not do. */
-export async function signIn(typed: string): Promise<void> {
+export async function signIn(typed: string, linked = false): Promise<void> {
   const text = credentialIn(typed);
   const found = await identify(text);
   const before = identity.value;
-  if (ended.value && before !== undefined && audience === "tenants" && found.name !== before.name) {
-    throw new Error(`This key is of the tenant ${found.name}, and the page shows ${before.name}. Sign out to change tenants.`);
+  if (before !== undefined && audience === "tenants" && found.name !== before.name) {
+    if (!linked) {
+      throw new Error(`This key is of the tenant ${found.name}, and the page shows ${before.name}. Sign out to change tenants.`);
+    }
+    // Drafts, open questions and histories are the other tenant's. Only a new page is sure to have none of them.
+    store(text);
+    return location.reload();
   }
   forget();
   credential = text;
@@ -86,7 +91,8 @@ export async function resume(linked: string | undefined): Promise<void> {
   }
   resuming.value = true;
   try {
-    await signIn(token);
+    await signIn(token, true);
+    resuming.value = false;
   } catch (error) {
     resuming.value = error instanceof Error ? error.message : String(error);
   }
@@ -142,7 +148,9 @@ async function identify(text: string): Promise<Identity> {
         store(undefined);
       }
       throw new Error(
-        isToken(text) ? "The token has ended. Sign in again." : "This is not let in: it is mistyped, has expired or was revoked.",
+        isToken(text)
+          ? "The token has ended, or is not of this cluster."
+          : "This key was refused: it is mistyped, has expired or was revoked.",
       );
     }
     throw error;

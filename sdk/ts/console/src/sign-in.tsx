@@ -22,12 +22,13 @@ export function SignIn() {
 export function SignInAgain() {
   return (
     <Dialog title="Sign in again">
-      <p>
+      {/* It has the focus, so that somebody who goes on typing does not type into the field for the key. */}
+      <p tabIndex={-1} autofocus>
         The sign-in as <strong>{identity.value?.name}</strong> has ended. The page and all that you have typed are still there.
       </p>
       <Form />
       <button type="button" onClick={signOut}>
-        Sign out, and drop them
+        Sign out and discard drafts
       </button>
     </Dialog>
   );
@@ -59,7 +60,7 @@ function Form(props: { problem?: string | undefined }) {
           required
           autocomplete="off"
           placeholder={audience === "tenants" ? "flk_…" : "flo_…"}
-          ref={focused}
+          ref={identity.value === undefined ? focused : null}
         />
       </label>
       {problem.value !== undefined && <Notice tone="bad">{problem.value}</Notice>}

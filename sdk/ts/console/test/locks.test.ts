@@ -54,7 +54,7 @@ it("shows who holds what, and a hand-over as it happens, also after an outage", 
   const leader = await claim("shop", "scheduler", { value: "10.0.0.7:8080" });
   await claim("shop", "scheduler", { value: "10.0.0.8:8080" });
   await row(page, "reports").getByText("2 waiting").waitFor();
-  await row(page, "reports").getByText(String(first.lease)).waitFor();
+  await row(page, "reports").getByTitle(String(first.lease)).waitFor();
   await row(page, "backup/disk").getByText("2 of 3 permits").waitFor();
   await row(page, "catalog").getByText("shared by 3").waitFor();
   await row(page, "scheduler").getByText("10.0.0.7:8080").waitFor();

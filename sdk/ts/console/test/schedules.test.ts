@@ -30,7 +30,7 @@ it("pauses a schedule by keyboard, and resumes it by its command", async (t) => 
 
 it("draws what was sent and what is to come as a calendar", async (t) => {
   const page = await open(t, "#/schedules?name=nightly");
-  await page.getByRole("row", { name: /sent, going on by hand/ }).waitFor();
+  await page.getByRole("row", { name: /running by hand/ }).waitFor();
   assert.equal(await page.getByRole("table", { name: "Next runs" }).getByRole("row").count(), 1 + 5);
   await inspect(page, "schedule");
   await press(page, page.getByRole("button", { name: "The month after" }));
@@ -39,7 +39,7 @@ it("draws what was sent and what is to come as a calendar", async (t) => {
 
 it("enters what was left out, also over an outage", async (t) => {
   const page = await open(t, "#/schedules?name=tick");
-  await page.getByText("the run before was still going on").first().waitFor();
+  await page.getByText("the run before had not ended").first().waitFor();
   await overOutage(page);
   await page.getByText("missed in a pause or an outage").first().waitFor();
   await press(page, page.getByRole("link", { name: /left out/ }).first());

@@ -83,7 +83,7 @@ it("begins where a narrow key may look, and says why not elsewhere", async (t) =
   await page.getByLabel("Keys that begin with").fill("other/");
   await page.getByRole("alert").filter({ hasText: "other/" }).waitFor();
   await page.evaluate('location.hash = "#/queues"');
-  await page.getByText("This page takes the permission inspect or queue-receive").waitFor();
+  await page.getByText("This page needs the permission inspect or queue-receive").waitFor();
   await page.evaluate('location.hash = "#/nowhere"');
   await page.getByText("There is no such page.").waitFor();
 });
@@ -112,4 +112,19 @@ it("asks nothing while its tab is hidden", async (t) => {
   assert.ok((await page.evaluate<number>("asked")) <= 3, "only what was under way is finished");
   await hide(false);
   await page.locator("pre", { hasText: "changed meanwhile" }).waitFor();
+});
+
+it("leaves nothing of one tenant to the link of another, and says when a link is bad", async (t) => {
+  const page = await open(t, "#/config?name=limits");
+  await page.getByRole("button", { name: "Edit" }).click();
+  await page.getByLabel("The document").fill("a secret of acme");
+  await page.evaluate('location.hash = "#token=ey.not.good"');
+  await page.getByText("The link did not sign in, so you are still acme.").waitFor();
+
+  const [key] = (await cluster.shell("flotilla tenant create other")).match(/flk_\w+/) ?? [];
+  page.on("dialog", (warning) => warning.accept());
+  await page.evaluate(`location.hash = "${hashOf(await cluster.shell(`FLOTILLA_API_KEY=${key} flotilla console`))}"`);
+  await page.getByRole("banner").getByText("other", { exact: true }).waitFor();
+  await page.evaluate('location.hash = "#/config?name=limits"');
+  await page.getByText("There is no such document.").waitFor();
 });

@@ -4,7 +4,7 @@ import { useEffect, useMemo, useRef } from "preact/hooks";
 import { encode } from "#sdk/bytes.js";
 import { ConflictError } from "#sdk/errors.js";
 import { type ConfigDocument, ConfigService, type GetConfigResponse } from "#sdk/gen/flotilla/v1/config_pb.js";
-import { namespace } from "../../access.js";
+import { may, namespace } from "../../access.js";
 import { clock, msOf } from "../../format.js";
 import { usePoll } from "../../poll.js";
 import { go, href } from "../../route.js";
@@ -17,7 +17,7 @@ import { Card, Loaded, Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
 import { type Draft, keeper } from "./drafts.js";
 import { Author, type Authors } from "./parts.js";
-import { readVersion } from "./read.js";
+import { inOwnWords, readVersion } from "./read.js";
 
 const contentTypes = ["application/json", "application/yaml", "application/toml", "text/plain"];
 
@@ -58,6 +58,7 @@ export function Editor(props: EditorProps) {
     keep({ ...draft, [field]: event.currentTarget.value });
   };
   const overtaken = state.newestVersion > draft.expected || (state.newestVersion === 0n && draft.expected > 0n);
+  const allowed = may("config-publish", name);
   const cancel = () => {
     if (dropping.value || draft.text === draft.original) {
       keep(undefined);
@@ -99,11 +100,12 @@ export function Editor(props: EditorProps) {
               <input type="number" required min={0} max={100} step="any" value={draft.percent} onInput={typed("percent")} />
             </label>
           </div>
+          {!allowed && <Notice tone="warn">The key that you are signed in with now may not publish this.</Notice>}
           <div class="row end">
             <button type="button" class={dropping.value ? "danger" : undefined} onClick={cancel}>
               {dropping.value ? "Yes, drop my changes" : "Cancel"}
             </button>
-            <button type="submit" class="primary" disabled={overtaken}>
+            <button type="submit" class="primary" disabled={overtaken || !allowed}>
               Review and publish
             </button>
           </div>
@@ -210,7 +212,7 @@ function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): vo
         if (error instanceof ConflictError) {
           return undefined; // the editor shows who was faster
         }
-        throw error;
+        throw inOwnWords(error);
       }
     },
   });

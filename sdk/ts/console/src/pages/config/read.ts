@@ -1,3 +1,4 @@
+import { FlotillaError } from "#sdk/errors.js";
 import { type ConfigDocument, ConfigService } from "#sdk/gen/flotilla/v1/config_pb.js";
 import { namespace } from "../../access.js";
 import { api } from "../../session.js";
@@ -8,4 +9,10 @@ export async function readVersion(name: string, version: bigint, signal: AbortSi
     return undefined; // the server would take it for the one that is served
   }
   return (await api.unary(ConfigService.method.getConfig, { namespace: namespace.value, name, version }, { signal })).document;
+}
+
+/** inOwnWords is the refusal of a publication for a person: the server's words for a rollout that has changed are for programs. */
+export function inOwnWords(error: unknown): unknown {
+  const changed = error instanceof FlotillaError && error.reason === "ROLLOUT_DIFFERS";
+  return changed ? new Error("The rollout has changed meanwhile, so nothing was published. Close this, and look at it again.") : error;
 }

@@ -14,7 +14,7 @@ import { Value } from "../../ui/value.js";
 import { Name } from "../../ui/values.js";
 import { beginDraft } from "./editor.js";
 import { Author, type Authors } from "./parts.js";
-import { readVersion } from "./read.js";
+import { inOwnWords, readVersion } from "./read.js";
 
 /** versionIn is the version that a parameter of the address names. */
 export function versionIn(name: string): bigint | undefined {
@@ -142,7 +142,7 @@ function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newe
         return `Version ${version} is served again, as version ${made.version}.`;
       } catch (error) {
         if (!(error instanceof ConflictError)) {
-          throw error;
+          throw inOwnWords(error);
         }
         const { versions } = await api.unary(ConfigService.method.listConfigVersions, { namespace: request.namespace, name, limit: 1 });
         const faster = versions[0]

@@ -95,7 +95,10 @@ function Holder({ lock: { holders, holderCount }, value }: { lock: Lock; value: 
         </div>
       )}
       <span class="quiet small lock-holder">
-        lease <span class="mono">{String(holders[0]?.lease)}</span>
+        lease{" "}
+        <span class="mono" title={String(holders[0]?.lease)}>
+          {String(holders[0]?.lease).replace(/^\d{3,}(?=\d{6}$)/, "…")}
+        </span>
         {holderCount > 1 && ` and ${count(holderCount - 1)} more`}
       </span>
     </>

@@ -158,7 +158,11 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
       <Card title="Latest steps">
         <Loaded of={steps}>
           {({ taken }) =>
-            taken.length > 0 ? <StepList steps={taken.slice(0, shownOfKind)} /> : <p class="quiet">Placement has taken no step yet.</p>
+            taken.length > 0 ? (
+              <StepList steps={taken.slice(0, shownOfKind)} folded />
+            ) : (
+              <p class="quiet">Placement has taken no step yet.</p>
+            )
           }
         </Loaded>
       </Card>
@@ -166,12 +170,27 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
   );
 }
 
-/** StepList is steps in the planner's words, which are "what: why". */
-export function StepList({ steps }: { steps: readonly PlacementStep[] }) {
+/** StepList is steps in the planner's words, which are "what: why". Folded ones show why when they are opened. */
+export function StepList({ steps, folded = false }: { steps: readonly PlacementStep[]; folded?: boolean }) {
   return (
     <ul class="map-steps">
       {steps.map((step, i) => {
         const [what, ...why] = spell(step.text).split(": ");
+        if (folded && why.length > 0) {
+          return (
+            <li key={`${step.time?.seconds} ${step.text}`}>
+              <details>
+                <summary>
+                  {what}{" "}
+                  <span class="quiet small">
+                    <When at={step.time} />
+                  </span>
+                </summary>
+                <span class="quiet">{why.join(": ")}</span>
+              </details>
+            </li>
+          );
+        }
         return (
           <li key={i}>
             {what}

@@ -42,7 +42,7 @@ export function QueueList() {
   return (
     <Page
       title="Queues"
-      lead={`What waits in ${namespace.value}, and how it has moved since you opened this page.`}
+      lead="Depths are drawn since you opened this page."
       tools={<Filter label="Queues that begin with" actions={actions} />}
     >
       <Loaded of={listed}>

@@ -45,12 +45,12 @@ export function State({ of: { paused, when }, next }: { of: Schedule; next: Time
       </Badge>
     );
   }
-  return when.case === undefined ? <None /> : next === undefined ? <Badge>over</Badge> : <Badge tone="good">running</Badge>;
+  return when.case === undefined ? <None /> : next === undefined ? <Badge>over</Badge> : <Badge tone="good">active</Badge>;
 }
 
 /** catchingUp says what becomes of runs that a pause or an outage has kept from being sent. */
 export function catchingUp({ catchUp = 1 }: Schedule): string {
-  return catchUp === 0 ? "left out" : catchUp === 1 ? "the newest is made up for" : `the newest ${catchUp} are made up for`;
+  return catchUp === 0 ? "left out" : catchUp === 1 ? "the latest is run late" : `the latest ${catchUp} are run late`;
 }
 
 export function PauseButton({ of: schedule }: { of: Schedule }) {

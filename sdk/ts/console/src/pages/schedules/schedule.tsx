@@ -18,7 +18,7 @@ const nextShown = 5;
 const overlaps = {
   [Overlap.UNSPECIFIED]: "left out",
   [Overlap.SKIP]: "left out",
-  [Overlap.QUEUE_ONE]: "one waits for it",
+  [Overlap.QUEUE_ONE]: "one run waits",
   [Overlap.ALLOW]: "sent all the same",
 };
 
@@ -58,7 +58,7 @@ export function SchedulePage({ name }: { name: string }) {
                   of={{
                     Due: <Due of={schedule} />,
                     "Sends to": <QueueLink of={schedule} />,
-                    "While the run before goes on": overlaps[schedule.overlap],
+                    "On overlap": overlaps[schedule.overlap],
                     "Missed runs": catchingUp(schedule),
                     "Late by chance": schedule.jitter && `up to ${span(msOf(schedule.jitter))}`,
                     Ends: schedule.endsAt && moment(msOf(schedule.endsAt)),
@@ -121,7 +121,7 @@ function Ledger({ runs }: { runs: readonly ScheduleRun[] }) {
             keyOf={({ number }) => String(number)}
             columns={[
               { title: "Due", cell: dueOf },
-              { title: "What became of it", cell: (run) => <Outcome of={run} /> },
+              { title: "Result", cell: (run) => <Outcome of={run} /> },
               { title: "Message", number: true, minor: true, cell: ({ messageId }) => (messageId > 0n ? String(messageId) : "") },
             ]}
           />
@@ -138,7 +138,7 @@ function dueOf({ dueAt, lastDueAt }: ScheduleRun): string {
 }
 
 const reasons: Readonly<Record<string, string>> = {
-  overlap: "the run before was still going on",
+  overlap: "the run before had not ended",
   missed: "missed in a pause or an outage",
   "queue full": "the queue was full",
 };
@@ -159,7 +159,7 @@ function Outcome({ of: run }: { of: ScheduleRun }) {
   return (
     <span class="row">
       <Badge tone={run.waits || run.going ? "busy" : "good"}>
-        {run.waits ? "waits for the run before" : run.going ? "sent, going on" : "sent"}
+        {run.waits ? "waits for the run before" : run.going ? "running" : "sent"}
       </Badge>
       {run.manual ? "by hand" : lateMs >= 2000 && `${span(lateMs)} late`}
     </span>
