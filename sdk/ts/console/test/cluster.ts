@@ -1,6 +1,6 @@
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -28,8 +28,16 @@ class Node {
     this.#args = [...args, ...ports.flatMap((port) => [`--listen-${port}`, addresses[port]])];
   }
 
-  get pid(): number | undefined {
-    return this.#process?.pid;
+  /** percentOfCore is what the node takes of one core while something is done. It needs Linux. */
+  async percentOfCore(meanwhile: () => Promise<unknown>): Promise<number> {
+    const tasks = `/proc/${this.#process?.pid}/task`;
+    const spentNs = async () => {
+      const stats = await Promise.all((await readdir(tasks)).map((task) => readFile(`${tasks}/${task}/schedstat`, "utf8")));
+      return stats.reduce((sum, stat) => sum + Number.parseInt(stat, 10), 0);
+    };
+    const [before, began] = [await spentNs(), performance.now()];
+    await meanwhile();
+    return ((await spentNs()) - before) / 1e4 / (performance.now() - began);
   }
 
   async start(): Promise<void> {

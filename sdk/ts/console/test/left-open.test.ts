@@ -1,6 +1,5 @@
 // What a console costs that is left open: the node's processor, and the browser's memory.
 import assert from "node:assert/strict";
-import { readdir, readFile } from "node:fs/promises";
 import { it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Page } from "playwright-core";
@@ -28,33 +27,27 @@ if (!slow.skip) {
   setUp({}, () => stock(cluster.client));
 }
 
-/** shareOfCore is what the node takes of one core over some time, while a key changes: else the keys would not be read again. */
-async function shareOfCore(seconds: number): Promise<number> {
-  const tasks = `/proc/${cluster.node(0).pid}/task`;
-  const spentNs = async () => {
-    const stats = await Promise.all((await readdir(tasks)).map((task) => readFile(`${tasks}/${task}/schedstat`, "utf8")));
-    return stats.reduce((sum, stat) => sum + Number.parseInt(stat, 10), 0);
-  };
-  const [before, began] = [await spentNs(), performance.now()];
-  for (let i = 0; i < seconds; i++) {
-    await Promise.all([cluster.client.kv.put("orders/today", String(i)), sleep(1000)]);
-  }
-  return ((await spentNs()) - before) / 1e6 / (performance.now() - began);
+/** percentOfCore is what the node takes over some time, while a key changes: else the keys would not be read again. */
+function percentOfCore(seconds: number): Promise<number> {
+  return cluster.node(0).percentOfCore(async () => {
+    for (let i = 0; i < seconds; i++) {
+      await Promise.all([cluster.client.kv.put("orders/today", String(i)), sleep(1000)]);
+    }
+  });
 }
 
 it("costs a node at most 1 % of a core", slow, async (t) => {
   await work(cluster.client, AbortSignal.timeout(15_000));
-  const percent = (share: number) => `${(share * 100).toFixed(2)} %`;
-  const alone = await shareOfCore(30);
-  t.diagnostic(`nobody looks: ${percent(alone)}`);
+  const alone = await percentOfCore(30);
+  t.diagnostic(`nobody looks: ${alone.toFixed(2)} %`);
   const over = [];
   for (const address of addresses) {
     const page = await show(t, address);
     await page.getByRole("heading", { level: 1 }).waitFor();
-    const more = (await shareOfCore(15)) - alone;
+    const more = (await percentOfCore(15)) - alone;
     await page.close();
-    t.diagnostic(`${address}: ${percent(more)} more`);
-    over.push(...(more > 0.01 ? [address] : []));
+    t.diagnostic(`${address}: ${more.toFixed(2)} % more`);
+    over.push(...(more > 1 ? [address] : []));
   }
   assert.deepEqual(over, []);
 });

@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import type { Page } from "playwright-core";
@@ -15,17 +14,6 @@ async function assertQuick(t: TestContext, page: Page, what: string): Promise<vo
   assert.ok(ms <= 1000, `${ms} ms`);
 }
 
-/** percentOfCore is what the first node uses in the next while. */
-async function percentOfCore(of: Cluster, seconds: number): Promise<number> {
-  const hundredths = async () => {
-    const fields = (await readFile(`/proc/${of.node(0).pid}/stat`, "utf8")).split(") ")[1]?.split(" ") ?? [];
-    return Number(fields[11]) + Number(fields[12]);
-  };
-  const before = await hundredths();
-  await setTimeout(seconds * 1000);
-  return ((await hundredths()) - before) / seconds;
-}
-
 /** assertCheap opens several maps, whose cost stands out from how much an idle node's own varies. */
 async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<void> {
   const pages = [];
@@ -33,9 +21,9 @@ async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<v
     pages.push(await open(t, "#/map", { operator: true, of }));
     await pages[i]?.getByRole("heading", { name: "All is well" }).waitFor({ timeout: 600_000 });
   }
-  const watched = await percentOfCore(of, 60);
+  const watched = await of.node(0).percentOfCore(() => setTimeout(60_000));
   await Promise.all(pages.map((page) => page.close()));
-  const alone = await percentOfCore(of, 60);
+  const alone = await of.node(0).percentOfCore(() => setTimeout(60_000));
   const each = (watched - alone) / tabs;
   t.diagnostic(`${watched.toFixed(2)} % of a core with ${tabs} open, ${alone.toFixed(2)} % with none: ${each.toFixed(2)} % each`);
   assert.ok(each <= 1, `${each} %`);

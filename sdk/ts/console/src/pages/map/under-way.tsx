@@ -183,7 +183,7 @@ export function StepList({ steps, folded = false }: { steps: readonly PlacementS
                 <summary>
                   {what}{" "}
                   <span class="quiet small">
-                    <When at={step.time} />
+                    · <When at={step.time} />
                   </span>
                 </summary>
                 <span class="quiet">{why.join(": ")}</span>
