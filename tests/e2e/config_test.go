@@ -146,7 +146,7 @@ func TestConfigCommands(t *testing.T) {
 	require.Equal(t, 2, strings.Count(history, "rollout aborted."))
 	require.Contains(t, history, "to begin with")
 	run(2, "rollback", "limits", "first")
-	require.Contains(t, run(4, "rollback", "limits", "1", "--expect", "2").Stderr, "version")
+	require.Contains(t, run(1, "rollback", "limits", "1", "--expect", "2").Stderr, "was published meanwhile")
 	run(0, "delete", "limits")
 	run(3, "delete", "limits")
 	run(3, "get", "limits")
