@@ -227,6 +227,17 @@ func TestDevClusterComesBackWithAnOlderCopy(t *testing.T) {
 	dev.Start(t, flags...)
 	_, err := dev.Client(t).Namespace(dev.Info.Namespace).KV.Put(t.Context(), "kept", nil, nil)
 	require.NoError(t, err)
+	// A node that has missed this whole run would not know the copy for an older one: docs/troubleshooting.md names that limit.
+	require.Len(t, dev.Info.APIURLs, 3)
+	for _, url := range dev.Info.APIURLs {
+		client, err := flotilla.New(flotilla.Config{URL: url, APIKey: dev.Info.APIKey})
+		require.NoError(t, err)
+		require.Eventually(t, func() bool {
+			_, err := client.Namespace(dev.Info.Namespace).KV.Get(t.Context(), "kept", &flotilla.GetOptions{Serializable: true})
+			return err == nil
+		}, replicatedMax, 20*time.Millisecond)
+		require.NoError(t, client.Close())
+	}
 	dev.Stop(t)
 	require.NoError(t, os.RemoveAll(first))
 	require.NoError(t, os.CopyFS(first, os.DirFS(copied)))

@@ -64,6 +64,7 @@ func TestBundleTellsWhatIsWrongAndNoSecret(t *testing.T) {
 		},
 	})
 	c.Home = c.Home.With("AWS_ACCESS_KEY_ID=planted-id", "AWS_SECRET_ACCESS_KEY=planted-in-environment", "AWS_EC2_METADATA_DISABLED=true", "OTHER=planted-beside")
+	c.Home = c.Home.With(process.PathWithBuckets(t)) // or each node would start a build, which outlives it
 	for range 3 {
 		c.Add(t)
 	}

@@ -31,8 +31,9 @@ const (
 
 // Info is what dev.json says.
 type Info struct {
-	APIURL string `json:"api_url"`
-	OpsURL string `json:"ops_url"`
+	APIURL  string   `json:"api_url"`
+	APIURLs []string `json:"api_urls"`
+	OpsURL  string   `json:"ops_url"`
 	// OperatorFile is where the credential of the first operator is.
 	OperatorFile string `json:"operator_file"`
 	EtcdURL      string `json:"etcd_url"`

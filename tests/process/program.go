@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 
@@ -58,11 +59,8 @@ func Program(t *testing.T) string {
 // GoCaches are the variables with which a command in a home of its own finds the program for buckets among what Go has built on this machine.
 func GoCaches(t *testing.T) (env []string) {
 	t.Helper()
-	build := exec.Command("go", "tool", "-n", "flotilla-buckets") // a command has less time than the first build takes
-	build.Dir = moduleRoot()
-	output, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", output)
-	output, err = exec.Command("go", "env", "-json", "GOCACHE", "GOFLAGS", "GOMODCACHE").Output()
+	buildBuckets(t) // a command has less time than the first build takes
+	output, err := exec.Command("go", "env", "-json", "GOCACHE", "GOFLAGS", "GOMODCACHE").Output()
 	require.NoError(t, err)
 	var variables map[string]string
 	require.NoError(t, json.Unmarshal(output, &variables))
@@ -70,6 +68,22 @@ func GoCaches(t *testing.T) (env []string) {
 		env = append(env, name+"="+value)
 	}
 	return env
+}
+
+// PathWithBuckets is the variable PATH with the program for buckets in it, as where that is installed.
+func PathWithBuckets(t *testing.T) string {
+	t.Helper()
+	return "PATH=" + filepath.Dir(buildBuckets(t)) + string(filepath.ListSeparator) + os.Getenv("PATH")
+}
+
+func buildBuckets(t *testing.T) (path string) {
+	t.Helper()
+	var said strings.Builder
+	build := exec.Command("go", "tool", "-n", "flotilla-buckets")
+	build.Dir, build.Stderr = moduleRoot(), &said
+	output, err := build.Output()
+	require.NoError(t, err, "%s", &said)
+	return strings.TrimSpace(string(output))
 }
 
 // programPath builds the program with the first call for these tags, with the race
