@@ -83,13 +83,13 @@ type Operator struct {
 
 type operatorKey struct{}
 
-// OperatorFrom returns the operator who makes a call; one without a role if it is no operator's.
+// OperatorFrom returns the operator who makes a call. It has no role if the caller is not an operator.
 func OperatorFrom(ctx context.Context) Operator {
 	operator, _ := ctx.Value(operatorKey{}).(Operator)
 	return operator
 }
 
-// RoleFrom returns the role of the operator who makes a call; none if it is no operator's.
+// RoleFrom returns the role of the operator who makes a call; none if the caller is not an operator.
 func RoleFrom(ctx context.Context) catalog.Role { return OperatorFrom(ctx).Role }
 
 // callingOperator finds who makes a call, by a credential or by a token for one.

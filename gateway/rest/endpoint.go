@@ -16,7 +16,7 @@ type endpoint struct {
 	get, post, delete func(*Handler, http.ResponseWriter, *http.Request) error
 }
 
-// endpoints are those whose paths have a fixed number of segments. Keys may have slashes, and are found by targetOf.
+// endpoints are all paths but those of keys (targetOf), of metrics, and of sending, receiving and acknowledging (queueOf).
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var endpoints = []endpoint{

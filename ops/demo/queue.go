@@ -45,7 +45,7 @@ const (
 	paceEvery = 160 * time.Millisecond
 )
 
-// A tally is what has become of the mails, by the keys that the workers have written and by the queue of dead letters.
+// A tally counts the mails by their result, from the keys that the workers wrote and from the queue of dead letters.
 type tally struct {
 	// marks has a character for each mail.
 	marks                   []rune
@@ -224,7 +224,7 @@ func (d *demo) startMailWorkers(queue *flotilla.Queue, killed <-chan struct{}) {
 	}
 }
 
-// countMails asks the cluster what has become of the mails.
+// countMails reads the result of each mail from the cluster.
 func (d *demo) countMails(ctx context.Context) (tally, error) {
 	done := make(map[string]string)
 	for kv, err := range d.ns.KV.Range(ctx, flotilla.Prefix(sentPrefix), nil) {

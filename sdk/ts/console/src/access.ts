@@ -24,13 +24,13 @@ export function prefixesOf(...actions: ActionName[]): Uint8Array[] {
     .sort((a, b) => a.length - b.length);
 }
 
-/** may tells whether an action is allowed on a name; without a name, on all. */
+/** may reports whether an action is allowed on a name; without a name, on all. */
 export function may(action: ActionName, name: Data = ""): boolean {
   const bytes = encode(name);
   return prefixesOf(action).some((prefix) => prefix.every((byte, i) => bytes[i] === byte));
 }
 
-/** maySee tells whether one may look at what an action is for: by that action, or by `inspect`. */
+/** maySee reports whether one may look at what an action is for: by that action, or by `inspect`. */
 export function maySee(action: ActionName, name: Data = ""): boolean {
   return may(action, name) || may("inspect", name);
 }

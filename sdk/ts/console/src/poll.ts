@@ -8,7 +8,7 @@ import { ended } from "./session.js";
 export interface Polled<T> {
   /** The last answer; it stays during an outage. */
   readonly value?: T | undefined;
-  /** Why the server has refused the last time, if it has. An outage is no refusal. */
+  /** Why the server has refused the last time, if it has. An outage does not set it. */
   readonly error?: Error | undefined;
 }
 

@@ -11,7 +11,7 @@ export function dayOf(ms: number): string {
   return moment(ms).slice(0, 10);
 }
 
-/** isOn tells whether an entry of the ledger touches a day: one of times that were left out can cover many. */
+/** isOn reports whether an entry of the ledger touches a day: one of times that were left out can cover many. */
 export function isOn({ dueAt, lastDueAt = dueAt }: ScheduleRun, day: string): boolean {
   return dueAt !== undefined && lastDueAt !== undefined && dayOf(msOf(dueAt)) <= day && day <= dayOf(msOf(lastDueAt));
 }
