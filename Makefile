@@ -77,6 +77,8 @@ lint: $(BUF) ## Lint Go and proto files; builds the linter at first, about two m
 .PHONY: test
 test: $(BUF) ## Vet and test everything; continuous integration runs this
 	@$(call need,promtool,prometheus)
+	@$(call need,nginx,nginx-light)
+	@$(call need,haproxy,haproxy)
 	@set -e; for module in $(NESTED); do \
 		echo "$(GO) test ./... in $$module"; \
 		(cd "$$module" && $(GO) test -vet=all -timeout $(TEST_TIMEOUT) ./...); \
