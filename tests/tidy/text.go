@@ -35,7 +35,7 @@ func checkMarkers(t *Tree) ([]Finding, error) {
 // isSource says whether people write files of this name: code, messages,
 // scripts and documents, but no lock files or data.
 func isSource(path string) bool {
-	for _, suffix := range []string{".go", ".ts", ".tsx", ".js", ".proto", ".md", ".sh", ".yaml", ".yml", "Makefile", ".ci/run"} {
+	for _, suffix := range []string{".go", ".ts", ".tsx", ".js", ".py", ".proto", ".md", ".sh", ".yaml", ".yml", "Makefile", ".ci/run"} {
 		if strings.HasSuffix(path, suffix) {
 			return true
 		}

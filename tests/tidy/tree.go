@@ -94,10 +94,10 @@ func skipDir(rel string) bool {
 	switch {
 	case rel == "." || rel == ".ci":
 		return false
-	case strings.HasPrefix(base, "."), base == "node_modules":
+	case strings.HasPrefix(base, "."), base == "node_modules", base == "__pycache__":
 		return true
 	}
-	return rel == "bin" || rel == "flotilla-data"
+	return rel == "bin" || rel == "flotilla-data" || rel == "sdk/python/dist"
 }
 
 // builtProgram is what `go build ./ops/cmd/flotilla` leaves in the root, which
