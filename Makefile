@@ -14,6 +14,10 @@ PLATFORMS ?= linux/amd64,linux/arm64,darwin/amd64,darwin/arm64
 RELEASE_DIR ?= bin/release
 # The TypeScript SDK.
 TS := sdk/ts
+# The Python SDK, and the Python that Debian's packages are for.
+PY := sdk/python
+PYTHON ?= /usr/bin/python3
+IN_PY := cd $(PY) && PYTHONPATH=src PYTHONDONTWRITEBYTECODE=1
 # The files of the console that the program embeds, which are made from $(TS)/console.
 CONSOLE_PAGE := $(CURDIR)/gateway/console/page
 # How long `make fuzz` stays with each fuzz test.
@@ -32,6 +36,11 @@ PACKAGES := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 
 # $(call need,PROGRAM,PACKAGE) installs a package of Debian's that tests need, unless its program is there.
 need = command -v $(1) >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
+	{ echo "install $(2), which the tests need"; exit 1; }
+
+# $(call need-modules,MODULES,PACKAGES) does the same for modules of Python.
+need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(importlib.util.find_spec, sys.argv[1:])))' $(1) 2>/dev/null || \
+	{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
 # $(call failures-last,COMMAND) runs Go's tests, and tells at the end again what has failed: the logs of nodes are long.
@@ -55,11 +64,12 @@ setup: $(BUF) ## Download the modules and build the tools, so that the rest is q
 	$(TOOL) golangci-lint version
 
 .PHONY: generate
-generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla, and the console's files
+generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla, the console's files, and Python's blocking classes
 	$(BUF) generate
 	cd $(TS) && npm ci --no-audit --no-fund
 	$(BUF) generate --template $(TS)/buf.gen.yaml
 	cd $(TS) && node console/build.js $(CONSOLE_PAGE)
+	$(PYTHON) $(PY)/generate.py
 
 .PHONY: fmt
 fmt: $(BUF) ## Format Go and proto files
@@ -67,12 +77,19 @@ fmt: $(BUF) ## Format Go and proto files
 	$(BUF) format --write
 
 .PHONY: lint
-lint: $(BUF) ## Lint Go and proto files; builds the linter at first, about two minutes
+lint: $(BUF) ## Lint Go, proto and Python files; builds the linter at first, about two minutes
 	$(BUF) lint
 	$(BUF) format --diff --exit-code
 	$(TOOL) golangci-lint run
 	cd tests/bench && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
 	cd ops/release && $(GO) tool -modfile=../tools/go.mod golangci-lint run
+	$(MAKE) lint-python
+
+.PHONY: lint-python
+lint-python: ## Check the types and the style of the Python SDK
+	@$(call need-modules,httpx mypy flake8,python3-httpx python3-mypy python3-flake8)
+	$(IN_PY) $(PYTHON) -m flake8
+	cd $(PY) && $(PYTHON) -m mypy
 
 .PHONY: test
 test: $(BUF) ## Vet and test everything; continuous integration runs this
@@ -85,6 +102,7 @@ test: $(BUF) ## Vet and test everything; continuous integration runs this
 	done
 	@$(call failures-last,$(GO) test -vet=$(VET) -p $(PACKAGES) -timeout $(TEST_TIMEOUT) ./...)
 	$(MAKE) test-ts
+	$(MAKE) test-python
 
 .PHONY: test-ts
 test-ts: $(BUF) ## Check and test the TypeScript SDK and the console, also in a browser
@@ -96,6 +114,18 @@ test-ts: $(BUF) ## Check and test the TypeScript SDK and the console, also in a 
 	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm test
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm run test:console
+
+.PHONY: test-python
+test-python: ## Test the Python SDK, also as an installed wheel
+	@$(call need-modules,httpx build setuptools wheel pip,python3-httpx python3-build python3-setuptools python3-wheel python3-pip)
+	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(IN_PY) $(PYTHON) -m unittest
+
+.PHONY: endure-python
+endure-python: ## Make a million calls with the Python SDK, and see that it does not grow; on Linux
+	@$(call need-modules,httpx,python3-httpx)
+	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(IN_PY) $(PYTHON) -m tests.endurance 1000000
 
 .PHONY: test-console
 test-console: ## Try the console with large lists, and keep it open for ten minutes; on a quiet machine with Linux
@@ -158,11 +188,12 @@ test-chart: ## Render the Helm chart, show it to a kube-apiserver, and run what 
 
 .PHONY: soak
 soak: ## Have a cluster and its clients live through faults and an upgrade for SOAKTIME (30m), and see that nothing grows
+	@$(call need-modules,httpx,python3-httpx)
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p test
 	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
 	git archive $(lastword $(RELEASED)) | tar -x -C "$$before"; \
 	(cd "$$before" && $(GO) build -tags faults -o flotilla ./ops/cmd/flotilla); mkdir -p bin/soak; \
-	FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
+	FLOTILLA_SOAK=$(SOAKTIME) FLOTILLA_PYTHON=$(PYTHON) FLOTILLA_BEFORE="$$before/flotilla" $(GO) test -timeout 2h -parallel 2 -count 1 -v -artifacts -outputdir bin/soak ./tests/soak
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz test for FUZZTIME (30s)

@@ -169,6 +169,8 @@ func TestAllHaveOneVersion(t *testing.T) {
 		"README.md":                           {"flotilla-client-" + version + ".tgz", "flotilla_" + version + "_"},
 		"docs/install.md":                     {"flotilla_" + version + "_"},
 		"sdk/ts/package.json":                 {`"version": "` + version + `"`},
+		"sdk/python/pyproject.toml":           {"\nversion = " + version + "\n"},
+		"sdk/python/src/flotilla/__init__.py": {"\n__version__ = " + version + "\n"},
 		"ops/deploy/compose.yaml":             {repository + ":" + version},
 		"ops/deploy/helm/flotilla/Chart.yaml": {"\nversion: " + version + "\n", "\nappVersion: " + version + "\n"},
 	} {

@@ -3,7 +3,7 @@ package version
 
 import "runtime/debug"
 
-// Number is the version that these sources are released as. The npm package, the chart and the changelog have the same.
+// Number is the version that these sources are released as. The SDKs, the chart and the changelog have the same.
 const Number = "0.2.0"
 
 // released is the commit of a release, which `make release` has the linker put here.

@@ -1,0 +1,146 @@
+"""The client of Flotilla.
+
+`Client` blocks, and any number of threads may share it. `AsyncClient` has the same methods for asyncio.
+"""
+
+from . import txn
+from ._blocking import (
+    Client,
+    Configs,
+    Consumer,
+    Elections,
+    Held,
+    KV,
+    Leadership,
+    Lease,
+    Leases,
+    LiveConfig,
+    Lock,
+    Locks,
+    Message,
+    Partition,
+    Queue,
+    Registration,
+    Registry,
+    Running,
+    Schedules,
+    Stream,
+    WorkGroups,
+    Worker,
+)
+from ._calls import State
+from ._client import AsyncClient
+from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document
+from ._consumer import AsyncConsumer
+from ._errors import (
+    AccessError,
+    ClosedError,
+    CompactedError,
+    ConflictError,
+    FlotillaError,
+    InvalidError,
+    LockHeldError,
+    LostError,
+    NotFoundError,
+    PermanentError,
+    QuotaError,
+    UnavailableError,
+)
+from ._handles import AsyncHeld, AsyncRunning, AsyncStream, Opening
+from ._kv import AsyncKV, Change, Entry, Snapshot, Sum
+from ._lease import AsyncLease, AsyncLeases, LeaseInfo
+from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holder, Leader, LockInfo
+from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
+from ._queue import AsyncQueue, QueueInfo, QueueSettings
+from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
+from ._schedule import AsyncSchedules, Run, ScheduleInfo
+from ._wire import Data, Duration, Fence
+from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
+
+__version__ = "0.2.0"
+
+__all__ = [
+    "AccessError",
+    "AsyncClient",
+    "AsyncConfigs",
+    "AsyncConsumer",
+    "AsyncElections",
+    "AsyncHeld",
+    "AsyncKV",
+    "AsyncLeadership",
+    "AsyncLease",
+    "AsyncLeases",
+    "AsyncLiveConfig",
+    "AsyncLock",
+    "AsyncLocks",
+    "AsyncMessage",
+    "AsyncPartition",
+    "AsyncQueue",
+    "AsyncRegistration",
+    "AsyncRegistry",
+    "AsyncRunning",
+    "AsyncSchedules",
+    "AsyncStream",
+    "AsyncWorkGroups",
+    "AsyncWorker",
+    "Change",
+    "Client",
+    "ClosedError",
+    "CompactedError",
+    "ConfigInfo",
+    "Configs",
+    "ConflictError",
+    "Consumer",
+    "Data",
+    "Document",
+    "Duration",
+    "Elections",
+    "Entry",
+    "Fence",
+    "FlotillaError",
+    "Health",
+    "Held",
+    "Holder",
+    "Instance",
+    "InvalidError",
+    "KV",
+    "Leader",
+    "Leadership",
+    "Lease",
+    "LeaseInfo",
+    "Leases",
+    "LiveConfig",
+    "Lock",
+    "LockHeldError",
+    "LockInfo",
+    "Locks",
+    "LostError",
+    "Message",
+    "MessageInfo",
+    "NewMessage",
+    "NotFoundError",
+    "Opening",
+    "Partition",
+    "PermanentError",
+    "Queue",
+    "QueueInfo",
+    "QueueSettings",
+    "QuotaError",
+    "Registration",
+    "Registry",
+    "Run",
+    "Running",
+    "ScheduleInfo",
+    "Schedules",
+    "Sent",
+    "ServiceInfo",
+    "Snapshot",
+    "State",
+    "Stream",
+    "Sum",
+    "UnavailableError",
+    "WorkGroupInfo",
+    "WorkGroups",
+    "Worker",
+    "txn",
+]

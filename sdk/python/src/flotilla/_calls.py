@@ -1,0 +1,328 @@
+"""Calls with all their attempts: deadlines, request ids, retries, long polls, and the state of the client."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+import secrets
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any, TypeVar
+
+from ._errors import FlotillaError, UnavailableError, closed
+from ._gather import Gatherer
+from ._http import Http, Settings
+from ._tasks import Tasks, backoff, fire, log
+from ._wire import Json, encode, to_duration
+
+T = TypeVar("T")
+
+REQUEST_ID_SECONDS = 9 * 60  # the server remembers a request id for ten minutes
+_ATTEMPT_SECONDS_MIN = 0.05
+_POLL_SECONDS = 15
+_POLLS_MAX = 32
+_MEND_SECONDS = 5 * 60
+_QUIET_SECONDS = 1  # shorter trouble is not reported: servers restart, and leaders change
+# Retries may be a tenth of the calls, and ten more each second. Beyond that they wait longer.
+_BUDGET_MAX, _BUDGET_PER_SECOND, _RETRY_COST, _SPREAD_SECONDS = 20_000, 100, 10, 4
+
+_REFUSALS = frozenset({"INTERNAL", "TENANT_SUSPENDED", "QUOTA_EXCEEDED", "DISK_FULL"})
+_MISTAKES = frozenset(
+    {"UNAUTHENTICATED", "PERMISSION_DENIED", "TENANT_NOT_FOUND", "NAMESPACE_NOT_FOUND", "WRONG_SERVER"}
+)
+_CUT_OFF = frozenset(
+    "UNREACHABLE TIMEOUT SHUTTING_DOWN TENANT_SUSPENDED TENANT_NOT_FOUND UNAUTHENTICATED WRONG_SERVER".split()
+)
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """Whether a client can do its work. It suits a readiness probe."""
+
+    error: FlotillaError | None = None
+    """Why the client has been interrupted for a second or longer."""
+    interrupted_at: datetime | None = None
+
+    @property
+    def connected(self) -> bool:
+        return self.error is None
+
+
+class Link:
+    """What a client has on one event loop of one process."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.tasks = Tasks()
+        self.http = Http(settings, self.tasks)
+        self.gatherer = Gatherer(self.http, self.tasks)
+        self.polls = 0
+        self.renewals: dict[str, list[Any]] = {}  # the leases that are due, by namespace
+        self.troubles: dict[object, tuple[float, FlotillaError]] = {}  # since when, and the latest error
+        self._request_prefix = secrets.token_urlsafe(15)
+        self._requests = itertools.count()
+        self._budget: float = _BUDGET_MAX
+        self._budget_at = time.monotonic()
+        self._probing = False
+
+    def request_id(self) -> str:
+        return f"{self._request_prefix}.{next(self._requests):x}"
+
+    def troubled(self, what: object, error: FlotillaError) -> None:
+        self.troubles[what] = (self.troubles.get(what, (time.monotonic(),))[0], error)
+
+    def attempted(self, error: FlotillaError | None = None) -> None:
+        if error is None:
+            self._budget += 1
+        if error is None or error.reason not in _CUT_OFF:
+            self.troubles.pop(self, None)
+            return
+        self.troubled(self, error)
+        if not self._probing:
+            self._probing = True
+            self.tasks.spawn(self._probe())
+
+    def retry_penalty(self) -> float:
+        """Pay for a retry, and return how much longer it has to wait because there were too many."""
+        now = time.monotonic()
+        self._budget = min(self._budget + (now - self._budget_at) * _BUDGET_PER_SECOND, _BUDGET_MAX)
+        self._budget_at = now
+        if self._budget < _RETRY_COST:
+            return random.uniform(0.5, 1) * _SPREAD_SECONDS
+        self._budget -= _RETRY_COST
+        return 0
+
+    async def close(self) -> None:
+        fire(self.tasks.closing)
+        self.http.close_idle()
+        await self.tasks.join(5)
+
+    async def _probe(self) -> None:
+        """Find out when the server is back, even if the program makes no more calls."""
+        pause = 0.25
+        while self in self.troubles and not self.tasks.closing.done():
+            try:
+                await self.tasks.sleep(pause * random.uniform(0.5, 1))
+                await self.http.call("KVService/Batch", "{}", 5)
+                self.attempted()
+            except FlotillaError as error:
+                self.attempted(error)
+            pause = min(2 * pause, 5)
+        self._probing = False
+
+
+# The links of the parent process. Finalizing them in a child would shut down sockets that the parent still uses.
+_inherited: list[Link] = []
+
+
+class Shared:
+    """What all views of a client share. It starts over in a forked process, and after its event loop has closed."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self._link: Link | None = None
+        self._closed = False
+
+    @property
+    def link(self) -> Link:
+        if self._closed:
+            raise closed()
+        self._link = self._own_link() or Link(self.settings)
+        return self._link
+
+    @property
+    def state(self) -> State:
+        if self._closed:
+            return State(closed())
+        link = self._link
+        if link is None or link.tasks.forked or not (troubles := link.troubles.copy()):
+            return State()
+        since, error = min(troubles.values(), key=lambda trouble: trouble[0])
+        age = time.monotonic() - since
+        return State(error, datetime.now(timezone.utc) - timedelta(seconds=age)) if age >= _QUIET_SECONDS else State()
+
+    async def close(self) -> None:
+        link = self._own_link()
+        self._closed = True
+        if link is not None:
+            await link.close()
+
+    def _own_link(self) -> Link | None:
+        link = self._link
+        if link is None or link.tasks.loop is asyncio.get_running_loop():
+            return link
+        if link.tasks.forked:
+            _inherited.append(link)
+        elif not link.tasks.loop.is_closed():
+            raise RuntimeError("the client is in use on another event loop: make one for each loop")
+        self._link = None
+        return None
+
+
+class Lasting:
+    """Something that goes on until the program ends it, such as a watch or a consumer.
+
+    Outages do not end it, nor do refusals that may pass. A mistake, such as a wrong credential, ends it at once if
+    nothing has worked yet, and otherwise if nobody has mended it within five minutes.
+    """
+
+    def __init__(self, link: Link, *, worked: bool = False) -> None:
+        self.refused = False
+        self._link = link
+        self._worked = worked
+        self._failures = 0
+        self._wrong_since: float | None = None
+
+    def works(self) -> None:
+        self.begins()
+        self._failures = 0
+
+    def begins(self) -> None:
+        """Note an answer after which the next failure may come at once, so that the pauses stay long."""
+        self.refused, self._worked, self._wrong_since = False, True, None
+        self.ends()
+
+    def ends(self) -> None:
+        self._link.troubles.pop(self, None)
+
+    async def outlast(self, error: FlotillaError) -> None:
+        """Return when another try is worth it, or raise the error if none is."""
+        outage = isinstance(error, UnavailableError)
+        if error.reason in _MISTAKES:
+            self._wrong_since = self._wrong_since or time.monotonic()
+            if not self._worked or time.monotonic() - self._wrong_since >= _MEND_SECONDS:
+                raise error
+        elif outage or error.reason in _REFUSALS:
+            self._wrong_since = None
+        else:
+            raise error
+        if not outage:
+            self.refused = True
+            self._link.troubled(self, error)
+        self._failures += 1
+        log.debug("trying again after: %s", error)
+        await self._link.tasks.sleep((error.retry_after or 0) + backoff(self._failures, 1 if outage else 10))
+
+    async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        try:
+            while True:
+                try:
+                    result = await attempt()
+                except FlotillaError as error:
+                    await self.outlast(error)
+                else:
+                    self.works()
+                    return result
+        finally:
+            self.ends()
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """Makes calls in one namespace, each within one timeout."""
+
+    shared: Shared
+    namespace: str
+    timeout: float
+
+    @property
+    def link(self) -> Link:
+        return self.shared.link
+
+    def within(self, timeout: float) -> Caller:
+        return Caller(self.shared, self.namespace, timeout)
+
+    async def read(self, rpc: str, request: Json) -> Json:
+        return await self.call(rpc, {"namespace": self.namespace, **request}, changes=False)
+
+    async def write(self, rpc: str, request: Json, request_id: str | None = None) -> Json:
+        """Make a change that takes effect once, however often it is sent."""
+        request = {"namespace": self.namespace, "requestId": request_id or self.link.request_id(), **request}
+        return await self.call(rpc, request, changes=True)
+
+    async def pages(self, rpc: str, field: str, prefix: str) -> AsyncIterator[Json]:
+        """Yield the members of a list that is ordered by name."""
+        after = None
+        while True:
+            page = await self.read(rpc, {"prefix": prefix, "after": after})
+            for member in page.get(field, ()):
+                after = member.get("schedule", member)["name"]
+                yield member
+            if not page.get("more"):
+                return
+
+    async def wait_for(
+        self, rpc: str, request: Json, done: Callable[[Json], object], lasting: Lasting, *, idle: float | None = None
+    ) -> Json:
+        """Ask, over any outage, until `done` accepts the answer.
+
+        A long poll takes a connection, so only some calls at a time may poll long. The others ask twice a second.
+        `idle` marks a question that can wait: it leaves half of the long polls to others, and is asked that often.
+        """
+        link = self.link
+        request = {"namespace": self.namespace, **request}
+
+        async def ask() -> Json:
+            if lasting.refused or link.polls >= (_POLLS_MAX if idle is None else _POLLS_MAX // 2):
+                return await self.call(rpc, request, changes=False)
+            link.polls += 1
+            try:
+                poll = {**request, "wait": to_duration(_POLL_SECONDS, "wait")}
+                return await self.within(_POLL_SECONDS + 5).call(rpc, poll, changes=False, waits=_POLL_SECONDS)
+            finally:
+                link.polls -= 1
+
+        while True:
+            asked = time.monotonic()
+            answer = await lasting.persist(ask)
+            if done(answer):
+                return answer
+            await link.tasks.sleep(asked + (idle or 0.5) - time.monotonic())
+
+    async def call(self, rpc: str, request: Json, *, changes: bool, waits: float | None = None) -> Json:
+        """Try until the call succeeds, its error is final, or its time is over.
+
+        A call with `waits` may take that much longer, and does not queue behind other calls.
+        """
+        link = self.link
+        body = encode(request)
+        servers = len(self.shared.settings.urls)
+        deadline = time.monotonic() + self.timeout
+        unknown, wrong_servers = False, 0
+        for attempt in itertools.count(1):
+            asked = time.monotonic()
+            # A connection or a server that is silent must not use up all the time.
+            limit = min(max(deadline - asked, 0.001), (waits or 0) + attempt * (3 if servers > 1 else 10))
+            try:
+                if waits is None:
+                    answer = await link.gatherer.call(self.namespace, rpc, body, limit)
+                else:
+                    answer = await link.http.call(rpc, body, limit)
+                link.attempted()
+                return answer
+            except FlotillaError as error:
+                link.attempted(error)
+                if changes and (error.outcome_unknown or error.reason == "CLOSED") and not unknown:
+                    unknown = True
+                    deadline = min(deadline, asked + REQUEST_ID_SECONDS)
+                error.outcome_unknown = unknown
+                wrong_servers += error.reason == "WRONG_SERVER"
+                passes = (
+                    isinstance(error, UnavailableError)
+                    or (error.reason == "QUOTA_EXCEEDED" and error.retry_after is not None)
+                    or (error.reason == "WRONG_SERVER" and wrong_servers < servers)
+                )
+                least = error.retry_after or 0
+                left = deadline - time.monotonic() - _ATTEMPT_SECONDS_MIN
+                if not passes or left <= least or (unknown and "requestId" not in request):
+                    raise
+            pause = least + backoff(attempt) + link.retry_penalty()
+            try:
+                # A server that comes back late is still found.
+                await link.tasks.sleep(pause if pause <= left else max(least, left * random.uniform(0.5, 1)))
+            except FlotillaError as error:
+                error.outcome_unknown = unknown
+                raise
+        raise AssertionError("unreachable")

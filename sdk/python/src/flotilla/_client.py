@@ -1,0 +1,203 @@
+"""The client."""
+
+from __future__ import annotations
+
+import copy
+import os
+import ssl
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from types import TracebackType
+from typing import TypeVar
+from urllib.parse import urlsplit
+
+from ._calls import Caller, Shared, State
+from ._config import AsyncConfigs
+from ._errors import invalid
+from ._http import Settings, checked_credential
+from ._kv import AsyncKV
+from ._lease import AsyncLeases
+from ._lock import AsyncElections, AsyncLocks
+from ._queue import AsyncQueue, QueueInfo, queue_info
+from ._registry import AsyncRegistry
+from ._schedule import AsyncSchedules
+from ._wire import Duration, Fence, int_of, to_seconds
+from ._workgroup import AsyncWorkGroups
+from .txn import Condition, Operation, Result
+
+T = TypeVar("T")
+
+_TIMEOUT_SECONDS_MIN = 0.001
+
+
+class AsyncClient:
+    """A client of one namespace. Make one, use it everywhere, and close it last."""
+
+    def __init__(
+        self,
+        url: str | Sequence[str] | None = None,
+        api_key: str | Callable[[], str] | None = None,
+        *,
+        namespace: str = "default",
+        timeout: Duration = 10,
+        tls: ssl.SSLContext | None = None,
+        watches_max: int = 256,
+    ) -> None:
+        """Make a client. It connects with its first call.
+
+        :param url: the address of the API, or those of several nodes in a list or separated by commas. The default is
+            $FLOTILLA_API_URL, or else http://127.0.0.1:7700.
+        :param api_key: an API key or a token, or a function that returns the present one without blocking. The default
+            is $FLOTILLA_API_KEY.
+        :param timeout: how long a call may take, with all its attempts.
+        :param tls: the context for https. The default trusts the authorities of the system.
+        :param watches_max: how many watches of keys may be open. Each takes a connection.
+        """
+        urls = _urls(os.environ.get("FLOTILLA_API_URL") or "http://127.0.0.1:7700" if url is None else url)
+        if tls is None:
+            secure = any(address.lower().startswith("https:") for address in urls)
+            tls = ssl.create_default_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        elif not isinstance(tls, ssl.SSLContext):
+            raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}")
+        shared = Shared(Settings(urls, _credential(api_key), tls, watches_max))
+        self._caller = Caller(shared, _namespace(namespace), to_seconds(timeout, "timeout", _TIMEOUT_SECONDS_MIN))
+
+    @property
+    def kv(self) -> AsyncKV:
+        return AsyncKV(self._caller)
+
+    @property
+    def leases(self) -> AsyncLeases:
+        return AsyncLeases(self._caller)
+
+    @property
+    def locks(self) -> AsyncLocks:
+        return AsyncLocks(self._caller)
+
+    @property
+    def elections(self) -> AsyncElections:
+        return AsyncElections(self._caller)
+
+    @property
+    def configs(self) -> AsyncConfigs:
+        return AsyncConfigs(self._caller)
+
+    @property
+    def registry(self) -> AsyncRegistry:
+        return AsyncRegistry(self._caller)
+
+    @property
+    def schedules(self) -> AsyncSchedules:
+        return AsyncSchedules(self._caller)
+
+    @property
+    def work_groups(self) -> AsyncWorkGroups:
+        return AsyncWorkGroups(self._caller)
+
+    def queue(self, name: str) -> AsyncQueue:
+        return AsyncQueue(self._caller, name)
+
+    async def queues(self, prefix: str = "") -> AsyncIterator[QueueInfo]:
+        """Iterate over the queues by name."""
+        async for queue in self._caller.pages("QueueService/ListQueues", "queues", prefix):
+            yield queue_info(queue)
+
+    async def transaction(
+        self,
+        then: Iterable[Operation] = (),
+        *,
+        when: Iterable[Condition] = (),
+        otherwise: Iterable[Operation] = (),
+        fence: Fence | None = None,
+        request_id: str | None = None,
+    ) -> Result:
+        """Run `then` in one commit if all conditions in `when` hold, and `otherwise` if not. See `flotilla.txn`."""
+        conditions = _all_of(Condition, when)
+        success, failure = _all_of(Operation, then), _all_of(Operation, otherwise)
+        request = {
+            "compare": [condition._compare for condition in conditions],
+            "success": [{operation._kind: operation._request} for operation in success],
+            "failure": [{operation._kind: operation._request} for operation in failure],
+            "fence": fence,
+        }
+        if all(operation._kind in ("get", "range") for operation in success + failure):
+            answer = await self._caller.read("KVService/Txn", request)
+        else:
+            answer = await self._caller.write("KVService/Txn", request, request_id)
+        succeeded = "succeeded" in answer
+        ran = zip(success if succeeded else failure, answer.get("responses", ()))
+        results = [operation._result(response[operation._kind]) for operation, response in ran]
+        return Result(succeeded, int_of(answer, "revision"), results)
+
+    def namespace(self, name: str) -> AsyncClient:
+        """Return a view of this client for another namespace. Views share connections, and close together."""
+        return self._view(Caller(self._caller.shared, _namespace(name), self._caller.timeout))
+
+    def with_timeout(self, timeout: Duration) -> AsyncClient:
+        """Return a view of this client whose calls have another timeout."""
+        return self._view(self._caller.within(to_seconds(timeout, "timeout", _TIMEOUT_SECONDS_MIN)))
+
+    async def create_namespace(self, name: str) -> None:
+        """Create a namespace of the tenant. Raise ConflictError if it exists."""
+        await self._caller.call("TenantService/CreateNamespaces", {"names": [name]}, changes=True)
+
+    @property
+    def state(self) -> State:
+        """Whether the client can do its work and, if not, why and since when."""
+        return self._caller.shared.state
+
+    async def close(self) -> None:
+        """End all calls and background work. What is still held counts as lost, and is free after its TTL."""
+        await self._caller.shared.close()
+
+    async def __aenter__(self: T) -> T:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    def __repr__(self) -> str:
+        return f"<Client of {self._caller.namespace!r} at {','.join(self._caller.shared.settings.urls)}>"
+
+    def _view(self, caller: Caller) -> AsyncClient:
+        view = copy.copy(self)
+        view._caller = caller
+        return view
+
+
+def _urls(given: str | Sequence[str]) -> list[str]:
+    urls = [url.strip().rstrip("/") for url in (given.split(",") if isinstance(given, str) else given)]
+    for url in urls or [""]:
+        try:
+            parts = urlsplit(url)
+            good = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0
+        except ValueError:
+            good = False
+        # The message does not repeat the URL, which may have a password in it.
+        if not good or not url.isprintable() or any(character in url for character in " @?#"):
+            raise invalid("url", "must be like http://127.0.0.1:7700, without a user, a query or a fragment")
+    return urls
+
+
+def _credential(api_key: str | Callable[[], str] | None) -> Callable[[], str]:
+    if callable(api_key):
+        return api_key
+    if api_key is not None and not isinstance(api_key, str):
+        raise TypeError(f"api_key must be a str or a function, not {type(api_key).__name__}")
+    key = checked_credential(os.environ.get("FLOTILLA_API_KEY", "") if api_key is None else api_key)
+    return lambda: key
+
+
+def _namespace(name: str) -> str:
+    if not isinstance(name, str):
+        raise TypeError(f"namespace must be a str, not {type(name).__name__}")
+    return name or "default"
+
+
+def _all_of(kind: type[T], given: Iterable[T]) -> list[T]:
+    members = list(given)
+    for member in members:
+        if not isinstance(member, kind):
+            raise TypeError(f"expected a flotilla.txn.{kind.__name__}, not {type(member).__name__}")
+    return members

@@ -1,0 +1,336 @@
+"""Configuration documents, and values that stay current."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import tempfile
+from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Generic, TypeVar
+
+from ._calls import Caller, Lasting
+from ._errors import FlotillaError, InvalidError, NotFoundError, invalid, timed_out
+from ._handles import AsyncRunning, inherited, opens
+from ._tasks import Interrupted, fire, first, invoke, log, notify, signal, until
+from ._wire import Data, Duration, Fence, Json, bytes_of, datetime_of, int_of, to_bytes, to_seconds
+
+T = TypeVar("T")
+
+_OLDER_MAX = 20  # how many older versions are tried if the newest one is not good
+
+
+@dataclass(frozen=True, slots=True)
+class Document:
+    """One version of a configuration document."""
+
+    name: str
+    version: int
+    body: bytes
+    """The document as it was published. It is empty in a history."""
+    content_type: str
+    comment: str
+    author: str
+    published_at: datetime
+    aborted: bool
+    """Its rollout was given up."""
+    _json: bytes = field(repr=False)
+
+    @property
+    def text(self) -> str:
+        return self.body.decode()
+
+    def json(self) -> Any:
+        """Return what the document means. The server translates YAML and TOML."""
+        return json.loads(self._json or self.body)
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigInfo:
+    """The versions of a configuration document."""
+
+    name: str
+    newest_version: int
+    current_version: int
+    """The version for callers whom no rollout reaches."""
+
+
+@dataclass(frozen=True)
+class _Options(Generic[T]):
+    request: Json
+    parse: Callable[[Any], T]
+    default: T | None
+    cache: Path | None
+    on_change: Callable[[T], object] | None
+
+
+@dataclass(frozen=True)
+class _Value(Generic[T]):
+    value: T
+    version: int
+    stale: bool
+
+
+class AsyncLiveConfig(AsyncRunning, Generic[T]):
+    """The newest good value of a configuration document. Reading it makes no call."""
+
+    def __init__(self, caller: Caller, name: str, options: _Options[T]) -> None:
+        super().__init__(caller)
+        self._name = name
+        self._options = options
+        self._value: _Value[T] | None = None  # replaced as a whole, because other threads read it
+        self._rejection: Exception | None = None
+        self._answered = signal()
+        self._begun = False
+
+    @property
+    def value(self) -> T:
+        return self._current.value
+
+    @property
+    def version(self) -> int:
+        """The version that the value comes from, or 0 for the default."""
+        return self._current.version
+
+    @property
+    def stale(self) -> bool:
+        """Whether the value is the saved one or the default, and the server has not confirmed it yet."""
+        return self._current.stale
+
+    @property
+    def error(self) -> Exception | None:
+        """Why the value is not that of the newest version, or why it is no longer kept current."""
+        return self._error or self._rejection
+
+    def __repr__(self) -> str:
+        return f"<LiveConfig {self._name!r}>"
+
+    @property
+    def _current(self) -> _Value[T]:
+        if self._tasks.forked:
+            raise inherited()  # rather than a value that silently never changes
+        assert self._value is not None
+        return self._value
+
+    async def _begin(self, start_wait: float) -> None:
+        default = self._options.default
+        self._value = await self._load() or (None if default is None else _Value(default, 0, True))
+        self._start(self._run())
+        try:
+            await first(self._answered, self._ended, timeout=start_wait if self._value else self._caller.timeout)
+            if self._value is None or isinstance(self._error, InvalidError):
+                raise self.error or self._caller.shared.state.error or timed_out(sent=False)
+        except BaseException:
+            fire(self._stopping)
+            raise
+        self._begun = True
+
+    async def _run(self) -> None:
+        with contextlib.suppress(Interrupted):
+            await until(self._follow(), self._stopping)
+
+    async def _follow(self) -> None:
+        rpc, request = "ConfigService/FetchConfigs", self._options.request
+        lasting = Lasting(self._link, worked=self._value is not None)  # with a value, a mistake can wait to be mended
+        answer = await lasting.persist(lambda: self._caller.read(rpc, request))
+        while True:
+            [served] = answer.get("documents") or [{}]
+            await self._take(_document(served) if "version" in served else None, lasting)
+            fire(self._answered)
+            question = {**request, "knownSerials": [int_of(served, "serial")]}
+            answer = await self._caller.wait_for(rpc, question, lambda news: news.get("documents"), lasting)
+
+    async def _take(self, document: Document | None, lasting: Lasting) -> None:
+        """Make a version the value or, if it is not good, the newest one before it that is."""
+        value: _Value[T] | None
+        try:
+            value = await self._value_of(document)
+            self._rejection = None
+        except Exception as error:
+            log.warning("the configuration %r cannot be used: %s", self._name, error)
+            value = None
+            if document is not None:
+                bad = document.version
+                with contextlib.suppress(FlotillaError):
+                    value = await lasting.persist(lambda: self._good_before(bad))
+            self._rejection = error
+        if value is not None:
+            self._value = value
+            if self._begun and self._options.on_change is not None:
+                await notify(self._options.on_change, value.value)
+
+    async def _good_before(self, bad: int) -> _Value[T] | None:
+        configs = AsyncConfigs(self._caller)
+        present = 0 if self._value is None or self._value.stale else self._value.version
+        tried = 0
+        async for older in configs.history(self._name):
+            if older.version <= present or tried == _OLDER_MAX:
+                break
+            if older.version < bad and not older.aborted:
+                tried += 1
+                if (document := await configs.get(self._name, version=older.version)) is not None:
+                    with contextlib.suppress(Exception):
+                        return await self._value_of(document)
+        return None
+
+    async def _value_of(self, document: Document | None) -> _Value[T]:
+        if document is None:
+            if self._options.default is None:
+                raise NotFoundError(f"there is no configuration document {self._name!r}", "CONFIG_NOT_FOUND")
+            return _Value(self._options.default, 0, False)
+        structured = document._json or "json" in document.content_type
+        data = document.json() if structured else document.text
+        saved = json.dumps({"name": self._name, "version": document.version, "data": data})  # parse may change data
+        value = await invoke(self._options.parse, data)
+        if (cache := self._options.cache) is not None:
+            try:
+                await asyncio.to_thread(_replace_file, cache, saved)
+            except (OSError, RuntimeError) as error:
+                log.warning("the configuration %r cannot be saved: %s", self._name, error)
+        return _Value(value, document.version, False)
+
+    async def _load(self) -> _Value[T] | None:
+        if (cache := self._options.cache) is None:
+            return None
+        try:
+            saved = json.loads(await asyncio.to_thread(cache.read_bytes))
+            if saved["name"] != self._name:
+                raise ValueError(f"it has the document {saved['name']!r}")
+            return _Value(await invoke(self._options.parse, saved["data"]), int(saved["version"]), True)
+        except FileNotFoundError:
+            return None
+        except Exception as error:
+            log.warning("the saved configuration in %s cannot be used: %r", cache, error)
+            return None
+
+
+class AsyncConfigs:
+    """The configuration documents of a namespace."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    @opens
+    async def watch(
+        self,
+        name: str,
+        parse: Callable[[Any], T],
+        *,
+        default: T | None = None,
+        cache: str | Path | None = None,
+        start_wait: Duration = 2,
+        subject: str = "",
+        labels: Mapping[str, str] | None = None,
+        on_change: Callable[[T], object] | None = None,
+    ) -> AsyncLiveConfig[T]:
+        """Return the value of a document, which the client keeps current from then on.
+
+        :param parse: makes the value from decoded JSON, YAML or TOML, or from plain text. If it raises, that version is
+            skipped, and the newest good one holds.
+        :param default: the value while there is no such document. Without one, that is a NotFoundError.
+        :param cache: a file that keeps the newest good version, so that the program can start without the server.
+        :param start_wait: how long to wait for the server before starting with the saved value or the default.
+        :param subject: who this is for a rollout by percentage, such as a host name. `labels` are for other rollouts.
+        :param on_change: is called with each later value.
+        """
+        if not callable(parse):
+            raise TypeError(f"parse must be callable, not {type(parse).__name__}")
+        request = {"names": [name], "subject": subject, "labels": labels}
+        options = _Options(request, parse, default, None if cache is None else Path(cache), on_change)
+        live = AsyncLiveConfig(self._caller, name, options)
+        await live._begin(to_seconds(start_wait, "start_wait"))
+        return live
+
+    async def get(self, name: str, *, version: int | None = None) -> Document | None:
+        """Return a version of a document, or None. The default is the one for callers whom no rollout reaches."""
+        answer = await self._caller.read("ConfigService/GetConfig", {"name": name, "version": version})
+        return _document(answer["document"]) if "document" in answer else None
+
+    async def publish(
+        self,
+        name: str,
+        body: Data | Mapping[str, Any],
+        *,
+        content_type: str = "json",
+        comment: str = "",
+        if_version: int | None = None,
+        schema: str | None = None,
+        fence: Fence | None = None,
+    ) -> int:
+        """Publish a document, and return its version. A mapping is published as JSON.
+
+        :param content_type: such as "json", "yaml", "toml" or "text/plain".
+        :param if_version: raise ConflictError unless this is the newest version. 0 is a document that does not exist.
+        :param schema: a JSON Schema that this and all later versions must satisfy.
+        """
+        if isinstance(body, Mapping):
+            if "json" not in content_type:
+                raise invalid("content_type", "must be JSON if the body is a mapping")
+            body = json.dumps(dict(body), ensure_ascii=False)
+        request = {
+            "name": name,
+            "body": to_bytes(body, "body"),
+            "contentType": content_type,
+            "comment": comment,
+            "expectedVersion": if_version,
+            "schema": schema,
+            "fence": fence,
+        }
+        return int_of(await self._caller.write("ConfigService/PublishConfig", request), "version")
+
+    async def rollback(self, name: str, version: int, *, comment: str = "") -> int:
+        """Publish an earlier version again, and return the new version."""
+        request = {"name": name, "version": version, "comment": comment}
+        return int_of(await self._caller.write("ConfigService/RollbackConfig", request), "version")
+
+    async def history(self, name: str) -> AsyncIterator[Document]:
+        """Iterate over the versions of a document, the newest first, without their bodies."""
+        before = None
+        while True:
+            page = await self._caller.read("ConfigService/ListConfigVersions", {"name": name, "before": before})
+            for version in page.get("versions", ()):
+                before = version["version"]
+                yield _document(version)
+            if not page.get("more"):
+                return
+
+    async def delete(self, name: str) -> bool:
+        """Delete a document with all its versions, and report whether it existed."""
+        return "deleted" in await self._caller.write("ConfigService/DeleteConfig", {"name": name})
+
+    async def scan(self, prefix: str = "") -> AsyncIterator[ConfigInfo]:
+        """Iterate over the documents by name."""
+        async for info in self._caller.pages("ConfigService/ListConfigs", "configs", prefix):
+            yield ConfigInfo(info["name"], int_of(info, "newestVersion"), int_of(info, "currentVersion"))
+
+
+def _document(document: Json) -> Document:
+    return Document(
+        name=document["name"],
+        version=int_of(document, "version"),
+        body=bytes_of(document, "body"),
+        content_type=document.get("contentType", ""),
+        comment=document.get("comment", ""),
+        author=document.get("author", ""),
+        published_at=datetime_of(document["publishTime"]),
+        aborted="aborted" in document,
+        _json=bytes_of(document, "json"),
+    )
+
+
+def _replace_file(path: Path, text: str) -> None:
+    """Replace a file in one step, so that a crash leaves the old content or the new. Only its owner may read it."""
+    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=path.name + ".")
+    try:
+        with open(descriptor, "w", encoding="utf-8") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(descriptor)
+        os.replace(temporary, path)
+    except BaseException:
+        os.unlink(temporary)
+        raise

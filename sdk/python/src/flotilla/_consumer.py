@@ -1,0 +1,248 @@
+"""The consumer of a queue: it receives messages, keeps them while handlers work, and settles them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ._calls import REQUEST_ID_SECONDS, Caller, Lasting
+from ._errors import ClosedError, FlotillaError, LostError, PermanentError, UnavailableError
+from ._handles import AsyncRunning
+from ._message import AsyncMessage, nack_request
+from ._tasks import Interrupted, disregard, fire, first, invoke, log, notify, rest, signal, until
+from ._wire import Duration, Json, error_of_result, to_duration, to_seconds
+
+RECEIVED_MAX = 100
+_SETTLE_SECONDS = 10  # how long a consumer that stops keeps trying to report what its handlers have done
+_DELAY_SECONDS_MAX = 12 * 3600
+
+
+@dataclass(frozen=True)
+class ConsumerOptions:
+    handler: Callable[[AsyncMessage], object]
+    concurrency: int
+    visibility: float
+    grace: float
+    backoff: Callable[[int], Duration] | None
+    on_error: Callable[[Exception, AsyncMessage], object] | None
+
+
+@dataclass(eq=False)
+class _Job:
+    message: AsyncMessage
+    handling: asyncio.Task[object] | None = None
+    expiry: asyncio.TimerHandle | None = None
+    stale: bool = False  # the server has refused its receipt
+
+    def keep(self, seconds: float) -> None:
+        self.forget()
+        self.expiry = asyncio.get_running_loop().call_later(seconds, self.cancel)
+
+    def forget(self) -> None:
+        if self.expiry is not None:
+            self.expiry.cancel()
+
+    def cancel(self) -> None:
+        if not self.message._cancelled and not self.message._settled:
+            self.interrupt()
+
+    def interrupt(self) -> None:
+        self.message._cancelled = True
+        if self.handling is not None:
+            self.handling.cancel()
+
+
+class AsyncConsumer(AsyncRunning):
+    """Runs a handler for each message of a queue. Closing it lets the handlers finish, and settles their messages."""
+
+    def __init__(self, caller: Caller, queue: str, options: ConsumerOptions) -> None:
+        super().__init__(caller)
+        self._queue = queue
+        self._options = options
+        self._visibility = to_duration(options.visibility, "visibility")
+        self._jobs: dict[_Job, asyncio.Task[None]] = {}  # until their messages are settled
+        self._handling = 0
+        self._room = signal()
+        self._renew_now = signal()
+        self._grace_over = signal()
+        self._start(self._run())
+
+    def __repr__(self) -> str:
+        return f"<Consumer of {self._queue!r}>"
+
+    async def _run(self) -> None:
+        renewing = self._tasks.spawn(self._renew())
+        try:
+            await self._receive()
+        finally:
+            try:
+                await self._finish()
+            finally:
+                renewing.cancel()
+
+    async def _receive(self) -> None:
+        lasting = Lasting(self._link)
+        # A request whose answer was lost is repeated as it was, so that its messages do not wait out their visibility.
+        request_id, limit, asked = "", 0, 0.0
+        try:
+            while not self._stopping.done():
+                self._tasks.check()
+                # The next messages are received while the last ones are acknowledged.
+                concurrency = self._options.concurrency
+                room = min(concurrency - self._handling, 2 * concurrency - len(self._jobs), RECEIVED_MAX)
+                if room <= 0:
+                    self._room = signal()
+                    await first(self._room, self._stopping, self._tasks.closing)
+                    continue
+                if not request_id or time.monotonic() - asked > REQUEST_ID_SECONDS:
+                    request_id, limit, asked = self._link.request_id(), room, time.monotonic()
+                request = {"queue": self._queue, "limit": limit, "visibility": self._visibility}
+                try:
+                    # Stopping does not interrupt this: the answer may have messages, which have to be given back.
+                    answer = await self._caller.write("QueueService/ReceiveMessages", request, request_id)
+                except FlotillaError as error:
+                    await until(lasting.outlast(error), self._stopping)
+                    continue
+                request_id = ""
+                lasting.works()
+                for message in answer.get("messages", ()):
+                    self._begin(AsyncMessage(self._caller, self._queue, message), asked)
+                if "messages" not in answer and not answer.get("over"):
+                    await until(wait_for_messages(self._caller, self._queue, lasting), self._stopping)
+        except Interrupted:
+            pass
+        finally:
+            lasting.ends()
+
+    def _begin(self, message: AsyncMessage, asked: float) -> None:
+        job = _Job(message)
+        visibility = self._options.visibility
+        age = time.monotonic() - asked
+        if age > visibility / 3:  # after an outage only the server knows how much time is left
+            age = 0
+            fire(self._renew_now)
+        job.keep(visibility - age)
+        self._handling += 1
+        self._jobs[job] = self._tasks.spawn(self._work(job))
+
+    async def _work(self, job: _Job) -> None:
+        try:
+            try:
+                method, request = await self._handle(job)
+            finally:
+                self._handling -= 1
+                fire(self._room)
+            if not job.message._settled:
+                await self._settle(job.message, method, request)
+        except ClosedError:
+            pass
+        except FlotillaError as error:
+            await self._report(error, job.message)
+        finally:
+            job.forget()
+            del self._jobs[job]
+            fire(self._room)
+
+    async def _handle(self, job: _Job) -> tuple[str, Json]:
+        """Run the handler, and return the call that settles the message."""
+        message = job.message
+        untried = "NackMessages", {"untried": True}
+        if self._stopping.done():
+            return untried
+        handling = job.handling = self._tasks.spawn(invoke(self._options.handler, message))
+        handling.add_done_callback(disregard)
+        await first(handling)
+        error = InterruptedError("the handler was cancelled") if handling.cancelled() else handling.exception()
+        if error is None:
+            return "AckMessages", {}
+        if message._cancelled and handling.cancelled():
+            return untried
+        if isinstance(error, Exception):
+            await self._report(error, message)
+        reason = _describe(error)
+        if isinstance(error, PermanentError):
+            return "NackMessages", nack_request(None, reason, True)
+        if message._cancelled:
+            return untried
+        return "NackMessages", nack_request(await self._delay(message.deliveries), reason, False)
+
+    async def _delay(self, deliveries: int) -> float:
+        try:
+            delay = await invoke(self._options.backoff or rest, deliveries)
+            return min(to_seconds(delay, "backoff"), _DELAY_SECONDS_MAX)
+        except Exception:
+            log.exception("the backoff function of %r has failed", self)
+            return rest(deliveries)
+
+    async def _settle(self, message: AsyncMessage, method: str, request: Json) -> None:
+        """Tell the server what became of a message, over any outage."""
+        request_id = self._link.request_id()
+        lasting = Lasting(self._link, worked=True)
+        settling = self._tasks.spawn(lasting.persist(lambda: message._settle(method, request, request_id)))
+        settling.add_done_callback(disregard)
+        await first(settling, self._grace_over)
+        await first(settling, timeout=_SETTLE_SECONDS)
+        if settling.cancel():
+            text = "the consumer stopped before the server heard what became of the message: it may come again"
+            raise UnavailableError(text, "UNREACHABLE", outcome_unknown=True)
+        settling.result()
+
+    async def _report(self, error: Exception, message: AsyncMessage) -> None:
+        if self._options.on_error is None:
+            log.error("%r has failed", message, exc_info=error)
+        else:
+            await notify(self._options.on_error, error, message)
+
+    async def _renew(self) -> None:
+        """Keep the messages from others, and cancel the work on those that are lost."""
+        interval = self._options.visibility / 3
+        asked = time.monotonic()
+        while True:
+            await first(self._renew_now, timeout=asked + interval - time.monotonic())
+            self._renew_now = signal()
+            asked = time.monotonic()
+            jobs = [job for job in self._jobs if not job.stale and not job.message._settled]
+            for at in range(0, len(jobs), RECEIVED_MAX):
+                with contextlib.suppress(Exception):  # each job's own timer says when it has been too long
+                    await self._extend(jobs[at:at + RECEIVED_MAX], interval)
+
+    async def _extend(self, jobs: list[_Job], timeout: float) -> None:
+        asked = time.monotonic()
+        receipts = [job.message.receipt for job in jobs]
+        request = {"queue": self._queue, "receipts": receipts, "visibility": self._visibility}
+        answer = await self._caller.within(max(timeout, 1)).write("QueueService/ExtendMessages", request)
+        for job, result in zip(jobs, answer["results"]):
+            if job not in self._jobs:
+                continue
+            if "error" not in result:
+                job.keep(asked + self._options.visibility - time.monotonic())
+            elif isinstance(error_of_result(result["error"]), LostError):
+                # The handler may have acknowledged it itself, and the answer to that may still be on its way.
+                job.stale = True
+                job.keep(min(timeout, 1))
+
+    async def _finish(self) -> None:
+        fire(self._stopping)
+        if not self._jobs:
+            return
+        done = asyncio.gather(*self._jobs.values(), return_exceptions=True)
+        await first(done, self._tasks.closing, timeout=self._options.grace)
+        fire(self._grace_over)
+        for job in self._jobs:
+            job.interrupt()
+        await first(done)
+
+
+async def wait_for_messages(caller: Caller, queue: str, lasting: Lasting) -> None:
+    """Return when there may be something to receive. Unlike receiving, this is safe to cancel."""
+    await caller.wait_for("QueueService/AwaitMessages", {"queue": queue}, lambda answer: answer.get("ready"), lasting)
+
+
+def _describe(error: BaseException) -> str:
+    try:
+        return f"{type(error).__name__}: {error}"
+    except Exception:
+        return type(error).__name__

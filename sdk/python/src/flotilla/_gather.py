@@ -1,0 +1,151 @@
+"""Calls that are made at the same time travel in one request."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import OrderedDict
+from dataclasses import dataclass, field
+
+from ._errors import FlotillaError, InvalidError, copy_of, timed_out
+from ._http import Http
+from ._tasks import Slots, Tasks, disregard, first
+from ._wire import Json, error_of_result, wrong_server
+
+_CALLS_MAX = 32  # requests under way, apart from long polls and renewals of leases
+_BATCHES_MAX = 4  # of them for one namespace
+_BATCH_CALLS_MAX = 200
+_BATCH_BYTES_MAX = 512 << 10
+
+# The calls that have a field of their own in flotilla.v1.Operation, and those that go in its field `call`.
+_FIELDS = {"Get": "get", "Put": "put", "Delete": "delete", "Txn": "txn"}
+_OTHERS = frozenset(
+    "Add AcquireLock AwaitLock ReleaseLock Campaign AwaitLeadership Resign SendMessages AwaitMessages AckMessages "
+    "NackMessages SetHealth AwaitInstance".split()
+)
+
+
+@dataclass(eq=False, slots=True)
+class _Call:
+    rpc: str
+    method: str
+    body: str
+    deadline: float
+    answer: asyncio.Future[Json | None]  # None tells the caller to send the call alone
+    server: int | None = None  # where it was sent
+
+
+@dataclass(slots=True)
+class _Lane:
+    """The calls for one namespace. A namespace without a leader must not hold up others."""
+
+    waiting: OrderedDict[_Call, None] = field(default_factory=OrderedDict)
+    senders: int = 0
+
+
+class Gatherer:
+    """Makes one attempt at a call, with a bounded number of requests. A lone call never waits for company."""
+
+    def __init__(self, http: Http, tasks: Tasks) -> None:
+        self._http = http
+        self._tasks = tasks
+        self._slots = Slots(_CALLS_MAX)
+        self._lanes: dict[str, _Lane] = {}
+
+    async def call(self, namespace: str, rpc: str, body: str, timeout: float) -> Json:
+        deadline = time.monotonic() + timeout
+        method = rpc.partition("/")[2]
+        if (method in _FIELDS or method in _OTHERS) and len(body) < _BATCH_BYTES_MAX // 4:
+            answer = await self._with_others(namespace, _Call(rpc, method, body, deadline, asyncio.Future()), timeout)
+            if answer is not None:
+                return answer
+        if not await self._slots.take(deadline - time.monotonic()):
+            raise timed_out(sent=False)
+        try:
+            return await self._http.call(rpc, body, deadline - time.monotonic())
+        finally:
+            self._slots.give()
+
+    async def _with_others(self, namespace: str, call: _Call, timeout: float) -> Json | None:
+        lane = self._lanes.setdefault(namespace, _Lane())
+        if not lane.waiting:
+            self._add_sender(namespace, lane)
+        lane.waiting[call] = None
+        call.answer.add_done_callback(disregard)
+        try:
+            await first(call.answer, timeout=timeout)
+        finally:
+            lane.waiting.pop(call, None)
+        if call.answer.done():
+            return call.answer.result()
+        if call.server is not None:
+            self._http.leave(call.server)
+        raise timed_out(sent=call.server is not None)
+
+    def _add_sender(self, namespace: str, lane: _Lane) -> None:
+        if lane.senders < _BATCHES_MAX:
+            lane.senders += 1
+            self._tasks.spawn(self._send_all(namespace, lane))
+
+    async def _send_all(self, namespace: str, lane: _Lane) -> None:
+        try:
+            while lane.waiting:
+                if not await self._slots.take(1):
+                    continue
+                try:
+                    calls = _take(lane)
+                    if lane.waiting:
+                        self._add_sender(namespace, lane)
+                    if calls:
+                        await self._send(calls)
+                finally:
+                    self._slots.give()
+        finally:
+            lane.senders -= 1
+            if not lane.senders:
+                del self._lanes[namespace]
+
+    async def _send(self, calls: list[_Call]) -> None:
+        for call in calls:
+            call.server = self._http.server
+        timeout = max(call.deadline for call in calls) - time.monotonic()
+        try:
+            if len(calls) == 1:
+                calls[0].answer.set_result(await self._http.call(calls[0].rpc, calls[0].body, timeout))
+                return
+            body = '{"operations":[' + ",".join(map(_operation, calls)) + "]}"
+            results = (await self._http.call("KVService/Batch", body, timeout)).get("results", ())
+            if len(results) != len(calls):
+                raise wrong_server("the answer does not match the request")
+        except Exception as error:
+            for call in calls:
+                if len(calls) > 1 and isinstance(error, InvalidError):
+                    call.answer.set_result(None)  # one malformed call must not fail the others
+                else:
+                    call.answer.set_exception(copy_of(error) if isinstance(error, FlotillaError) else error)
+            return
+        for call, result in zip(calls, results):
+            if "error" not in result:
+                call.answer.set_result(result.get(_FIELDS.get(call.method, "call"), {}))
+            elif (refusal := error_of_result(result["error"])).reason == "TOO_LARGE":
+                call.answer.set_result(None)  # its answer may only have been too large for the batch
+            else:
+                if refusal.reason in ("SHUTTING_DOWN", "NOT_LEADER") and call.server is not None:
+                    self._http.leave(call.server)
+                call.answer.set_exception(refusal)
+
+
+def _take(lane: _Lane) -> list[_Call]:
+    calls: list[_Call] = []
+    size = 0
+    while lane.waiting and len(calls) < _BATCH_CALLS_MAX and size < _BATCH_BYTES_MAX:
+        calls.append(lane.waiting.popitem(last=False)[0])
+        size += len(calls[-1].body)
+    return calls
+
+
+def _operation(call: _Call) -> str:
+    if call.method in _FIELDS:
+        return f'{{"{_FIELDS[call.method]}":{call.body}}}'
+    # The body is never empty: it has the namespace.
+    return f'{{"call":{{"@type":"type.googleapis.com/flotilla.v1.{call.method}Request",{call.body[1:]}}}'

@@ -1,0 +1,258 @@
+"""Single HTTP requests: which server gets them, on which connection, and what their failures mean.
+
+The client keeps its own pool, with an httpx transport for each connection. The pool of httpx looks at all of its
+connections for each request, and older versions lose a connection when a request is cancelled at the wrong moment.
+Here a request that fails or is cancelled takes its transport with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import math
+import ssl
+import struct
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+import httpx
+
+from ._errors import AccessError, FlotillaError, QuotaError, UnavailableError, invalid, timed_out
+from ._tasks import Tasks, disregard, first
+from ._wire import Json, error_of_call, wrong_server
+
+T = TypeVar("T")
+
+_IDLE_MAX = 32
+_IDLE_SECONDS = 50  # load balancers tend to close idle connections after a minute
+_CONNECT_SECONDS = 3
+_SILENCE_SECONDS = 45  # the server writes to a quiet stream every 10 to 15 s
+_ANSWER_BYTES_MAX = 128 << 20
+_ENVELOPE = struct.Struct(">BI")
+_END_OF_STREAM = 2
+# After these the next server is asked.
+_SERVER_FAULTS = frozenset({"UNREACHABLE", "TIMEOUT", "SHUTTING_DOWN", "NOT_LEADER", "WRONG_SERVER"})
+
+
+@dataclass(frozen=True)
+class Settings:
+    urls: Sequence[str]
+    credential: Callable[[], str] = field(repr=False)
+    tls: ssl.SSLContext
+    watches_max: int
+
+
+class Http:
+    """Makes one attempt at a call. All attempts go to one server until that fails, and then to the next."""
+
+    def __init__(self, settings: Settings, tasks: Tasks) -> None:
+        self.server = 0
+        self._settings = settings
+        self._tasks = tasks
+        self._idle: list[_Connection] = []  # to the present server, the most recently used one last
+        self._streams = 0
+        self._urls: dict[tuple[int, str], httpx.URL] = {}
+
+    async def call(self, rpc: str, body: str, timeout: float) -> Json:
+        self._tasks.check()
+        request = self._request(rpc, body.encode(), "application/json", timeout)
+        connection = self._idle.pop() if self._idle else _Connection(self._settings, self._tasks)
+        with self._judging() as server:
+            try:
+                response = await connection.run(connection.send(request, whole=True), timeout)
+            except BaseException:
+                connection.discard()
+                raise
+            if server == self.server and len(self._idle) < _IDLE_MAX and not self._tasks.closing.done():
+                self._idle.append(connection)
+            else:
+                connection.discard()
+            answer = _parse(response.content)
+            if response.status_code != 200:
+                raise error_of_call(response.status_code, answer)
+            if answer is None:
+                raise wrong_server("the answer is not JSON")
+            return answer
+
+    async def stream(self, rpc: str, body: str, timeout: float) -> AsyncGenerator[Json, None]:
+        """Yield the messages of a stream that is not meant to end. `timeout` is for its beginning."""
+        self._tasks.check()
+        if self._streams >= self._settings.watches_max:
+            message = f"the client has {self._streams} watches open: watch a common prefix, or raise watches_max"
+            raise QuotaError(message, "TOO_MANY_WATCHES")
+        content = _ENVELOPE.pack(0, len(body)) + body.encode()
+        request = self._request(rpc, content, "application/connect+json", None)
+        connection = _Connection(self._settings, self._tasks)
+        self._streams += 1
+        try:
+            with self._judging():
+                response = await connection.run(connection.send(request, whole=False), timeout)
+                if response.status_code != 200:
+                    raise error_of_call(response.status_code, _parse(response.content))
+                if not response.headers.get("content-type", "").startswith("application/connect+json"):
+                    raise wrong_server("the answer is not a stream")
+                buffer = bytearray()
+                while chunk := await connection.run(connection.receive(), _SILENCE_SECONDS):
+                    buffer += chunk
+                    for answer in _messages(buffer):
+                        yield answer
+                raise _ended()
+        finally:
+            self._streams -= 1
+            connection.discard()
+
+    def leave(self, server: int) -> None:
+        """Go on to the next server. Of many calls that fail together only the first one moves on."""
+        if server == self.server:
+            self.server = (server + 1) % len(self._settings.urls)
+            self.close_idle()
+
+    def close_idle(self) -> None:
+        while self._idle:
+            self._idle.pop().discard()
+
+    @contextlib.contextmanager
+    def _judging(self) -> Iterator[int]:
+        server = self.server
+        try:
+            yield server
+        except FlotillaError as error:
+            if error.reason in _SERVER_FAULTS:
+                self.leave(server)
+            raise
+
+    def _request(self, rpc: str, content: bytes, content_type: str, timeout: float | None) -> httpx.Request:
+        url = self._urls.get((self.server, rpc))
+        if url is None:
+            url = self._urls[self.server, rpc] = httpx.URL(f"{self._settings.urls[self.server]}/flotilla.v1.{rpc}")
+        headers = {
+            "authorization": "Bearer " + self._credential(),
+            "content-type": content_type,
+            "connect-protocol-version": "1",
+            "user-agent": "flotilla-python",
+        }
+        connect: float = _CONNECT_SECONDS
+        if timeout is not None:
+            headers["connect-timeout-ms"] = str(max(1, math.ceil(timeout * 1000)))
+            connect = min(connect, timeout * 0.9)  # ends first, so that the caller learns that nothing was sent
+        extensions = {"timeout": {"connect": connect}}
+        return httpx.Request("POST", url, headers=headers, content=content, extensions=extensions)
+
+    def _credential(self) -> str:
+        try:
+            return checked_credential(self._settings.credential())
+        except Exception as error:  # it may work again, so it must not end what lasts
+            raise AccessError(f"the function passed as api_key has failed: {error}", "UNAUTHENTICATED") from error
+
+
+def checked_credential(credential: str) -> str:
+    credential = credential.strip()
+    if not (credential and credential.isascii() and credential.isprintable()):
+        raise invalid("api_key", "must be an API key or a token: pass one, or set FLOTILLA_API_KEY")
+    return credential
+
+
+class _Connection:
+    """One connection, used by one request at a time."""
+
+    def __init__(self, settings: Settings, tasks: Tasks) -> None:
+        limits = httpx.Limits(max_connections=1, max_keepalive_connections=1, keepalive_expiry=_IDLE_SECONDS)
+        self._transport = httpx.AsyncHTTPTransport(verify=settings.tls, limits=limits)
+        self._tasks = tasks
+        self._step: asyncio.Task[Any] | None = None
+        self._stream: httpx.Response | None = None
+        self._chunks: Any = None
+
+    async def run(self, step: Coroutine[Any, Any, T], timeout: float) -> T:
+        """Run a step in a task of its own, where httpx cannot swallow the caller's cancellation."""
+        task = asyncio.create_task(step)
+        self._step = task
+        task.add_done_callback(disregard)
+        await first(task, self._tasks.closing, timeout=timeout)
+        if not task.done():
+            self._tasks.check()
+            raise timed_out(sent=True)
+        self._step = None
+        try:
+            return task.result()
+        except FlotillaError:
+            raise
+        except Exception as error:  # older versions of httpx let the errors of ssl and anyio through
+            raise _failure(error) from error
+
+    async def send(self, request: httpx.Request, *, whole: bool) -> httpx.Response:
+        response = self._stream = await self._transport.handle_async_request(request)
+        self._chunks = response.aiter_raw()
+        if not whole and response.status_code == 200:
+            return response
+        content = bytearray()
+        while chunk := await self.receive():
+            content += chunk
+            if len(content) > _ANSWER_BYTES_MAX:
+                raise _too_large()
+        self._stream = self._chunks = None
+        return httpx.Response(response.status_code, content=bytes(content))
+
+    async def receive(self) -> bytes:
+        return bytes(await anext(self._chunks, b""))
+
+    def discard(self) -> None:
+        self._tasks.spawn(self._close())
+
+    async def _close(self) -> None:
+        while self._step is not None and not self._step.done():
+            self._step.cancel()  # more than once, if it coincides with a cancellation inside anyio
+            await first(self._step, timeout=0.1)
+        with contextlib.suppress(Exception):
+            if self._stream is not None:
+                await self._chunks.aclose()
+                await self._stream.aclose()
+        with contextlib.suppress(Exception):
+            await self._transport.aclose()
+
+
+def _messages(buffer: bytearray) -> Iterator[Json]:
+    """Take the complete messages from the front of the buffer."""
+    while len(buffer) >= _ENVELOPE.size:
+        flags, size = _ENVELOPE.unpack_from(buffer)
+        if size > _ANSWER_BYTES_MAX:
+            raise _too_large()
+        end = _ENVELOPE.size + size
+        if len(buffer) < end:
+            return
+        message = _parse(buffer[_ENVELOPE.size:end])
+        del buffer[:end]
+        if message is None:
+            raise wrong_server("a message of the stream is not JSON")
+        if flags & _END_OF_STREAM:
+            raise error_of_call(200, message["error"]) if "error" in message else _ended()
+        yield message
+
+
+def _parse(content: bytes | bytearray) -> Json | None:
+    try:
+        value = json.loads(content)
+    except (ValueError, RecursionError):
+        return None
+    return value if isinstance(value, dict) else None
+
+
+def _ended() -> FlotillaError:
+    return UnavailableError("the server has ended the stream", "UNREACHABLE")
+
+
+def _too_large() -> FlotillaError:
+    return FlotillaError(f"the answer is larger than {_ANSWER_BYTES_MAX >> 20} MiB", "TOO_LARGE", outcome_unknown=True)
+
+
+def _failure(error: Exception) -> FlotillaError:
+    text = str(error) or type(error).__name__
+    if "CERTIFICATE_VERIFY_FAILED" in text:
+        message = f"the server's certificate is not trusted: pass a context with its authority as tls ({text})"
+        return FlotillaError(message, "WRONG_SERVER")
+    if "WRONG_VERSION_NUMBER" in text or "RECORD_LAYER_FAILURE" in text:
+        return FlotillaError("the server does not speak TLS: write http:// instead of https://", "WRONG_SERVER")
+    sent = not isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout))
+    return UnavailableError(f"the server cannot be reached: {text}", "UNREACHABLE", outcome_unknown=sent)

@@ -1,0 +1,316 @@
+"""Keys and their watches."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Any
+
+from ._calls import Caller, Lasting
+from ._errors import FlotillaError, UnavailableError, invalid
+from ._handles import AsyncStream, Feed, open_stream, opens
+from ._lease import AsyncLease, lease_for_key
+from ._wire import Data, Duration, Fence, Json, bytes_of, encode, error_of_result, int_of, key_of, to_bytes
+
+_PAGE_KEYS = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """One version of a key."""
+
+    key: str
+    """Bytes that are not UTF-8 appear as surrogates, as in file names, so any key can be passed back."""
+    value: bytes
+    revision: int
+    """The revision of the write."""
+    create_revision: int
+    version: int
+    """How often the key was written since it was created."""
+    lease: int | None
+
+    @property
+    def text(self) -> str:
+        return self.value.decode()
+
+    def json(self) -> Any:
+        return json.loads(self.value)
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """One change of one key."""
+
+    key: str
+    revision: int
+    entry: Entry | None
+    """The new version, or None if the key was deleted."""
+    previous: Entry | None
+    """The version before, if the watch asked for it and there was one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sum:
+    """The result of adding to a number."""
+
+    value: int
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """The keys of a range at one revision. A watch from `revision + 1` misses and repeats nothing."""
+
+    entries: list[Entry]
+    revision: int
+
+
+class AsyncKV:
+    """The keys of a namespace.
+
+    A range is the keys that have a `prefix`, are not less than `start`, and are less than `end`, in byte order.
+    A write with the `request_id` of an earlier one within ten minutes is not applied again, and gets the same answer.
+    """
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    async def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> Entry | None:
+        """Return a key, or None. A `serializable` read is faster in a cluster, and may lag."""
+        request = {"key": to_bytes(key, "key"), "revision": revision, "serializable": serializable or None}
+        return entry_in(await self._caller.read("KVService/Get", request), "kv")
+
+    async def put(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        ttl: Duration | None = None,
+        lease: AsyncLease | int | None = None,
+        if_revision: int | None = None,
+        if_absent: bool = False,
+        if_exists: bool = False,
+        fence: Fence | None = None,
+        request_id: str | None = None,
+    ) -> int:
+        """Write a key, and return the revision. If a condition does not hold, raise ConflictError.
+
+        The key is deleted `ttl` after its last write, or when `lease` ends.
+        """
+        name, content = to_bytes(key, "key"), to_bytes(value, "value")
+        if ttl is not None:
+            if lease is not None:
+                raise invalid("ttl", "cannot be combined with lease")
+            lease = await lease_for_key(self._caller, name, ttl)
+        request = {
+            "key": name,
+            "value": content,
+            "lease": lease.id if isinstance(lease, AsyncLease) else lease,
+            "precondition": _precondition(if_revision, if_exists, if_absent),
+            "fence": fence,
+        }
+        return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
+
+    async def add(
+        self,
+        key: Data,
+        delta: int = 1,
+        *,
+        if_exists: bool = False,
+        fence: Fence | None = None,
+        request_id: str | None = None,
+    ) -> Sum:
+        """Add to the decimal number in a key. A key that does not exist counts as 0."""
+        precondition = _precondition(None, if_exists)
+        request = {"key": to_bytes(key, "key"), "delta": delta, "precondition": precondition, "fence": fence}
+        answer = await self._caller.write("KVService/Add", request, request_id)
+        return Sum(int_of(answer, "value"), int_of(answer, "revision"))
+
+    async def delete(
+        self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
+    ) -> bool:
+        """Delete a key, and report whether it existed."""
+        request = {"key": to_bytes(key, "key"), "precondition": _precondition(if_revision), "fence": fence}
+        return int_of(await self._caller.write("KVService/Delete", request, request_id), "deleted") > 0
+
+    async def delete_range(
+        self,
+        prefix: Data | None = None,
+        *,
+        start: Data | None = None,
+        end: Data | None = None,
+        fence: Fence | None = None,
+        request_id: str | None = None,
+    ) -> int:
+        """Delete the keys of a range in one revision, and return how many there were. The prefix "" is all keys."""
+        request = {"range": named_range(prefix, start, end), "fence": fence}
+        return int_of(await self._caller.write("KVService/Delete", request, request_id), "deleted")
+
+    async def range(
+        self,
+        prefix: Data | None = None,
+        *,
+        start: Data | None = None,
+        end: Data | None = None,
+        limit: int | None = None,
+        descending: bool = False,
+        keys_only: bool = False,
+        revision: int | None = None,
+    ) -> AsyncIterator[Entry]:
+        """Iterate over a range of any size, page by page. All pages are of the same revision."""
+        if limit is not None and limit < 0:
+            raise invalid("limit", "must not be negative")
+        request = {"descending": descending, "keysOnly": keys_only, "revision": revision}
+        async for page in self._pages(key_range(prefix, start, end), request, limit):
+            for kv in page.get("kvs", ()):
+                yield entry_of(kv)
+
+    async def snapshot(
+        self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None
+    ) -> Snapshot:
+        """Return a whole range together with its revision."""
+        entries: list[Entry] = []
+        async for page in self._pages(key_range(prefix, start, end), {}, None):
+            entries += map(entry_of, page.get("kvs", ()))
+        return Snapshot(entries, int_of(page, "readRevision"))
+
+    async def count(self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> int:
+        """Return the number of keys in a range."""
+        request = {"keys": key_range(prefix, start, end), "countOnly": True}
+        return int_of(await self._caller.read("KVService/Range", request), "count")
+
+    @opens
+    async def watch(
+        self,
+        key: Data | None = None,
+        *,
+        prefix: Data | None = None,
+        start: Data | None = None,
+        end: Data | None = None,
+        from_revision: int | None = None,
+        previous: bool = False,
+    ) -> AsyncStream[Change]:
+        """Iterate over the changes of a key or a range: in order, each once, and none left out, over any outage.
+
+        It shows what changes after it has returned, or from `from_revision` on. If the changes that it needs are no
+        longer in the history, it raises CompactedError.
+        """
+        if key is None:
+            target: Json = {"range": named_range(prefix, start, end)}
+        elif prefix is None and start is None and end is None:
+            target = {"key": to_bytes(key, "key")}
+        else:
+            raise invalid("key", "cannot be combined with prefix, start or end")
+        watch = _Watch(self._caller, {**target, "prevKv": previous}, from_revision or 0)
+        return await open_stream(self._caller, watch.run)
+
+    async def compact(self, revision: int) -> None:
+        """Drop the history before a revision."""
+        await self._caller.write("KVService/Compact", {"revision": revision})
+
+    async def _pages(self, keys: Json, request: Json, limit: int | None) -> AsyncIterator[Json]:
+        while limit != 0:
+            size = min(limit or _PAGE_KEYS, _PAGE_KEYS)
+            page = await self._caller.read("KVService/Range", {**request, "keys": keys, "limit": size})
+            yield page
+            if not page.get("more"):
+                return
+            if limit is not None:
+                limit -= len(page["kvs"])
+            request["revision"] = page["readRevision"]
+            keys["end" if request.get("descending") else "start"] = page["nextKey"]
+
+
+class _Watch:
+    """How far a watch has come, over all its streams."""
+
+    def __init__(self, caller: Caller, request: Json, first: int) -> None:
+        self._caller = caller
+        # Notices of progress keep compaction from overtaking a watch that has nothing to show.
+        self._request = {**request, "namespace": caller.namespace, "fragment": True, "progressNotify": True}
+        self._next = first  # the first revision that has not come; 0 until a watch "from now" has begun
+        self._told = 0  # the greatest revision that the server has named
+
+    async def run(self, feed: Feed[Change]) -> None:
+        link = self._caller.link
+        lasting = Lasting(link)
+        spare_servers = len(self._caller.shared.settings.urls) - 1
+        try:
+            while True:
+                try:
+                    await self._read(feed, lasting)
+                except FlotillaError as error:
+                    link.attempted(error)
+                    feed.failure = error
+                    if error.reason == "WRONG_SERVER" and spare_servers:
+                        spare_servers -= 1
+                    else:
+                        await lasting.outlast(error)
+        finally:
+            lasting.ends()
+
+    async def _read(self, feed: Feed[Change], lasting: Lasting) -> None:
+        link = self._caller.link
+        resumes = self._told != 0 and self._told + 1 == self._next
+        body = encode({"watch": {**self._request, "startRevision": self._next, "resumes": resumes}})
+        changes: list[Change] = []  # of a revision whose end has not come yet
+        timeout = 3 if len(self._caller.shared.settings.urls) > 1 else 10
+        async with contextlib.aclosing(link.http.stream("WatchService/WatchOne", body, timeout)) as messages:
+            async for message in messages:
+                answer = message.get("watch", {})
+                if "error" in answer:
+                    raise error_of_result(answer["error"])
+                if answer.get("canceled"):
+                    raise UnavailableError("the server has ended the watch", "UNREACHABLE")
+                link.attempted()
+                if answer.get("created"):
+                    lasting.begins()
+                else:
+                    lasting.works()
+                changes += (new for new in map(_change, answer.get("events", ())) if new.revision >= self._next)
+                if not answer.get("fragment"):
+                    revision = int_of(answer, "revision")
+                    self._told, self._next = max(self._told, revision), max(self._next, revision + 1)
+                    await feed.extend(changes)
+                    changes = []
+
+
+def key_range(prefix: Data | None, start: Data | None, end: Data | None) -> Json:
+    bounds = {"prefix": prefix, "start": start, "end": end}
+    return {name: to_bytes(bound, name) for name, bound in bounds.items() if bound is not None}
+
+
+def named_range(prefix: Data | None, start: Data | None, end: Data | None) -> Json:
+    """Return a range that does not become all keys because an argument was forgotten."""
+    if not (keys := key_range(prefix, start, end)):
+        raise invalid("prefix", 'is missing: pass "" for all keys')
+    return keys
+
+
+def entry_of(kv: Json) -> Entry:
+    return Entry(
+        key=key_of(kv["key"]),
+        value=bytes_of(kv, "value"),
+        revision=int_of(kv, "modRevision"),
+        create_revision=int_of(kv, "createRevision"),
+        version=int_of(kv, "version"),
+        lease=int_of(kv, "lease") or None,
+    )
+
+
+def entry_in(message: Json, field: str) -> Entry | None:
+    return entry_of(message[field]) if field in message else None
+
+
+def _change(event: Json) -> Change:
+    entry = entry_of(event["kv"])
+    deleted = event["type"] == "TYPE_DELETE"
+    return Change(entry.key, entry.revision, None if deleted else entry, entry_in(event, "prevKv"))
+
+
+def _precondition(revision: int | None, exists: bool = False, absent: bool = False) -> Json | None:
+    if revision is None and not exists and not absent:
+        return None
+    return {"modRevision": revision, "mustExist": exists, "mustNotExist": absent}

@@ -1,0 +1,232 @@
+"""Leases, and their renewal.
+
+A lease counts as lost one TTL after the last successful renewal was sent. The server counts from when that renewal
+arrived, so the holder knows before anybody else can have what depends on the lease.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from datetime import timedelta
+
+from ._calls import Caller
+from ._errors import FlotillaError, LostError, invalid
+from ._handles import AsyncHeld, opens
+from ._tasks import backoff
+from ._wire import Duration, int_of, key_of, seconds_of, to_duration, to_seconds
+
+_GATHER_SECONDS = 0.02  # leases that come due within this time are renewed together, and stay together
+_RENEWED_MAX = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseInfo:
+    """A lease as the server knows it."""
+
+    id: int
+    ttl: timedelta
+    remaining: timedelta
+    keys: list[str]
+
+
+class AsyncLease(AsyncHeld):
+    """A lease that the client keeps alive. Releasing it deletes its keys and frees its locks."""
+
+    id: int
+    ttl: timedelta
+
+    def __init__(self, caller: Caller, id: int, ttl: float, asked: float, notice: float, waiting: bool) -> None:
+        super().__init__(caller)
+        self.id = id
+        self.ttl = timedelta(seconds=ttl)
+        self._ttl = ttl
+        self._notice = notice
+        # While its holder only waits in line, nothing depends on the clock, and only the server can end the lease.
+        self._waiting = waiting
+        self._lost_at = 0.0
+        self._failures = 0
+        self._failure: FlotillaError | None = None
+        self._renewal: asyncio.TimerHandle | None = None
+        self._expiry: asyncio.TimerHandle | None = None
+        self._renewed(asked)
+
+    def __repr__(self) -> str:
+        return f"<Lease {self.id}>"
+
+    def _renewed(self, asked: float) -> None:
+        self._failures = 0
+        self._lost_at = max(self._lost_at, asked + self._ttl - self._notice)
+        self._plan(asked + self._ttl / 3 - time.monotonic())
+
+    def _failed(self, error: FlotillaError) -> None:
+        self._failures += 1
+        self._failure = error
+        self._plan((error.retry_after or 0) + backoff(self._failures + 5))
+
+    def _plan(self, renewal: float) -> None:
+        self._cancel_timers()
+        self._renewal = self._tasks.loop.call_later(renewal, self._due)
+        self._watch_clock()
+
+    def _watch_clock(self) -> None:
+        if not self.held:
+            self._end()
+        elif not self._waiting:
+            self._expiry = self._tasks.loop.call_later(self._lost_at - time.monotonic(), self._watch_clock)
+
+    def _due(self) -> None:
+        if not self.held:
+            self._end()
+            return
+        due = self._link.renewals.setdefault(self._caller.namespace, [])
+        if not due:
+            self._tasks.spawn(self._renew_due())
+        due.append(self)
+
+    async def _renew_due(self) -> None:
+        await asyncio.sleep(_GATHER_SECONDS)
+        due = self._link.renewals.pop(self._caller.namespace)
+        parts = (due[at:at + _RENEWED_MAX] for at in range(0, len(due), _RENEWED_MAX))
+        await asyncio.gather(*map(_renew, parts), return_exceptions=True)  # each lease has noted the failure
+
+    async def _lives(self) -> bool:
+        """Ask the server whether the lease goes on."""
+        if self.held:
+            await _renew([self])
+        return self.held
+
+    def _stop_waiting(self) -> bool:
+        """Let the clock end the lease from now on, unless too little time is left for that."""
+        if self._lost_at - time.monotonic() < (self._ttl - self._notice) / 4:
+            return False
+        self._waiting = False
+        self._watch_clock()
+        return True
+
+    def _find_loss(self) -> FlotillaError | None:
+        if self._waiting or time.monotonic() < self._lost_at:
+            return None
+        loss = LostError(f"the lease {self.id} could not be renewed in time", "LEASE_NOT_FOUND")
+        loss.__cause__ = self._failure
+        return loss
+
+    def _end(self, loss: FlotillaError | None = None) -> None:
+        self._cancel_timers()
+        super()._end(loss)
+
+    def _cancel_timers(self) -> None:
+        for timer in (self._renewal, self._expiry):
+            if timer is not None:
+                timer.cancel()
+
+    async def _give_back(self, held: bool) -> None:
+        try:
+            await self._caller.write("LeaseService/RevokeLease", {"id": self.id})
+        except LostError as error:
+            self._lost = self._lost or error
+
+    async def _drop(self) -> None:
+        """End a lease that the client has made for itself. If that fails, it ends after its TTL."""
+        try:
+            await self.release()
+        except FlotillaError:
+            pass
+
+
+async def _renew(leases: list[AsyncLease]) -> None:
+    asked = time.monotonic()
+    caller = leases[0]._caller.within(min(max(min(lease._ttl for lease in leases) / 3, 1), 10))
+    request = {"namespace": caller.namespace, "ids": [lease.id for lease in leases]}
+    try:
+        answer = await caller.call("LeaseService/KeepAlive", request, changes=False, waits=0)
+    except FlotillaError as error:
+        for lease in leases:
+            lease._failed(error)
+        raise
+    for lease, kept in zip(leases, answer.get("leases", ())):
+        if not lease.held:
+            lease._end()
+        elif seconds_of(kept, "ttl"):
+            lease._renewed(asked)
+        else:
+            lease._end(LostError(f"the lease {lease.id} has expired or was revoked", "LEASE_NOT_FOUND"))
+
+
+async def hold(caller: Caller, ttl: Duration, notice: Duration = 0, *, waiting: bool = False) -> AsyncLease:
+    seconds, early = to_seconds(ttl, "ttl", 1), to_seconds(notice, "notice")
+    if early > seconds / 2:
+        raise invalid("notice", f"must be at most half of ttl, which is {seconds / 2:g} s")
+    asked = time.monotonic()
+    granted = await caller.write("LeaseService/GrantLease", {"ttl": to_duration(seconds, "ttl")})
+    # The grant may have taken long. The lease is nobody's yet, so it can be renewed before the clock counts.
+    lease = AsyncLease(caller, int_of(granted, "id"), seconds_of(granted, "ttl"), asked, early, True)
+    try:
+        while not waiting and not lease._stop_waiting():
+            await lease._lives()
+            lease.check()
+    except BaseException:
+        lease._end(LostError("the lease was given up", "LEASE_NOT_FOUND"))
+        raise
+    return lease
+
+
+async def lease_for_key(caller: Caller, key: bytes, ttl: Duration) -> int:
+    """Grant or renew the lease of a key that is written for a time.
+
+    Its id is derived from the key and the TTL as in the other SDKs, so a key has one lease however often it is written.
+    """
+    nanoseconds = round(to_seconds(ttl, "ttl", 1) * 1e6) * 1000
+    if nanoseconds >= 1 << 63:
+        raise invalid("ttl", "is too long")
+    digest = hashlib.sha256(b"ttl\0" + key + nanoseconds.to_bytes(8, "big")).digest()
+    id = int.from_bytes(digest[:8], "big") & ((1 << 63) - 1) | 1
+    for _ in range(3):
+        try:
+            await caller.write("LeaseService/GrantLease", {"id": id, "ttl": to_duration(ttl, "ttl")})
+            break
+        except FlotillaError as error:
+            if error.reason != "LEASE_EXISTS":
+                raise
+        kept = await caller.read("LeaseService/KeepAlive", {"ids": [id]})
+        if seconds_of(kept["leases"][0], "ttl"):
+            break
+    return id
+
+
+class AsyncLeases:
+    """The leases of a namespace."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    @opens
+    async def hold(self, ttl: Duration = 15) -> AsyncLease:
+        """Grant a lease and keep it alive. It ends `ttl` after this process does."""
+        return await hold(self._caller, ttl)
+
+    async def get(self, id: int) -> LeaseInfo | None:
+        """Return a lease with its keys, or None if it has ended."""
+        try:
+            found = await self._caller.read("LeaseService/GetLease", {"id": id, "keys": True})
+        except LostError:
+            return None
+        ttl, remaining = (timedelta(seconds=seconds_of(found, field)) for field in ("grantedTtl", "remainingTtl"))
+        return LeaseInfo(id, ttl, remaining, [key_of(key) for key in found.get("keys", ())])
+
+    async def revoke(self, id: int) -> None:
+        """End a lease, whoever holds it."""
+        await self._caller.write("LeaseService/RevokeLease", {"id": id})
+
+    async def ids(self) -> AsyncIterator[int]:
+        """Iterate over the ids of all leases."""
+        last = 0
+        while True:
+            page = await self._caller.read("LeaseService/ListLeases", {"afterId": last})
+            for last in map(int, page.get("ids", ())):
+                yield last
+            if not page.get("more"):
+                return

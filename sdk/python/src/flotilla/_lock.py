@@ -1,0 +1,353 @@
+"""Locks and elections. Both are claims: a fencing token on a lease, which waits in line and then holds."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TypeVar
+
+from ._calls import Caller, Lasting
+from ._errors import FlotillaError, LockHeldError, LostError, invalid
+from ._handles import AsyncHeld, AsyncStream, Feed, open_stream, opens
+from ._lease import AsyncLease, hold
+from ._tasks import Interrupted, backoff, first, until
+from ._wire import Data, Duration, Fence, Json, bytes_of, datetime_of, int_of, to_bytes, to_seconds
+
+T = TypeVar("T")
+
+_SHORT_SECONDS = 0.1  # most locks are released sooner, and then nobody has to watch for their loss
+_LEAVE_SECONDS = 2  # how long a caller who gives up waits for the server to hear of it
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """Somebody who holds a lock, or waits for it."""
+
+    token: int
+    lease: int
+    shared: bool
+    since: datetime
+
+
+@dataclass(frozen=True, slots=True)
+class LockInfo:
+    """A lock that is held."""
+
+    name: str
+    permits: int
+    holder_count: int
+    waiter_count: int
+    holders: list[Holder]
+    waiters: list[Holder]
+    """The first hundred."""
+
+
+@dataclass(frozen=True, slots=True)
+class Leader:
+    """The leader of an election."""
+
+    value: bytes
+    token: int
+    since: datetime
+
+    @property
+    def text(self) -> str:
+        return self.value.decode()
+
+
+@dataclass(frozen=True, slots=True)
+class _Calls:
+    join: str
+    wait: str
+    leave: str
+
+
+_LOCK = _Calls("LockService/AcquireLock", "LockService/AwaitLock", "LockService/ReleaseLock")
+_ELECTION = _Calls("ElectionService/Campaign", "ElectionService/AwaitLeadership", "ElectionService/Resign")
+
+
+class _Place:
+    """One place in the line for a claim."""
+
+    def __init__(self, caller: Caller, calls: _Calls, request: Json, lease: AsyncLease, own: bool) -> None:
+        self.caller = caller
+        self.calls = calls
+        self.lease = lease
+        self.own = own  # nothing else depends on the lease
+        self.name: str = request["name"]
+        self.token = 0
+        self._request = {**request, "lease": lease.id}
+        self._join_id = caller.link.request_id()
+        self._leave_id = caller.link.request_id()
+        self._may_stand = False
+
+    async def join(self) -> bool:
+        """Take the place, and report whether it has to wait."""
+        stood, self._may_stand = self._may_stand, True
+        try:
+            answer = await self.caller.write(self.calls.join, self._request, self._join_id)
+        except FlotillaError as error:
+            self._may_stand = stood or error.outcome_unknown
+            raise
+        self.token = int_of(answer, "token")
+        return bool(answer.get("waiting"))
+
+    async def wait(self, lasting: Lasting) -> None:
+        question = {"name": self.name, "token": self.token}
+        await self.caller.wait_for(self.calls.wait, question, lambda answer: not answer.get("waiting"), lasting)
+
+    async def leave(self) -> None:
+        if not self.token:
+            await self.join()  # the answer was lost, and the same request gets it again
+        await self.caller.write(self.calls.leave, {"name": self.name, "token": self.token}, self._leave_id)
+
+    async def give_up(self) -> None:
+        """Leave the line. On a lease that goes on, a forgotten place would block the lock, so this keeps trying."""
+        if self.own:
+            await self.lease._drop()
+        elif self._may_stand:
+            with contextlib.suppress(FlotillaError, Interrupted):
+                await until(Lasting(self.caller.link, worked=True).persist(self.leave), self.lease._ended)
+
+
+async def _take(
+    caller: Caller,
+    calls: _Calls,
+    request: Json,
+    wait: Duration | None,
+    ttl: Duration | None,
+    notice: Duration | None,
+    lease: AsyncLease | None,
+) -> _Place:
+    """Join the line, and return the place once it holds the claim."""
+    if lease is not None:
+        if ttl is not None or notice is not None:
+            raise invalid("lease", "has a TTL of its own: leave out ttl and notice")
+        if lease._caller.namespace != caller.namespace:
+            raise invalid("lease", "belongs to another namespace")
+        lease.check()
+    seconds = None if wait is None else to_seconds(wait, "wait")
+    deadline = None if seconds is None else time.monotonic() + seconds
+    request = {**request, "lineUp": seconds != 0}
+    tasks = caller.link.tasks
+    lasting = Lasting(caller.link)
+
+    async def step(attempt: Callable[[], Awaitable[T]]) -> T:
+        return await (lasting.persist(attempt) if deadline is None else attempt())
+
+    async def grant() -> AsyncLease:
+        return await hold(caller, 15 if ttl is None else ttl, notice or 0, waiting=True)
+
+    for places in itertools.count(1):
+        on = await step(grant) if lease is None else lease
+        place = _Place(caller, calls, request, on, own=lease is None)
+        try:
+            if await step(place.join):
+                left = None if deadline is None else deadline - time.monotonic()
+                try:
+                    await until(place.wait(lasting), on._ended, timeout=left)
+                except Interrupted:
+                    on.check()
+                    raise LockHeldError(f"somebody else still holds {place.name!r}", "LOCK_HELD") from None
+            while place.own and on.held and not on._stop_waiting():
+                await step(on._lives)
+            on.check()
+            return place
+        except BaseException as error:
+            try:
+                # A caller whose own lease ended lines up again. One that was put out of the line does not.
+                again = place.own and isinstance(error, LostError) and not await step(on._lives)
+            finally:
+                await first(tasks.spawn(place.give_up()), timeout=_LEAVE_SECONDS)
+            if not again or (deadline is not None and time.monotonic() >= deadline):
+                raise
+        await tasks.sleep(backoff(places))
+    raise AssertionError("unreachable")
+
+
+class AsyncLock(AsyncHeld):
+    """A lock that is held. It counts as lost before the server can give it to anybody else, even without a network."""
+
+    name: str
+    token: int
+    """The fencing token, which is greater than that of every holder before."""
+
+    def __init__(self, place: _Place) -> None:
+        super().__init__(place.caller)
+        self.name = place.name
+        self.token = place.token
+        self._place = place
+        self._tasks.spawn(self._watch())
+
+    @property
+    def fence(self) -> Fence:
+        """Pass it to writes: the server refuses them once the lock is lost, even if this process does not know yet."""
+        return Fence(self.name, self.token)
+
+    def __repr__(self) -> str:
+        return f"<Lock {self.name!r}, token {self.token}>"
+
+    def _find_loss(self) -> FlotillaError | None:
+        lease = self._place.lease
+        if lease.held:
+            return None
+        return lease.lost or LostError(f"the lease of {self.name!r} was released", "LEASE_NOT_FOUND")
+
+    async def _watch(self) -> None:
+        """End the lock with its lease, or when an administrator takes it away."""
+        lease = self._place.lease
+        ends = (self._ended, lease._ended, self._tasks.closing)
+        await first(*ends, timeout=_SHORT_SECONDS)
+        question = {"name": self.name, "token": self.token, "untilLost": True}
+        rpc, lasting = self._place.calls.wait, Lasting(self._link, worked=True)
+        while self.held:
+            try:
+                await until(self._caller.wait_for(rpc, question, lambda _: False, lasting, idle=lease._ttl / 3), *ends)
+            except LostError as error:
+                loss = LostError(f"the lease {lease.id} no longer holds {self.name!r}", "LEASE_NOT_FOUND")
+                loss.__cause__ = error
+                self._end(loss)
+            except (Interrupted, FlotillaError):  # the lease still tells of every loss but a forced one
+                await first(*ends, timeout=60)
+        self._end()
+        if self._place.own and not self._released:
+            lease._end(self._lost)  # it runs out, which leaves the holder its notice
+
+    async def _give_back(self, held: bool) -> None:
+        place = self._place
+        try:
+            if held:
+                await place.leave()
+        except LostError as error:
+            self._lost = self._lost or error
+        except FlotillaError:
+            self._tasks.spawn(place.give_up())
+            raise
+        if place.own:
+            await place.lease._drop()
+
+
+class AsyncLeadership(AsyncLock):
+    """The leadership of an election. Releasing it resigns."""
+
+    async def proclaim(self, value: Data) -> None:
+        """Change what others are told about the leader."""
+        request = {"name": self.name, "token": self.token, "value": to_bytes(value, "value")}
+        await self._caller.write("ElectionService/Proclaim", request)
+
+
+class AsyncLocks:
+    """The locks of a namespace."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    @opens
+    async def acquire(
+        self,
+        name: str,
+        *,
+        wait: Duration | None = None,
+        ttl: Duration | None = None,
+        notice: Duration | None = None,
+        lease: AsyncLease | None = None,
+        shared: bool = False,
+        permits: int | None = None,
+    ) -> AsyncLock:
+        """Take a lock, and keep it alive until it is released. Locks are not reentrant.
+
+        :param wait: how long to wait in line before LockHeldError. 0 only tries, and None waits over any outage.
+        :param ttl: how long the lock outlives this process. The default is 15 s.
+        :param notice: how much earlier than that it counts as lost, for work that needs time to stop.
+        :param lease: a lease to hold it on, instead of one of its own.
+        :param shared: hold it together with others who pass this, as readers do.
+        :param permits: make it a semaphore with this many holders.
+        """
+        request = {"name": name, "shared": shared, "permits": permits}
+        return AsyncLock(await _take(self._caller, _LOCK, request, wait, ttl, notice, lease))
+
+    async def get(self, name: str) -> LockInfo | None:
+        """Return who holds a lock and who waits for it, or None if it is free."""
+        answer = await self._caller.read("LockService/GetLock", {"name": name})
+        return _lock_info(answer["lock"]) if "lock" in answer else None
+
+    async def force_release(self, name: str) -> list[Holder]:
+        """Take a lock from its holders, and return who they were. It needs the permission `admin`."""
+        answer = await self._caller.write("LockService/ForceReleaseLock", {"name": name})
+        return [_holder(claim) for claim in answer.get("released", ())]
+
+    async def scan(self, prefix: str = "") -> AsyncIterator[LockInfo]:
+        """Iterate over the locks that are held, each with its first holder."""
+        async for lock in self._caller.pages("LockService/ListLocks", "locks", prefix):
+            yield _lock_info(lock)
+
+
+class AsyncElections:
+    """The elections of a namespace."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    @opens
+    async def campaign(
+        self,
+        name: str,
+        value: Data = b"",
+        *,
+        wait: Duration | None = None,
+        ttl: Duration | None = None,
+        notice: Duration | None = None,
+        lease: AsyncLease | None = None,
+    ) -> AsyncLeadership:
+        """Return once this process leads. Everybody can read `value`. The options are those of a lock."""
+        request = {"name": name, "value": to_bytes(value, "value")}
+        return AsyncLeadership(await _take(self._caller, _ELECTION, request, wait, ttl, notice, lease))
+
+    async def leader(self, name: str) -> Leader | None:
+        """Return who leads, or None."""
+        return _leader(await self._caller.read("ElectionService/Leader", {"name": name}))
+
+    @opens
+    async def watch(self, name: str) -> AsyncStream[Leader | None]:
+        """Iterate over who leads: now, and after each change. A slow reader gets the newest state."""
+        return await follow(self._caller, "ElectionService/Leader", {"name": name}, _leader)
+
+
+async def follow(caller: Caller, rpc: str, request: Json, decode: Callable[[Json], T]) -> AsyncStream[T]:
+    """Stream the states of something that has a version which the server can wait on."""
+
+    async def fetch(feed: Feed[T]) -> None:
+        answer = await caller.read(rpc, request)
+        lasting = Lasting(caller.link, worked=True)
+        while True:
+            feed.replace(decode(answer))
+            known = int_of(answer, "version")
+            question = {**request, "knownVersion": known}
+            answer = await caller.wait_for(rpc, question, lambda news: int_of(news, "version") != known, lasting)
+
+    return await open_stream(caller, fetch)
+
+
+def _holder(claim: Json) -> Holder:
+    return Holder(int_of(claim, "token"), int_of(claim, "lease"), "shared" in claim, datetime_of(claim["since"]))
+
+
+def _lock_info(lock: Json) -> LockInfo:
+    return LockInfo(
+        name=lock["name"],
+        permits=int_of(lock, "permits"),
+        holder_count=int_of(lock, "holderCount"),
+        waiter_count=int_of(lock, "waiterCount"),
+        holders=[_holder(claim) for claim in lock.get("holders", ())],
+        waiters=[_holder(claim) for claim in lock.get("waiters", ())],
+    )
+
+
+def _leader(answer: Json) -> Leader | None:
+    if (leader := answer.get("leader")) is None:
+        return None
+    return Leader(bytes_of(leader, "value"), int_of(leader, "token"), datetime_of(leader["since"]))

@@ -1,0 +1,240 @@
+"""Services: registering instances, and finding them."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import secrets
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from typing import Literal, TypeAlias
+
+from ._calls import Caller, Lasting
+from ._errors import FlotillaError, LostError, NotFoundError
+from ._handles import AsyncHeld, AsyncStream, opens
+from ._lease import AsyncLease, hold
+from ._lock import follow
+from ._tasks import Interrupted, backoff, until
+from ._wire import Duration, Json, int_of, to_enum
+
+Health: TypeAlias = Literal["passing", "warning", "critical"]
+
+
+@dataclass(frozen=True, slots=True)
+class Instance:
+    """One running copy of a service."""
+
+    service: str
+    id: str
+    address: str
+    port: int
+    zone: str
+    weight: int
+    version: str
+    metadata: Mapping[str, str]
+    health: Health
+    health_note: str
+    doubtful: bool = False
+    """Its lease has ended, and it is still listed because too many instances went at the same time."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceInfo:
+    """A service, and how many instances it has."""
+
+    name: str
+    instances: int
+    healthy: int
+
+
+class AsyncRegistration(AsyncHeld):
+    """An instance that this process has registered.
+
+    If its lease is lost, it registers again by itself. It is lost if somebody deregisters it, or takes its id.
+    """
+
+    instance: Instance
+
+    def __init__(self, caller: Caller, instance: Instance, ttl: Duration, lease: AsyncLease) -> None:
+        super().__init__(caller)
+        self.instance = instance
+        self._ttl = ttl
+        self._lease = lease
+        self._token = 0
+        self._token_lease = lease  # differs from the newest lease until the instance has registered again
+        self._turn = asyncio.Lock()  # one request after the other, so that the last one holds
+
+    async def set_health(self, health: Health, note: str = "") -> None:
+        """Say how the instance is. If it has to register again, it says the same then."""
+        request = {**self._name, "health": _health(health), "note": note}
+        async with self._turn:
+            self.check()
+            before, self.instance = self.instance, dataclasses.replace(self.instance, health=health, health_note=note)
+            try:
+                await self._caller.write("RegistryService/SetHealth", {**request, "token": self._token})
+            except FlotillaError as error:
+                if isinstance(error, NotFoundError) and not await self._token_lease._lives():
+                    return
+                if not error.outcome_unknown:
+                    self.instance = before
+                raise
+
+    def __repr__(self) -> str:
+        return f"<Registration {self.instance.id!r} of {self.instance.service!r}>"
+
+    @property
+    def _name(self) -> Json:
+        return {"service": self.instance.service, "id": self.instance.id}
+
+    async def _register(self, said: Instance, request_id: str) -> None:
+        rpc, lease = "RegistryService/RegisterInstance", self._lease.id
+        async with self._turn:
+            request = {"instance": _encode(said), "lease": lease, "formerToken": self._token}
+            token = int_of(await self._caller.write(rpc, request, request_id), "token")
+            if self.instance is not said:
+                await self._caller.write(rpc, {"instance": _encode(self.instance), "lease": lease, "token": token})
+            self._token, self._token_lease = token, self._lease
+
+    async def _keep(self) -> None:
+        try:
+            await until(self._stay_registered(), self._ended)
+        except Interrupted:
+            return
+        except Exception as error:
+            self._end(error if isinstance(error, FlotillaError) else FlotillaError(repr(error)))
+            await self._lease._drop()
+
+    async def _stay_registered(self) -> None:
+        lasting = Lasting(self._link, worked=True)
+        while True:
+            await self._outlive_lease(lasting)
+            failures = 0
+            while not await self._register_again(lasting):
+                failures += 1
+                await self._tasks.sleep(backoff(failures))
+
+    async def _outlive_lease(self, lasting: Lasting) -> None:
+        """Return when the lease has ended. Raise if the registration ends before it."""
+        lease = self._lease
+        question = {**self._name, "token": self._token}
+        ending = self._caller.wait_for(
+            "RegistryService/AwaitInstance", question, lambda answer: answer.get("ended"), lasting, idle=lease._ttl / 3
+        )
+        try:
+            answer = await until(ending, lease._ended)
+        except Interrupted:
+            return
+        if await lasting.persist(lease._lives):
+            if answer.get("replaced"):
+                raise LostError("another process has taken the id of the instance", "NAME_TAKEN")
+            raise LostError("the instance was deregistered", "INSTANCE_NOT_FOUND")
+
+    async def _register_again(self, lasting: Lasting) -> bool:
+        try:
+            self._lease = await lasting.persist(lambda: hold(self._caller, self._ttl, waiting=True))
+            # All attempts are the same request. Otherwise one whose answer was lost would look like another process.
+            said, request_id = self.instance, self._link.request_id()
+            await lasting.persist(lambda: self._register(said, request_id))
+        except FlotillaError as error:
+            if error.reason not in ("LEASE_NOT_FOUND", "INSTANCE_NOT_FOUND"):
+                raise
+            await self._lease._drop()
+            return False
+        return True
+
+    async def _give_back(self, held: bool) -> None:
+        try:
+            if held:
+                async with self._turn:
+                    await self._caller.write("RegistryService/DeregisterInstance", {**self._name, "token": self._token})
+        except FlotillaError:
+            self._tasks.spawn(self._lease._drop())
+            raise
+        await self._lease._drop()
+
+
+class AsyncRegistry:
+    """The services of a namespace."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    @opens
+    async def register(
+        self,
+        service: str,
+        address: str,
+        port: int = 0,
+        *,
+        id: str | None = None,
+        zone: str = "",
+        weight: int = 100,
+        version: str = "",
+        metadata: Mapping[str, str] | None = None,
+        health: Health = "passing",
+        ttl: Duration = 15,
+    ) -> AsyncRegistration:
+        """List an instance until it is released, or until `ttl` after this process ends. The default id is random."""
+        _health(health)
+        name = secrets.token_hex(8) if id is None else id
+        instance = Instance(service, name, address, port, zone, weight, version, dict(metadata or {}), health, "")
+        # Nothing is exclusive here, so the lease lasts for as long as the server says, whatever the clock says.
+        lease = await hold(self._caller, ttl, waiting=True)
+        tasks = lease._tasks
+        try:
+            registration = AsyncRegistration(self._caller, instance, ttl, lease)
+            await registration._register(instance, self._caller.link.request_id())
+        except BaseException:
+            tasks.spawn(lease._drop())
+            raise
+        tasks.spawn(registration._keep())
+        return registration
+
+    async def resolve(
+        self, service: str, *, healthy: bool = False, zone: str = "", metadata: Mapping[str, str] | None = None
+    ) -> list[Instance]:
+        """Return the instances of a service. `healthy` leaves out those that are critical."""
+        request = {"service": service, "healthy": healthy, "zone": zone, "metadata": metadata}
+        return _instances(await self._caller.read("RegistryService/ResolveService", request))
+
+    @opens
+    async def watch(
+        self, service: str, *, healthy: bool = False, zone: str = "", metadata: Mapping[str, str] | None = None
+    ) -> AsyncStream[list[Instance]]:
+        """Iterate over the instances of a service: now, and after each change. A slow reader gets the newest list."""
+        request = {"service": service, "healthy": healthy, "zone": zone, "metadata": metadata}
+        return await follow(self._caller, "RegistryService/ResolveService", request, _instances)
+
+    async def scan(self, prefix: str = "") -> AsyncIterator[ServiceInfo]:
+        """Iterate over the services by name."""
+        async for info in self._caller.pages("RegistryService/ListServices", "services", prefix):
+            yield ServiceInfo(info["name"], int_of(info, "instances"), int_of(info, "healthy"))
+
+
+def _health(health: Health) -> str | None:
+    return to_enum(health, "health", "HEALTH_", "passing", "warning", "critical")
+
+
+def _encode(instance: Instance) -> Json:
+    same = ("service", "id", "address", "port", "zone", "weight", "version", "metadata")
+    fields = {name: getattr(instance, name) for name in same}
+    return {**fields, "health": _health(instance.health), "healthNote": instance.health_note}
+
+
+def _instances(answer: Json) -> list[Instance]:
+    return [
+        Instance(
+            service=instance.get("service", ""),
+            id=instance["id"],
+            address=instance.get("address", ""),
+            port=int_of(instance, "port"),
+            zone=instance.get("zone", ""),
+            weight=int_of(instance, "weight") or 100,
+            version=instance.get("version", ""),
+            metadata=instance.get("metadata", {}),
+            health=instance.get("health", "passing").removeprefix("HEALTH_").lower(),
+            health_note=instance.get("healthNote", ""),
+            doubtful="doubtful" in instance,
+        )
+        for instance in answer.get("instances", ())
+    ]

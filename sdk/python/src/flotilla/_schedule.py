@@ -1,0 +1,162 @@
+"""Schedules, which send messages to queues when they are due."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Literal
+
+from ._calls import Caller
+from ._errors import invalid
+from ._wire import (
+    Data,
+    Duration,
+    Json,
+    bytes_of,
+    datetime_of,
+    int_of,
+    moment_of,
+    timedelta_of,
+    to_bytes,
+    to_duration,
+    to_enum,
+    to_timestamp,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduleInfo:
+    """A schedule, and when it is due next."""
+
+    name: str
+    queue: str
+    body: bytes
+    cron: str | None
+    every: timedelta | None
+    at: datetime | None
+    zone: str
+    paused: bool
+    next: list[datetime]
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """An entry in the ledger of a schedule: a run, or due times that were skipped."""
+
+    due_at: datetime | None
+    message_id: int | None
+    """None if the times were skipped."""
+    manual: bool
+    going: bool
+    skipped: str
+    """Why the times were skipped: "overlap", "missed" or "queue full"."""
+    count: int
+    """How many times were skipped."""
+
+
+class AsyncSchedules:
+    """The schedules of a namespace."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    async def put(
+        self,
+        name: str,
+        queue: str,
+        body: Data = b"",
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        at: datetime | None = None,
+        zone: str = "",
+        attributes: Mapping[str, str] | None = None,
+        group: str = "",
+        priority: int = 0,
+        overlap: Literal["skip", "queue_one", "allow"] = "skip",
+        catch_up: int | None = None,
+        jitter: Duration | None = None,
+        ends_at: datetime | None = None,
+        paused: bool = False,
+    ) -> datetime | None:
+        """Create or replace a schedule, and return when it is due next. Pass one of `cron`, `every` and `at`.
+
+        :param zone: the time zone of `cron`, such as "Europe/Berlin". The default is UTC.
+        :param overlap: what happens to a run while the message of the one before is not acknowledged.
+        :param catch_up: how many missed runs are made up for. The default is one.
+        """
+        if sum(when is not None for when in (cron, every, at)) != 1:
+            raise invalid("schedule", "needs exactly one of cron, every and at")
+        schedule = {
+            "name": name,
+            "queue": queue,
+            "body": to_bytes(body, "body"),
+            "cron": cron,
+            "every": to_duration(every, "every"),
+            "at": to_timestamp(at, "at"),
+            "zone": zone,
+            "attributes": attributes,
+            "group": group,
+            "priority": priority,
+            "overlap": to_enum(overlap, "overlap", "OVERLAP_", "skip", "queue_one", "allow"),
+            "catchUp": catch_up,
+            "jitter": to_duration(jitter, "jitter"),
+            "endsAt": to_timestamp(ends_at, "ends_at"),
+            "paused": paused,
+        }
+        return moment_of(await self._caller.write("ScheduleService/PutSchedule", {"schedule": schedule}), "nextAt")
+
+    async def get(self, name: str) -> ScheduleInfo | None:
+        """Return a schedule, or None."""
+        answer = await self._caller.read("ScheduleService/GetSchedule", {"name": name})
+        return _schedule_info(answer) if "schedule" in answer else None
+
+    async def run(self, name: str) -> int:
+        """Send the schedule's message now, and return its id."""
+        return int_of(await self._caller.write("ScheduleService/RunSchedule", {"name": name}), "messageId")
+
+    async def pause(self, name: str) -> None:
+        await self._caller.write("ScheduleService/PauseSchedule", {"name": name})
+
+    async def resume(self, name: str) -> None:
+        await self._caller.write("ScheduleService/PauseSchedule", {"name": name, "resume": True})
+
+    async def runs(self, name: str) -> list[Run]:
+        """Return the newest hundred entries of the ledger, the newest first."""
+        answer = await self._caller.read("ScheduleService/ListRuns", {"name": name})
+        return [
+            Run(
+                due_at=moment_of(run, "dueAt"),
+                message_id=int_of(run, "messageId") or None,
+                manual="manual" in run,
+                going="going" in run,
+                skipped=run.get("skipped", ""),
+                count=int_of(run, "count"),
+            )
+            for run in answer.get("runs", ())
+        ]
+
+    async def delete(self, name: str) -> bool:
+        """Delete a schedule, and report whether it existed."""
+        return "deleted" in await self._caller.write("ScheduleService/DeleteSchedule", {"name": name})
+
+    async def scan(self, prefix: str = "") -> AsyncIterator[ScheduleInfo]:
+        """Iterate over the schedules by name."""
+        async for answer in self._caller.pages("ScheduleService/ListSchedules", "schedules", prefix):
+            yield _schedule_info(answer)
+
+
+def _schedule_info(answer: Json) -> ScheduleInfo:
+    schedule = answer["schedule"]
+    return ScheduleInfo(
+        name=schedule["name"],
+        queue=schedule.get("queue", ""),
+        body=bytes_of(schedule, "body"),
+        cron=schedule.get("cron"),
+        every=timedelta_of(schedule, "every"),
+        at=moment_of(schedule, "at"),
+        zone=schedule.get("zone", ""),
+        paused="paused" in schedule,
+        next=[datetime_of(moment) for moment in answer.get("next", ())],
+    )

@@ -1,0 +1,172 @@
+"""The conditions and operations of `Client.transaction`.
+
+    result = client.transaction(
+        when=[txn.Key("stock").value == "1"],
+        then=[txn.put("stock", "0"), txn.send("orders", "7")],
+        otherwise=[txn.get("stock")],
+    )
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from ._kv import entry_in, entry_of, key_range, named_range
+from ._message import NewMessage, new_message, sent_of
+from ._wire import Data, Json, int_of, to_bytes
+
+if TYPE_CHECKING:
+    from ._blocking import Lease, Message
+    from ._lease import AsyncLease
+    from ._message import AsyncMessage
+
+__all__ = [
+    "Condition",
+    "Field",
+    "Key",
+    "Operation",
+    "Result",
+    "ack",
+    "add",
+    "delete",
+    "delete_range",
+    "get",
+    "get_range",
+    "publish",
+    "put",
+    "send",
+]
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """A condition that the server tests. `Key` makes them."""
+
+    _compare: Json
+
+    def __bool__(self) -> bool:
+        raise TypeError("a condition has no truth value: pass several in a list instead of using `and` or `not`")
+
+
+class Field(Generic[T]):
+    """A field of a key. Compare it with ==, !=, < or > to get a condition."""
+
+    def __init__(self, key: bytes, name: str) -> None:
+        self._key = key
+        self._name = name
+
+    def __eq__(self, other: T) -> Condition:  # type: ignore[override]
+        return self._compare("EQUAL", other)
+
+    def __ne__(self, other: T) -> Condition:  # type: ignore[override]
+        return self._compare("NOT_EQUAL", other)
+
+    def __lt__(self, other: T) -> Condition:
+        return self._compare("LESS", other)
+
+    def __gt__(self, other: T) -> Condition:
+        return self._compare("GREATER", other)
+
+    def _compare(self, relation: str, other: T) -> Condition:
+        target = to_bytes(other, "value") if self._name == "value" else other
+        return Condition({"key": self._key, "relation": f"RELATION_{relation}", self._name: target})
+
+
+class Key:
+    """The subject of conditions. A key that does not exist has 0 in all numbers, and no value that compares."""
+
+    def __init__(self, key: Data) -> None:
+        name = to_bytes(key, "key")
+        self.value: Field[Data] = Field(name, "value")
+        self.revision: Field[int] = Field(name, "modRevision")
+        self.create_revision: Field[int] = Field(name, "createRevision")
+        self.version: Field[int] = Field(name, "version")
+        self.lease: Field[int] = Field(name, "lease")
+
+    @property
+    def exists(self) -> Condition:
+        return self.version > 0
+
+    @property
+    def absent(self) -> Condition:
+        return self.version == 0
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """One operation of a transaction. The functions of this module make them."""
+
+    _kind: str
+    _request: Json
+    _result: Callable[[Json], Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """What a transaction did. It is true if all conditions held."""
+
+    succeeded: bool
+    revision: int
+    results: list[Any]
+    """One for each operation that ran, in their order."""
+
+    def __bool__(self) -> bool:
+        return self.succeeded
+
+
+def get(key: Data) -> Operation:
+    """Read a key. The result is an Entry, or None."""
+    return Operation("get", {"key": to_bytes(key, "key")}, lambda answer: entry_in(answer, "kv"))
+
+
+def get_range(prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> Operation:
+    """Read a range. The result is a list of entries."""
+    request = {"keys": key_range(prefix, start, end)}
+    return Operation("range", request, lambda answer: [entry_of(kv) for kv in answer.get("kvs", ())])
+
+
+def put(key: Data, value: Data, *, lease: Lease | AsyncLease | int | None = None) -> Operation:
+    """Write a key. The result is None."""
+    request = {"key": to_bytes(key, "key"), "value": to_bytes(value, "value"), "lease": getattr(lease, "id", lease)}
+    return Operation("put", request, lambda _: None)
+
+
+def add(key: Data, delta: int = 1) -> Operation:
+    """Add to a number. The result is the sum."""
+    return Operation("add", {"key": to_bytes(key, "key"), "delta": delta}, lambda answer: int_of(answer, "value"))
+
+
+def delete(key: Data) -> Operation:
+    """Delete a key. The result says whether it existed."""
+    return Operation("delete", {"key": to_bytes(key, "key")}, lambda answer: int_of(answer, "deleted") > 0)
+
+
+def delete_range(prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> Operation:
+    """Delete a range. The result is the number of its keys."""
+    return Operation("delete", {"range": named_range(prefix, start, end)}, lambda answer: int_of(answer, "deleted"))
+
+
+def send(queue: str, message: NewMessage | Data) -> Operation:
+    """Send a message. The result is a Sent."""
+    request = {"queue": queue, "messages": [new_message(message)]}
+    return Operation("sendMessages", request, lambda answer: sent_of(answer["results"][0]))
+
+
+def ack(message: Message | AsyncMessage) -> Operation:
+    """Acknowledge a message. If its delivery has ended, the whole transaction raises LostError. The result is None."""
+
+    def settled(_: Json) -> None:
+        received: Any = getattr(message, "_inner", message)
+        received._settled = True  # so that a consumer does not acknowledge it again
+
+    return Operation("ackMessages", {"queue": message.queue, "receipts": [message.receipt]}, settled)
+
+
+def publish(name: str, body: Data, *, content_type: str = "json", comment: str = "") -> Operation:
+    """Publish a configuration document. The result is its version."""
+    request = {"name": name, "body": to_bytes(body, "body"), "contentType": content_type, "comment": comment}
+    return Operation("publishConfig", request, lambda answer: int_of(answer, "version"))

@@ -1,0 +1,198 @@
+"""What the tests share: one server, and a relay in front of it that can fail in several ways."""
+
+import atexit
+import contextlib
+import functools
+import itertools
+import json
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+import unittest
+from pathlib import Path
+
+import flotilla
+
+PROJECT = Path(__file__).resolve().parents[1]
+ROOT = PROJECT.parents[1]
+PROGRAM = os.environ.get("FLOTILLA_PROGRAM", str(ROOT / "bin" / "flotilla"))
+# How long a test waits for something that has to happen. Only a test that fails takes this long.
+PATIENCE = 60
+
+_numbers = itertools.count()
+
+
+def eventually(condition, what="the condition"):
+    """Ask until the answer is true, and return it."""
+    deadline = time.monotonic() + PATIENCE
+    while not (answer := condition()):
+        if time.monotonic() > deadline:
+            raise AssertionError(f"{what} is still false")
+        time.sleep(0.02)
+    return answer
+
+
+class Node:
+    """`flotilla dev` on free ports. It has other ports after a restart, so clients that outlive one use a relay."""
+
+    def __init__(self):
+        self._directory = Path(tempfile.mkdtemp(prefix="flotilla-python-"))
+        self._process = None
+        self._pid = os.getpid()
+        atexit.register(self._remove)
+        self.start()
+
+    def start(self):
+        log, data = self._directory / "log", self._directory / "data"
+        ports = [word for port in ("api", "ops", "etcd") for word in (f"--listen-{port}", "127.0.0.1:0")]
+        with log.open("w") as output:
+            command = [PROGRAM, "dev", "--data-dir", data, *ports]
+            self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        eventually(lambda: "flotilla is ready" in log.read_text() or self._process.poll() is not None, "ready")
+        assert self._process.poll() is None, log.read_text()
+        info = json.loads((data / "dev.json").read_text())
+        self.url, self.api_key = info["api_url"], info["api_key"]
+        self.port = int(self.url.rpartition(":")[2])
+
+    def kill(self):
+        self.port = None
+        self._process.kill()
+        self._process.wait()
+
+    @contextlib.contextmanager
+    def down(self):
+        self.kill()
+        try:
+            yield
+        finally:
+            self.start()
+
+    def _remove(self):
+        if os.getpid() == self._pid:
+            self.kill()
+            shutil.rmtree(self._directory)
+
+
+@functools.cache
+def node():
+    return Node()
+
+
+def new_namespace():
+    name = f"test-{next(_numbers)}"
+    with flotilla.Client(node().url, node().api_key, timeout=PATIENCE) as client:
+        client.create_namespace(name)
+    return name
+
+
+class Relay:
+    """Passes connections on to the node."""
+
+    def __init__(self):
+        self.silent = False  # nothing passes, and no connection ends
+        self.lose_answer_to = None  # the connection ends instead of answering the next request with these bytes
+        self.requests = 0
+        self._listener = socket.create_server(("127.0.0.1", 0), backlog=512)
+        self._sockets = set()
+        self._closed = False
+        self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
+        self._accepting = threading.Thread(target=self._accept, daemon=True)
+        self._accepting.start()
+
+    def cut(self):
+        """End the connections that are open."""
+        for open_socket in self._sockets.copy():
+            _shut(open_socket)
+
+    def close(self):
+        self._closed = True
+        socket.create_connection(self._listener.getsockname()).close()
+        self._accepting.join()
+        self._listener.close()
+        self.cut()
+
+    def _accept(self):
+        while True:
+            near, _ = self._listener.accept()
+            if self._closed:
+                return near.close()
+            self._sockets.add(near)
+            threading.Thread(target=self._serve, args=(near,), daemon=True).start()
+
+    def _serve(self, near):
+        with near, socket.socket() as far, contextlib.suppress(OSError):
+            if port := node().port:
+                far.connect(("127.0.0.1", port))
+                doomed = threading.Event()
+                answers = threading.Thread(target=self._pass, args=(far, near, doomed, False), daemon=True)
+                answers.start()
+                self._pass(near, far, doomed, True)
+                answers.join()
+        self._sockets.discard(near)
+
+    def _pass(self, source, target, doomed, requests):
+        with contextlib.suppress(OSError):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while (data := source.recv(1 << 16)) and (requests or not doomed.is_set()):
+                if requests:
+                    self.requests += data.count(b"POST /")
+                    if (mark := self.lose_answer_to) and mark in data:
+                        self.lose_answer_to = None
+                        doomed.set()
+                if not self.silent:
+                    target.sendall(data)
+        _shut(source)
+        _shut(target)
+
+
+def _shut(open_socket):
+    with contextlib.suppress(OSError):
+        open_socket.shutdown(socket.SHUT_RDWR)
+
+
+class Case(unittest.TestCase):
+    """Each test has a namespace of its own, and `client` for it."""
+
+    def setUp(self):
+        self.namespace = new_namespace()
+        self.client = self.connect()
+
+    def connect(self, url=None, api_key=None, **options):
+        options = {"namespace": self.namespace, "timeout": PATIENCE, **options}
+        return self.closing(flotilla.Client(url or node().url, api_key or node().api_key, **options))
+
+    def relay(self):
+        return self.closing(Relay())
+
+    def closing(self, thing):
+        self.addCleanup(thing.close)
+        return thing
+
+    def directory(self):
+        path = tempfile.mkdtemp(prefix="flotilla-python-")
+        self.addCleanup(shutil.rmtree, path)
+        return Path(path)
+
+    def refusing_url(self):
+        """Return the address of a port that is ours, and on which nothing listens."""
+        bound = self.closing(socket.socket())
+        bound.bind(("127.0.0.1", 0))
+        return f"http://127.0.0.1:{bound.getsockname()[1]}"
+
+    def outlive(self, seconds):
+        """Return once that much time has passed by the server's clock."""
+        self.client.kv.put("clock", "", ttl=seconds)
+        eventually(lambda: self.client.kv.get("clock") is None)
+
+    @contextlib.contextmanager
+    def refused(self, kind, reason):
+        with self.assertRaises(kind) as caught:
+            yield caught
+        self.assertEqual(caught.exception.reason, reason, caught.exception)
+
+    def environment(self, **more):
+        return {**os.environ, "FLOTILLA_API_URL": node().url, "FLOTILLA_API_KEY": node().api_key, **more}

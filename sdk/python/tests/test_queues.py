@@ -1,0 +1,124 @@
+"""Receiving messages, and consumers."""
+
+import queue
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+
+import flotilla
+from flotilla import txn
+
+from .rig import PATIENCE, Case, eventually
+
+
+class Queues(Case):
+    def setUp(self):
+        super().setUp()
+        self.jobs = self.client.queue("jobs")
+
+    def counts(self):
+        info = self.jobs.info()
+        return info.ready, info.in_flight, info.delayed
+
+    def test_settings_are_read_as_they_were_set(self):
+        settings = flotilla.QueueSettings(
+            visibility=timedelta(seconds=90),
+            deliveries_max=3,
+            dead_letter_queue="dead",
+            retention=timedelta(days=1),
+            delay=timedelta(milliseconds=1500),
+            messages_max=1000,
+            dedup_window=timedelta(minutes=1),
+            fifo=True,
+            stops=True,
+            in_flight_max=5,
+            deliveries_per_second=0.5,
+            group_deliveries_per_second=0.25,
+        )
+        self.jobs.configure(settings)
+        self.assertEqual(self.jobs.info().settings, settings)
+        self.assertFalse(self.jobs.resume_group("eve"))
+
+    def test_receive_waits_for_a_message(self):
+        self.assertEqual(self.jobs.receive(wait=0.05), [])
+        with ThreadPoolExecutor(1) as pool:
+            receiving = pool.submit(self.jobs.receive, 10, wait=PATIENCE, visibility=3600)
+            self.jobs.send('{"id": 7}', attributes={"kind": "mail"})
+            [message] = receiving.result()
+        self.assertEqual((message.json(), message.attributes), ({"id": 7}, {"kind": "mail"}))
+        message.extend(3600)
+        message.nack(delay=timedelta(hours=1))
+        self.assertEqual(self.counts(), (0, 0, 1))
+
+    def test_concurrency_is_bounded_and_a_stop_lets_handlers_finish(self):
+        self.jobs.send_all(map(str, range(10)))
+        begun, go_on = [], threading.Event()
+        self.addCleanup(go_on.set)
+
+        def handle(message):
+            begun.append(message.text)
+            go_on.wait()
+
+        with self.jobs.consume(handle, concurrency=3, visibility=3600, grace=3600) as consumer:
+            eventually(lambda: len(begun) == 3)
+            self.assertEqual(self.counts(), (7, 3, 0))
+            consumer.stop()
+            self.assertFalse(consumer.wait(0))
+            go_on.set()
+        self.assertEqual((len(begun), self.counts()), (3, (7, 0, 0)))
+
+    def test_a_failed_message_comes_again_and_a_permanent_failure_is_a_dead_letter(self):
+        errors = []
+
+        def handle(message):
+            raise ValueError("later") if message.deliveries == 1 else flotilla.PermanentError("é" * 2000)
+
+        self.jobs.send("poison")
+        options = {"visibility": 3600, "backoff": lambda deliveries: 0}
+        with self.jobs.consume(handle, on_error=lambda error, message: errors.append(type(error)), **options):
+            [letter] = eventually(self.client.queue("jobs/dead").peek)
+        self.assertEqual(errors, [ValueError, flotilla.PermanentError])
+        self.assertTrue(letter.reason.startswith("PermanentError: éé"))
+
+    def test_a_message_is_kept_for_longer_than_its_visibility(self):
+        def kept():  # a machine that stalls loses the message rightly, and then this tries again
+            self.jobs.purge()
+            self.jobs.send("slow")
+            seen, go_on = queue.Queue(), threading.Event()
+
+            def handle(message):
+                seen.put(message)
+                go_on.wait()
+
+            with self.jobs.consume(handle, visibility=1, on_error=lambda error, message: None):
+                try:
+                    message = seen.get(timeout=PATIENCE)
+                    self.outlive(2)
+                finally:
+                    go_on.set()
+            return seen.empty() and not message.cancelled
+
+        eventually(kept)
+
+    def test_a_handler_hears_that_its_message_is_lost(self):
+        errors = []
+
+        def handle(message):
+            self.jobs.purge()
+            eventually(lambda: message.cancelled)
+
+        self.jobs.send("gone")
+        with self.jobs.consume(handle, visibility=1, on_error=lambda error, message: errors.append(error)):
+            eventually(lambda: errors)
+        self.assertEqual(errors[0].reason, "RECEIPT_STALE")
+
+    def test_a_message_that_its_handler_has_settled_is_left_alone(self):
+        errors = []
+
+        def handle(message):
+            self.client.transaction([txn.ack(message), txn.put("result", message.body)])
+
+        self.jobs.send("job")
+        with self.jobs.consume(handle, visibility=3600, on_error=lambda error, message: errors.append(error)):
+            eventually(lambda: self.client.kv.get("result"))
+        self.assertEqual((errors, self.counts()), ([], (0, 0, 0)))

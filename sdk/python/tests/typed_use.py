@@ -1,0 +1,36 @@
+"""Uses of the API that the type checker has to accept with these types, or to refuse. Nothing runs this file."""
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+import flotilla
+from flotilla import txn
+
+
+@dataclass
+class Limits:
+    orders_max: int
+
+
+def blocking(client: flotilla.Client) -> tuple[int, int, str]:
+    with client.locks.acquire("reports", wait=timedelta(seconds=5)) as lock:
+        revision = client.kv.put("a", b"1", fence=lock.fence)
+    client.transaction([txn.put("a", "2")], when=[txn.Key("a").revision == revision])
+    client.kv.put("a", 1)  # type: ignore[arg-type]
+    client.locks.acquire("reports").tokens  # type: ignore[attr-defined]
+    with client.configs.watch("limits", lambda data: Limits(**data)) as limits:
+        limits.value.orders  # type: ignore[attr-defined]
+        return lock.token, limits.value.orders_max, next(client.kv.watch("a")).key
+
+
+async def asynchronous(client: flotilla.AsyncClient) -> tuple[int, int, str]:
+    async def handle(message: flotilla.AsyncMessage) -> None:
+        await client.transaction([txn.ack(message)])
+
+    await client.queue("mails").consume(handle, concurrency="2")  # type: ignore[arg-type]
+    lease = await client.leases.hold()
+    async with client.locks.acquire("reports", lease=lease) as lock:
+        async for change in client.kv.watch(prefix="a"):
+            change.keys  # type: ignore[attr-defined]
+    limits = await client.configs.watch("limits", lambda data: Limits(**data))
+    return lock.token, limits.value.orders_max, change.key
