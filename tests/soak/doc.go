@@ -1,8 +1,8 @@
 // Package soak has two tests that run for as long as FLOTILLA_SOAK says, side by side. `make soak` runs them.
 //
-// TestProgramsLiveThroughAnything runs two programs, in Go and in TypeScript, beside a server that is killed, paused, cut
-// off and refuses them in turn. Each has configuration, a registration, the addresses of a service, and jobs. In the end
-// each has what is current, all jobs were done, and memory is as it was.
+// TestProgramsLiveThroughAnything runs a program each in Go, TypeScript and Python beside a server that is killed,
+// paused, cut off and refuses them in turn. Each has configuration, a registration, the addresses of a service, and jobs.
+// In the end each has what is current, all jobs were done, and memory is as it was.
 //
 // TestClusterStaysFlat puts a steady load of all primitives on three nodes with TLS. They begin as the program that
 // FLOTILLA_BEFORE names, which must be built with the tag "faults", and are upgraded after a fifteenth of the run. Then

@@ -2,11 +2,13 @@ package soak
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"maps"
+	"os"
 	"os/exec"
 	"runtime"
 	"slices"
@@ -35,7 +37,7 @@ type state struct {
 	Done      map[string]int `json:"done"` // how often each job
 	// Stale are the jobs whose receipts had ended, which others may have done, too.
 	Stale []string `json:"stale"`
-	// MemoryBytes is what is left after garbage was collected, and Workers how many goroutines there are in Go.
+	// MemoryBytes is what is left after garbage was collected, and Workers how many goroutines there are in Go, or threads in Python.
 	MemoryBytes uint64 `json:"memory_bytes"`
 	Workers     int    `json:"workers"`
 }
@@ -125,8 +127,8 @@ func (p *goProgram) end(t *testing.T) {
 	require.NoError(t, p.client.Close())
 }
 
-// nodeProgram is one in TypeScript, which answers each line of its input by its state.
-type nodeProgram struct {
+// childProgram is one in another language. It answers each line of its input with its state, and ends with its input.
+type childProgram struct {
 	command *exec.Cmd
 	ask     io.WriteCloser
 	answers *bufio.Scanner
@@ -134,11 +136,25 @@ type nodeProgram struct {
 
 func startNode(t *testing.T, url, key string) program {
 	t.Helper()
-	command := exec.Command("node", "--expose-gc", "build/soak-program.js", url, strconv.FormatInt(jobTime.Milliseconds(), 10)) // it ends with its input
+	command := exec.Command("node", "--expose-gc", "build/soak-program.js", url, strconv.FormatInt(jobTime.Milliseconds(), 10))
 	command.Dir = "../../sdk/ts"
+	return startChild(t, command, key)
+}
+
+func startPython(t *testing.T, url, key string) program {
+	t.Helper()
+	python := cmp.Or(os.Getenv("FLOTILLA_PYTHON"), "python3")
+	command := exec.Command(python, "-B", "tests/soak_program.py", url, strconv.FormatInt(jobTime.Milliseconds(), 10))
+	command.Dir = "../../sdk/python"
+	command.Env = append(command.Environ(), "PYTHONPATH=src")
+	return startChild(t, command, key)
+}
+
+func startChild(t *testing.T, command *exec.Cmd, key string) program {
+	t.Helper()
 	command.Env = append(command.Environ(), "FLOTILLA_API_KEY="+key)
 	command.Stderr = t.Output()
-	p := &nodeProgram{command: command}
+	p := &childProgram{command: command}
 	var err error
 	p.ask, err = command.StdinPipe()
 	require.NoError(t, err)
@@ -151,7 +167,7 @@ func startNode(t *testing.T, url, key string) program {
 	return p
 }
 
-func (p *nodeProgram) state(t *testing.T) state {
+func (p *childProgram) state(t *testing.T) state {
 	t.Helper()
 	_, err := io.WriteString(p.ask, "state\n")
 	require.NoError(t, err)
@@ -161,7 +177,7 @@ func (p *nodeProgram) state(t *testing.T) state {
 	return s
 }
 
-func (p *nodeProgram) end(t *testing.T) {
+func (p *childProgram) end(t *testing.T) {
 	t.Helper()
 	require.NoError(t, p.ask.Close())
 	require.NoError(t, p.command.Wait())

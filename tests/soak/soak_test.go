@@ -55,7 +55,8 @@ func runAlone(t *testing.T) {
 	require.NoError(t, cmd.Run())
 }
 
-// TestProgramsLiveThroughAnything needs the TypeScript client to be built, as `make soak` does.
+// TestProgramsLiveThroughAnything needs the TypeScript client to be built, and a Python with httpx in FLOTILLA_PYTHON.
+// `make soak` sees to both.
 func TestProgramsLiveThroughAnything(t *testing.T) {
 	t.Parallel()
 	length := soakLength(t)
@@ -66,7 +67,7 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	home := process.NewHome(t)
 	api := process.FreeAddress(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"), "--listen-api", api)
-	lines := map[string]*line{"go": newLine(t, api), "node": newLine(t, api)}
+	lines := map[string]*line{"go": newLine(t, api), "node": newLine(t, api), "python": newLine(t, api)}
 	operate := func(args ...string) {
 		got := home.Run(t, args...)
 		require.Zero(t, got.Code, got.Stderr)
@@ -85,10 +86,11 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	}
 	publish(0)
 	programs := map[string]program{
-		"go":   startGo(t, "http://"+lines["go"].address, node.Info.APIKey),
-		"node": startNode(t, "http://"+lines["node"].address, node.Info.APIKey),
+		"go":     startGo(t, "http://"+lines["go"].address, node.Info.APIKey),
+		"node":   startNode(t, "http://"+lines["node"].address, node.Info.APIKey),
+		"python": startPython(t, "http://"+lines["python"].address, node.Info.APIKey),
 	}
-	all := []string{"go", "node"}
+	all := []string{"go", "node", "python"}
 	current := func(number int) {
 		for name, p := range programs {
 			require.Eventually(t, func() bool {
