@@ -25,7 +25,7 @@ func tracePlain(next http.Handler, tracer *traces.Tracer) http.Handler {
 			return
 		}
 		defer span.End()
-		method, route := methodOf(r), routeOf(r.URL.EscapedPath())
+		method, route := methodOf(r), rest.Route(r.URL.EscapedPath())
 		if method != "" {
 			span.SetName(strings.TrimSpace(method + " " + route))
 		}
@@ -48,40 +48,6 @@ func methodOf(r *http.Request) string {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost, http.MethodDelete:
 		return r.Method
-	default:
-		return ""
-	}
-}
-
-// routeOf is a path of plain HTTP without what its caller has chosen, "" if it is of no known kind.
-func routeOf(path string) string {
-	if path == "/v1/metrics" {
-		return path
-	}
-	base, below := "/v1/", strings.TrimPrefix(path, "/v1/")
-	if after, ok := strings.CutPrefix(below, "ns/"); ok {
-		base = "/v1/ns/{namespace}/"
-		_, below, _ = strings.Cut(after, "/")
-	}
-	if route := rest.Route(path); route != "" {
-		return base + route
-	}
-	if below == "kv" || below == "kv/" {
-		return base + "kv"
-	}
-	if strings.HasPrefix(below, "kv/") {
-		return base + "kv/{key}"
-	}
-	below, ok := strings.CutPrefix(below, "queues/")
-	if !ok {
-		return ""
-	}
-	_, verb, _ := strings.Cut(below, "/")
-	switch verb, receipt, _ := strings.Cut(verb, "/"); {
-	case verb == "messages" && receipt != "":
-		return base + "queues/{queue}/messages/{receipt}"
-	case verb == "messages", verb == "receive":
-		return base + "queues/{queue}/" + verb
 	default:
 		return ""
 	}

@@ -27,14 +27,16 @@ var ErrNoSuchPath = &refusal.Error{
 type MethodError struct {
 	// Allow are the methods that are, as the header of this name lists them.
 	Allow string
+	// Hint names another likely cause; it may be empty.
+	Hint string
 }
 
 func (e *MethodError) Error() string { return "the method is not allowed here: use one of " + e.Allow }
 
 // Told is what callers are told of it.
-func (*MethodError) Told() refusal.Error {
+func (e *MethodError) Told() refusal.Error {
 	return refusal.Error{
-		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusMethodNotAllowed,
+		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusMethodNotAllowed, Advice: e.Hint,
 	}
 }
 

@@ -9,9 +9,15 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
+// sum is the answer to adding.
+type sum struct {
+	Revision uint64 `json:"revision,string" doc:"The revision of the write."`
+	Value    int64  `json:"value,string" doc:"The key's new value."`
+}
+
 // add serves POST /v1/kv/{key}?add=1.
 func (h *Handler) add(w http.ResponseWriter, r *http.Request, t target) error {
-	query := onlyParams(r, "add", "fence")
+	query := t.query
 	fence := query.fence()
 	if query.err != nil {
 		return query.err
@@ -36,5 +42,5 @@ func (h *Handler) add(w http.ResponseWriter, r *http.Request, t target) error {
 	}
 	setRevision(w, response.GetRevision())
 	w.Header().Set("ETag", etag(response.GetRevision()))
-	return writeJSON(w, map[string]string{"revision": strconv.FormatUint(response.GetRevision(), 10), "value": strconv.FormatInt(response.GetValue(), 10)})
+	return writeJSON(w, sum{Revision: response.GetRevision(), Value: response.GetValue()})
 }

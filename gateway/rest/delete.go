@@ -2,15 +2,20 @@ package rest
 
 import (
 	"net/http"
-	"strconv"
 
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
+// deletion is the answer to a delete.
+type deletion struct {
+	Deleted  uint64 `json:"deleted,string" doc:"How many keys were removed."`
+	Revision uint64 `json:"revision,string" doc:"The namespace's revision afterwards."`
+}
+
 func (h *Handler) delete(w http.ResponseWriter, r *http.Request, t target) error {
-	query := onlyParams(r, "fence")
+	query := t.query
 	fence := query.fence()
 	if query.err != nil {
 		return query.err
@@ -38,7 +43,7 @@ func (h *Handler) delete(w http.ResponseWriter, r *http.Request, t target) error
 // deleteRange serves DELETE /v1/kv?prefix=&start=&end=. An empty prefix is what a shell makes of
 // a variable that is not set, so it takes a word more to remove everything.
 func (h *Handler) deleteRange(w http.ResponseWriter, r *http.Request, t target) error {
-	query := onlyParams(r, "prefix", "start", "end", "all", "fence")
+	query := t.query
 	all, fence := query.bool("all"), query.fence()
 	if query.err != nil {
 		return query.err
@@ -64,8 +69,5 @@ func (h *Handler) deleteRange(w http.ResponseWriter, r *http.Request, t target) 
 
 func writeDeleted(w http.ResponseWriter, response *flotillav1.DeleteResponse) error {
 	setRevision(w, response.GetRevision())
-	return writeJSON(w, map[string]string{
-		"revision": strconv.FormatUint(response.GetRevision(), 10),
-		"deleted":  strconv.FormatUint(response.GetDeleted(), 10),
-	})
+	return writeJSON(w, deletion{Deleted: response.GetDeleted(), Revision: response.GetRevision()})
 }

@@ -24,30 +24,28 @@ var errListChanged = &refusal.Error{
 // keyList is the JSON of a list. Revisions are strings, because a JSON number
 // loses digits beyond 2^53.
 type keyList struct {
-	Revision string    `json:"revision"`
-	Keys     []listKey `json:"keys"`
-	More     bool      `json:"more,omitempty"`
-	// Cursor continues the list.
-	Cursor string `json:"cursor,omitempty"`
-	// Next continues it too: pass it as `start`, with `revision`.
-	Next       string `json:"next,omitempty"`
-	NextBase64 []byte `json:"next_base64,omitempty"`
+	Revision   string    `json:"revision" doc:"The revision that the list shows."`
+	Keys       []listKey `json:"keys" doc:"The keys, in byte order."`
+	More       bool      `json:"more,omitempty" doc:"More keys follow: ask again with the cursor."`
+	Cursor     string    `json:"cursor,omitempty" doc:"Continues the list at the same revision."`
+	Next       string    `json:"next,omitempty" doc:"Also continues the list: pass it as start, with revision."`
+	NextBase64 []byte    `json:"next_base64,omitempty" doc:"Replaces next if that is not UTF-8."`
 }
 
 // listKey is one key. What is not valid UTF-8 is given in base64 instead.
 type listKey struct {
-	Key            string `json:"key,omitempty"`
-	KeyBase64      []byte `json:"key_base64,omitempty"`
-	Value          string `json:"value,omitempty"`
-	ValueBase64    []byte `json:"value_base64,omitempty"`
-	CreateRevision string `json:"create_revision"`
-	ModRevision    string `json:"mod_revision"`
-	Version        string `json:"version"`
+	Key            string `json:"key,omitempty" doc:"The key, if it is UTF-8."`
+	KeyBase64      []byte `json:"key_base64,omitempty" doc:"The key, if it is not UTF-8."`
+	Value          string `json:"value,omitempty" doc:"The value, if it is UTF-8 and not empty."`
+	ValueBase64    []byte `json:"value_base64,omitempty" doc:"The value, if it is not UTF-8."`
+	CreateRevision string `json:"create_revision" doc:"The revision at which the key was created."`
+	ModRevision    string `json:"mod_revision" doc:"The revision of this version."`
+	Version        string `json:"version" doc:"The number of writes since the key was created."`
 }
 
 // list serves GET /v1/kv?prefix=&start=&end=&limit=&revision=&keys_only=&serializable=&cursor=.
 func (h *Handler) list(w http.ResponseWriter, r *http.Request, t target) error {
-	query := onlyParams(r, "prefix", "start", "end", "limit", "revision", "keys_only", "serializable", "watch", "cursor")
+	query := t.query
 	request := &flotillav1.RangeRequest{
 		Namespace: t.namespace, Keys: query.keys(), Limit: cmp.Or(query.uint("limit"), listKeysDefault), Revision: query.uint("revision"),
 		KeysOnly: query.bool("keys_only"), Serializable: query.bool("serializable"),

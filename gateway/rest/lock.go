@@ -24,10 +24,29 @@ import (
 // lockTTLDefault leaves a script time to do something before it has to renew.
 const lockTTLDefault = time.Minute
 
+// heldLock is the answer to taking or renewing a lock.
+type heldLock struct {
+	Fence      string  `json:"fence" doc:"The lock and the token, as the parameter fence takes them."`
+	Token      uint64  `json:"token,string" doc:"The fencing token."`
+	TTLSeconds float64 `json:"ttl_seconds" doc:"How long the lock lasts unless it is renewed."`
+}
+
+// lockState is the answer to looking at a lock.
+type lockState struct {
+	Holders []lockHolder `json:"holders" doc:"Empty if the lock is free."`
+	Waiting uint32       `json:"waiting" doc:"How many callers wait for it."`
+}
+
+type lockHolder struct {
+	Shared bool      `json:"shared" doc:"It shares the lock with others."`
+	Since  time.Time `json:"since" doc:"When it got the lock."`
+	Token  uint64    `json:"token,string" doc:"Its fencing token."`
+}
+
 // takeLock serves POST /v1/locks/{lock}.
-func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request) error {
-	ctx, namespace, name, retried := r.Context(), r.PathValue("namespace"), r.PathValue("lock"), r.Header.Get("Idempotency-Key")
-	query := onlyParams(r, "ttl", "wait", "shared", "permits")
+func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) error {
+	ctx, namespace, name, retried := r.Context(), t.namespace, t.name, r.Header.Get("Idempotency-Key")
+	query := t.query
 	ttl := query.duration("ttl")
 	if ttl == nil {
 		ttl = durationpb.New(lockTTLDefault)
@@ -43,15 +62,15 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request) error {
 	if err := h.grantOrRenew(ctx, &flotillav1.GrantLeaseRequest{Namespace: namespace, Id: lease, Ttl: ttl}); err != nil {
 		return err
 	}
-	if token := h.takenBefore(r, lease); token != 0 {
-		return h.renew(w, r, token)
+	if token := h.takenBefore(r, t, lease); token != 0 {
+		return h.renew(w, r, t, token)
 	}
 	taken, err := h.acquire(ctx, req, ttl.AsDuration())
 	if err == nil {
-		return h.renew(w, r, taken.GetToken()) // its time begins now
+		return h.renew(w, r, t, taken.GetToken()) // its time begins now
 	}
-	if token := h.takenBefore(r, lease); token != 0 { // it has waited behind an earlier attempt
-		return h.renew(w, r, token)
+	if token := h.takenBefore(r, t, lease); token != 0 { // it has waited behind an earlier attempt
+		return h.renew(w, r, t, token)
 	}
 	if retried == "" { // else another attempt may be about to use the lease, which is left to end by itself
 		h.dropLease(ctx, namespace, lease)
@@ -61,11 +80,11 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request) error {
 
 // takenBefore is the token under which an attempt with the same Idempotency-Key holds the lock; 0 if none is known to. Retries are known by their
 // lease and not by a request id: with one, the shard would keep a place in the line for a caller that has gone, and repeat a refusal once the lock is free.
-func (h *Handler) takenBefore(r *http.Request, lease int64) uint64 {
+func (h *Handler) takenBefore(r *http.Request, t target, lease int64) uint64 {
 	if r.Header.Get("Idempotency-Key") == "" {
 		return 0
 	}
-	held, _ := h.lockOf(r) // taking the lock fails in the same way
+	held, _ := h.lockOf(r.Context(), t) // taking the lock fails in the same way
 	for _, holder := range held.GetHolders() {
 		if holder.GetLease() == lease {
 			return holder.GetToken()
@@ -100,24 +119,24 @@ func (h *Handler) acquire(ctx context.Context, req *flotillav1.AcquireLockReques
 }
 
 // renewLock serves POST /v1/locks/{lock}/{token}/renew.
-func (h *Handler) renewLock(w http.ResponseWriter, r *http.Request) error {
-	token, err := tokenOf(r)
+func (h *Handler) renewLock(w http.ResponseWriter, r *http.Request, t target) error {
+	token, err := tokenOf(t)
 	if err != nil {
 		return err
 	}
-	return h.renew(w, r, token)
+	return h.renew(w, r, t, token)
 }
 
 // renew begins the time of a lock anew, and answers with what its holder needs.
-func (h *Handler) renew(w http.ResponseWriter, r *http.Request, token uint64) error {
-	lease, err := h.leaseOfHolder(r, token)
+func (h *Handler) renew(w http.ResponseWriter, r *http.Request, t target, token uint64) error {
+	lease, err := h.leaseOfHolder(r, t, token)
 	if err != nil {
 		return err
 	}
 	if lease == 0 {
 		return lock.ErrNoClaim
 	}
-	left, err := h.keepAlive(r.Context(), r.PathValue("namespace"), lease)
+	left, err := h.keepAlive(r.Context(), t.namespace, lease)
 	if err != nil {
 		return err
 	}
@@ -126,17 +145,17 @@ func (h *Handler) renew(w http.ResponseWriter, r *http.Request, token uint64) er
 	}
 	spelled := strconv.FormatUint(token, 10)
 	w.Header().Set("Flotilla-Token", spelled)
-	return writeJSON(w, map[string]any{"token": spelled, "fence": r.PathValue("lock") + ":" + spelled, "ttl_seconds": left.Seconds()})
+	return writeJSON(w, heldLock{Fence: t.name + ":" + spelled, Token: token, TTLSeconds: left.Seconds()})
 }
 
 // releaseLock serves DELETE /v1/locks/{lock}/{token}.
-func (h *Handler) releaseLock(w http.ResponseWriter, r *http.Request) error {
-	namespace, name := r.PathValue("namespace"), r.PathValue("lock")
-	token, err := tokenOf(r)
+func (h *Handler) releaseLock(w http.ResponseWriter, r *http.Request, t target) error {
+	namespace, name := t.namespace, t.name
+	token, err := tokenOf(t)
 	if err != nil {
 		return err
 	}
-	lease, err := h.leaseOfHolder(r, token)
+	lease, err := h.leaseOfHolder(r, t, token)
 	if err != nil {
 		return err
 	}
@@ -154,30 +173,30 @@ func (h *Handler) releaseLock(w http.ResponseWriter, r *http.Request) error {
 }
 
 // showLock serves GET /v1/locks/{lock}.
-func (h *Handler) showLock(w http.ResponseWriter, r *http.Request) error {
-	if query := onlyParams(r); query.err != nil {
-		return query.err
+func (h *Handler) showLock(w http.ResponseWriter, r *http.Request, t target) error {
+	if t.query.err != nil {
+		return t.query.err
 	}
-	held, err := h.lockOf(r)
+	held, err := h.lockOf(r.Context(), t)
 	if err != nil {
 		return err
 	}
-	holders := []map[string]any{}
+	holders := []lockHolder{}
 	for _, holder := range held.GetHolders() {
-		holders = append(holders, map[string]any{"token": strconv.FormatUint(holder.GetToken(), 10), "since": holder.GetSince().AsTime(), "shared": holder.GetShared()})
+		holders = append(holders, lockHolder{Shared: holder.GetShared(), Since: holder.GetSince().AsTime(), Token: holder.GetToken()})
 	}
-	return writeJSON(w, map[string]any{"holders": holders, "waiting": held.GetWaiterCount()})
+	return writeJSON(w, lockState{Holders: holders, Waiting: held.GetWaiterCount()})
 }
 
 // lockOf is nil if nobody holds it.
-func (h *Handler) lockOf(r *http.Request) (*flotillav1.Lock, error) {
-	got, err := route.Do[*flotillav1.GetLockResponse](r.Context(), h.kv, &flotillav1.GetLockRequest{Namespace: r.PathValue("namespace"), Name: r.PathValue("lock")})
+func (h *Handler) lockOf(ctx context.Context, t target) (*flotillav1.Lock, error) {
+	got, err := route.Do[*flotillav1.GetLockResponse](ctx, h.kv, &flotillav1.GetLockRequest{Namespace: t.namespace, Name: t.name})
 	return got.GetLock(), err
 }
 
 // leaseOfHolder is 0 if the token does not hold the lock.
-func (h *Handler) leaseOfHolder(r *http.Request, token uint64) (int64, error) {
-	held, err := h.lockOf(r)
+func (h *Handler) leaseOfHolder(r *http.Request, t target, token uint64) (int64, error) {
+	held, err := h.lockOf(r.Context(), t)
 	for _, holder := range held.GetHolders() {
 		if holder.GetToken() == token {
 			return holder.GetLease(), nil
@@ -187,12 +206,12 @@ func (h *Handler) leaseOfHolder(r *http.Request, token uint64) (int64, error) {
 }
 
 // tokenOf reads the token of a request that takes no parameters.
-func tokenOf(r *http.Request) (uint64, error) {
-	token, err := strconv.ParseUint(r.PathValue("token"), 10, 64)
+func tokenOf(t target) (uint64, error) {
+	token, err := strconv.ParseUint(t.id, 10, 64)
 	if err != nil {
 		return 0, &mvcc.InvalidError{Field: "token", Message: "must be the number that taking the lock has returned; write a slash in the lock's name as %2F"}
 	}
-	return token, onlyParams(r).err
+	return token, t.query.err
 }
 
 // keepAlive returns how long a lease lasts from now on, 0 if it has ended.

@@ -5,21 +5,14 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/scrape"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-const metricsPath = "/v1/metrics"
-
 // serveMetrics answers with the metrics of the caller's tenant.
-func (h *Handler) serveMetrics(w http.ResponseWriter, r *http.Request) error {
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		return &apierr.MethodError{Allow: "GET, HEAD"}
-	}
-	names := []string{"namespace", "queue", "prefix"}
-	query := onlyParams(r, names...)
-	for _, name := range names {
+func (h *Handler) serveMetrics(w http.ResponseWriter, r *http.Request, t target) error {
+	query := t.query
+	for _, name := range []string{"namespace", "queue", "prefix"} {
 		// An empty value, as from a variable that is not set, would have an autoscaler follow some other queue.
 		if value := query.Get(name); query.Has(name) && (value == "" || !utf8.ValidString(value)) {
 			query.refuse(&mvcc.InvalidError{Field: name, Message: "must be UTF-8 and not empty, or be left out"})

@@ -17,7 +17,7 @@ import (
 func TestFenceOfAWrite(t *testing.T) {
 	t.Parallel()
 	of := func(query string) (*flotillav1.Fence, error) {
-		params := onlyParams(httptest.NewRequest(http.MethodPut, "/v1/kv/a?"+query, nil), "fence")
+		params := onlyParams(httptest.NewRequest(http.MethodPut, "/v1/kv/a?"+query, nil), []Param{{Name: "fence"}})
 		require.NoError(t, params.err)
 		return params.fence(), params.err
 	}
@@ -68,12 +68,11 @@ func TestTargetOf(t *testing.T) {
 		"/v1/ns/prod/kv":      {namespace: "prod"},
 		"/v1/ns/prod/kv/kv/a": {namespace: "prod", key: []byte("kv/a")},
 	} {
-		got, err := targetOf(httptest.NewRequest(http.MethodGet, path, nil))
-		require.NoError(t, err, path)
-		require.Equal(t, want, got, path)
+		got := matchOf(httptest.NewRequest(http.MethodGet, path, nil))
+		require.NoError(t, got.err, path)
+		require.Equal(t, want, got.target, path)
 	}
 	for _, path := range []string{"/v1/kvs", "/v1/ns/", "/v1/ns/prod", "/v1/ns//kv/a", "/v1/ns/prod/keys"} {
-		_, err := targetOf(httptest.NewRequest(http.MethodGet, path, nil))
-		require.ErrorIs(t, err, apierr.ErrNoSuchPath, path)
+		require.ErrorIs(t, matchOf(httptest.NewRequest(http.MethodGet, path, nil)).err, apierr.ErrNoSuchPath, path)
 	}
 }

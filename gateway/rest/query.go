@@ -57,16 +57,16 @@ type params struct {
 
 // onlyParams are the parameters of a request that takes these. Others are refused: a
 // misspelled one would silently mean all keys, or the newest revision.
-func onlyParams(r *http.Request, known ...string) *params {
+func onlyParams(r *http.Request, known []Param) *params {
 	query, err := QueryOf(r)
 	p := &params{query, err}
 	for name := range query {
-		if !slices.Contains(known, name) {
-			takes := "none"
-			if len(known) > 0 {
-				takes = strings.Join(known, ", ")
+		if !slices.ContainsFunc(known, func(k Param) bool { return k.Name == name }) {
+			var names []string
+			for _, k := range known {
+				names = append(names, k.Name)
 			}
-			p.refuse(badQuery(name, "is not known here; it takes "+takes))
+			p.refuse(badQuery(name, "is not known here; it takes "+cmp.Or(strings.Join(names, ", "), "none")))
 		}
 	}
 	return p

@@ -45,7 +45,7 @@ func TestQueryOf(t *testing.T) {
 		require.ErrorAs(t, err, new(*mvcc.InvalidError), query)
 		require.ErrorContains(t, err, wrong)
 		require.Less(t, len(err.Error()), 300)
-		_, err = asksToWatch(of(query))
+		_, err = asksToWatch(of(query), target{})
 		require.ErrorContains(t, err, wrong, "a watch of other keys than those asked for")
 	}
 }
@@ -53,10 +53,10 @@ func TestQueryOf(t *testing.T) {
 func TestParamsAreKnownAndWellFormed(t *testing.T) {
 	t.Parallel()
 	r := httptest.NewRequest(http.MethodGet, "/v1/kv?prefx=a&limit=-1&keys_only=maybe&revision=7&start_revision=x&prev_kv=2&start=&end", nil)
-	require.ErrorContains(t, onlyParams(r, "limit", "keys_only", "revision", "prefix", "start_revision", "prev_kv", "start", "end").err, `"prefx"`)
-	require.ErrorContains(t, onlyParams(r).err, "it takes none")
+	require.ErrorContains(t, onlyParams(r, paramsNamed("limit", "keys_only", "revision", "prefix", "start_revision", "prev_kv", "start", "end")).err, `"prefx"`)
+	require.ErrorContains(t, onlyParams(r, nil).err, "it takes none")
 	known := func() *params {
-		query := onlyParams(r, "limit", "keys_only", "revision", "prefx", "start_revision", "prev_kv", "start", "end")
+		query := onlyParams(r, paramsNamed("limit", "keys_only", "revision", "prefx", "start_revision", "prev_kv", "start", "end"))
 		require.NoError(t, query.err)
 		return query
 	}
@@ -79,4 +79,11 @@ func TestParamsAreKnownAndWellFormed(t *testing.T) {
 		require.False(t, query.bool(name))
 	}
 	require.NoError(t, query.err)
+}
+
+func paramsNamed(names ...string) (known []Param) {
+	for _, name := range names {
+		known = append(known, Param{Name: name})
+	}
+	return known
 }

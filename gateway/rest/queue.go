@@ -2,10 +2,7 @@ package rest
 
 import (
 	"net/http"
-	"net/url"
 	"strconv"
-	"strings"
-	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 
@@ -14,65 +11,17 @@ import (
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// queueTarget is what a path under /v1/queues names.
-type queueTarget struct {
-	namespace, name, verb, receipt string
+// sentMessage is the answer to sending.
+type sentMessage struct {
+	Duplicate bool   `json:"duplicate" doc:"The queue has such a message already, so nothing was sent."`
+	ID        uint64 `json:"id,string" doc:"The message's number."`
 }
 
-// queueOf reads a path of a queue. It is false for other paths.
-func queueOf(r *http.Request) (queueTarget, bool) {
-	var t queueTarget
-	rest := strings.TrimPrefix(r.URL.EscapedPath(), "/v1/")
-	if after, ok := strings.CutPrefix(rest, "ns/"); ok {
-		t.namespace, rest, _ = strings.Cut(after, "/")
-	}
-	rest, ok := strings.CutPrefix(rest, "queues/")
-	if !ok {
-		return t, false
-	}
-	name, rest, _ := strings.Cut(rest, "/")
-	t.verb, t.receipt, _ = strings.Cut(rest, "/")
-	var err error
-	t.name, err = url.PathUnescape(name) // names with slashes have them as %2F
-	return t, err == nil
-}
-
-func (h *Handler) serveQueue(w http.ResponseWriter, r *http.Request, t queueTarget, limits tenancy.Limits) error {
-	allow := "POST"
-	if !utf8.ValidString(t.name) {
-		return &mvcc.InvalidError{Field: "queue", Message: "must be UTF-8"}
-	}
-	switch {
-	case t.verb == "messages" && t.receipt != "":
-		id, err := strconv.ParseUint(t.receipt, 10, 64)
-		numbered := err == nil // a receipt has hyphens
-		switch {
-		case numbered && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-			return h.lookAt(w, r, t, id)
-		case numbered && r.Method == http.MethodDelete:
-			return h.cancel(w, r, t, id)
-		case r.Method == http.MethodDelete:
-			return h.ack(w, r, t)
-		}
-		if allow = "DELETE"; numbered {
-			allow = "GET, HEAD, DELETE"
-		}
-	case t.verb == "messages" && r.Method == http.MethodPost:
-		return h.send(w, r, t, limits)
-	case t.verb == "receive" && r.Method == http.MethodPost && t.receipt == "":
-		return h.receive(w, r, t)
-	case t.verb != "messages" && t.verb != "receive" || t.receipt != "":
-		return apierr.ErrNoSuchPath
-	}
-	return &apierr.MethodError{Allow: allow}
-}
-
-func (h *Handler) send(w http.ResponseWriter, r *http.Request, t queueTarget, limits tenancy.Limits) error {
-	query := onlyParams(r, "delay", "priority", "group", "dedup_id", "unique_key", "unique_until", "fence")
+func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
+	query := t.query
 	message := &flotillav1.NewMessage{
 		Group: query.text("group"), DedupId: query.text("dedup_id"), Delay: query.duration("delay"),
 		Priority:  uint32(min(query.uint("priority"), 1<<31)), // a greater one is refused
@@ -89,7 +38,7 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t queueTarget, li
 	if message.Attributes, err = attributesOf(r); err != nil {
 		return err
 	}
-	if message.Body, err = readBody(w, r, limits); err != nil {
+	if message.Body, err = readBody(w, r, t.limits); err != nil {
 		return err
 	}
 	response, err := route.Do[*flotillav1.SendMessagesResponse](r.Context(), h.kv, &flotillav1.SendMessagesRequest{
@@ -102,12 +51,12 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t queueTarget, li
 	if refused := sent.GetError(); refused != nil {
 		return apierr.FromProto(refused)
 	}
-	return writeJSON(w, map[string]any{"id": strconv.FormatUint(sent.GetId(), 10), "duplicate": sent.GetDuplicate()})
+	return writeJSON(w, sentMessage{Duplicate: sent.GetDuplicate(), ID: sent.GetId()})
 }
 
 // receive answers with the body of one message, as it was sent, and all else in headers.
-func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t queueTarget) error {
-	query := onlyParams(r, "wait", "visibility")
+func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t target) error {
+	query := t.query
 	req := &flotillav1.ReceiveMessagesRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name,
 		Wait: query.wait(), Visibility: query.duration("visibility"),
@@ -151,9 +100,10 @@ func writeMessage(w http.ResponseWriter, m *flotillav1.Message) {
 var errNoMessage = &refusal.Error{Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound, What: "the queue has no message of this number, or none any more"}
 
 // lookAt answers with one message, and says in a header what it waits for.
-func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t queueTarget, id uint64) error {
-	if query := onlyParams(r); query.err != nil {
-		return query.err
+func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t target) error {
+	id, _ := strconv.ParseUint(t.id, 10, 64) // see isNumbered
+	if t.query.err != nil {
+		return t.query.err
 	}
 	response, err := route.Do[*flotillav1.GetMessageResponse](r.Context(), h.kv, &flotillav1.GetMessageRequest{Namespace: t.namespace, Queue: t.name, Id: id})
 	if err != nil {
@@ -171,13 +121,18 @@ func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t queueTarget, 
 	return nil
 }
 
-func (h *Handler) cancel(w http.ResponseWriter, r *http.Request, t queueTarget, id uint64) error {
-	query := onlyParams(r, "fence")
+// deleteMessage cancels a message that is named by its number, and acknowledges one that is named by a receipt.
+func (h *Handler) deleteMessage(w http.ResponseWriter, r *http.Request, t target) error {
+	id, err := strconv.ParseUint(t.id, 10, 64)
+	if err != nil {
+		return h.ack(w, r, t)
+	}
+	query := t.query
 	fence := query.fence()
 	if query.err != nil {
 		return query.err
 	}
-	_, err := route.Do[*flotillav1.CancelMessageResponse](r.Context(), h.kv, &flotillav1.CancelMessageRequest{
+	_, err = route.Do[*flotillav1.CancelMessageResponse](r.Context(), h.kv, &flotillav1.CancelMessageRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Id: id, Fence: fence,
 	})
 	if err == nil {

@@ -2,36 +2,31 @@ package rest
 
 import (
 	"net/http"
-	"unicode/utf8"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
 // ack serves DELETE /v1/queues/{queue}/messages/{receipt}.
-func (h *Handler) ack(w http.ResponseWriter, r *http.Request, t queueTarget) error {
-	query := onlyParams(r, "fence")
+func (h *Handler) ack(w http.ResponseWriter, r *http.Request, t target) error {
+	query := t.query
 	fence := query.fence()
 	if query.err != nil {
 		return query.err
 	}
-	if !utf8.ValidString(t.receipt) {
-		return &mvcc.InvalidError{Field: "receipt", Message: "is none that was given"}
-	}
 	return settle[*flotillav1.AckMessagesResponse](h, w, r, &flotillav1.AckMessagesRequest{
-		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Receipts: []string{t.receipt}, Fence: fence,
+		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Receipts: []string{t.id}, Fence: fence,
 	})
 }
 
 // extend serves POST /v1/queues/{queue}/messages/{receipt}/extend.
-func (h *Handler) extend(w http.ResponseWriter, r *http.Request) error {
-	query := onlyParams(r, "visibility", "fence")
+func (h *Handler) extend(w http.ResponseWriter, r *http.Request, t target) error {
+	query := t.query
 	req := &flotillav1.ExtendMessagesRequest{
-		Namespace: r.PathValue("namespace"), RequestId: r.Header.Get("Idempotency-Key"), Queue: r.PathValue("queue"), Receipts: []string{r.PathValue("receipt")},
+		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Receipts: []string{t.id},
 		Visibility: query.duration("visibility"), Fence: query.fence(),
 	}
 	if query.err != nil {
@@ -41,10 +36,10 @@ func (h *Handler) extend(w http.ResponseWriter, r *http.Request) error {
 }
 
 // nack serves POST /v1/queues/{queue}/messages/{receipt}/nack.
-func (h *Handler) nack(w http.ResponseWriter, r *http.Request) error {
-	query := onlyParams(r, "delay", "reason", "dead_letter", "untried", "fence")
+func (h *Handler) nack(w http.ResponseWriter, r *http.Request, t target) error {
+	query := t.query
 	req := &flotillav1.NackMessagesRequest{
-		Namespace: r.PathValue("namespace"), RequestId: r.Header.Get("Idempotency-Key"), Queue: r.PathValue("queue"), Receipts: []string{r.PathValue("receipt")},
+		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Receipts: []string{t.id},
 		Delay: query.duration("delay"), Reason: query.text("reason"), DeadLetter: query.bool("dead_letter"), Untried: query.bool("untried"), Fence: query.fence(),
 	}
 	if query.err != nil {

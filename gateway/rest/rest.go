@@ -1,23 +1,11 @@
-// Package rest is the plain HTTP surface of the key space: what curl and a
-// browser can use without a client library.
+// Package rest is the plain HTTP surface: keys, queues, locks, services and metrics for curl and browsers,
+// without a client library.
 //
-//	GET    /v1/kv/{key}            the value, as it is; ETag is its mod revision
-//	PUT    /v1/kv/{key}            writes the body
-//	DELETE /v1/kv/{key}            removes the key
-//	GET    /v1/kv?prefix=&limit=   lists keys as JSON
-//	DELETE /v1/kv?prefix=          removes the keys
-//	GET    ...?watch=true          changes of the key, or the keys, as server-sent events
-//	POST   /v1/queues/{queue}/messages            sends the body as a message
-//	POST   /v1/queues/{queue}/receive?wait=       receives one
-//	DELETE /v1/queues/{queue}/messages/{receipt}  acknowledges it
-//	POST   .../{receipt}/extend, .../{receipt}/nack   keeps it for longer, or gives it back
-//	POST   /v1/locks/{lock}?ttl=&wait=            takes a lock; GET shows it
-//	POST   /v1/locks/{lock}/{token}/renew         renews it
-//	DELETE /v1/locks/{lock}/{token}               releases it
-//	GET    /v1/services?format=prometheus         instances, for Prometheus to find
-//	GET    /v1/metrics             the tenant's metrics, for Prometheus
+// One table, in table.go, has all paths with their methods, parameters and answers. Requests are routed by it
+// (endpoint.go), parameters that it does not list are refused, and gateway/openapi describes the API from it. So a new
+// operation is a row and a handler, followed by `make generate`.
 //
-// Another namespace than "default" is reached under /v1/ns/{namespace}/kv.
+// Another namespace than "default" is reached under /v1/ns/{namespace}/.
 // If-Match and If-None-Match make a write conditional. A key may contain
 // slashes; other bytes that a URL cannot hold are percent-encoded.
 package rest
@@ -29,7 +17,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -50,14 +38,6 @@ import (
 
 // timeout is how long a request may take.
 const timeout = 10 * time.Second
-
-// timeoutOf is how long a request may take, with what it may wait for.
-func timeoutOf(r *http.Request) time.Duration {
-	if q, ok := queueOf(r); ok && q.verb == "receive" || r.Method == http.MethodPost && Route(r.URL.EscapedPath()) == "locks/{lock}" {
-		return waitMax + timeout
-	}
-	return timeout
-}
 
 // listKeysDefault is how many keys a list holds if the request does not say.
 const listKeysDefault = 1000
@@ -87,8 +67,11 @@ func New(
 // Serves reports whether a path belongs to this surface. It is asked before any
 // cleaning of the path: "a//b" and "../c" are keys like others.
 func Serves(path string) bool {
-	return strings.HasPrefix(path, "/v1/kv") || strings.HasPrefix(path, "/v1/queues/") || strings.HasPrefix(path, "/v1/ns/") ||
-		strings.HasPrefix(path, "/v1/locks/") || path == "/v1/services" || path == metricsPath
+	rest, ok := strings.CutPrefix(path, Base)
+	return ok && (strings.HasPrefix(rest, "kv") || strings.HasPrefix(rest, "ns/") || slices.ContainsFunc(endpoints, func(e Endpoint) bool {
+		fixed, _, hasParams := strings.Cut(e.Path, "{")
+		return rest == fixed || hasParams && strings.HasPrefix(rest, fixed)
+	}))
 }
 
 // NotFound answers a request of a path at which there is nothing, whoever sends it.
@@ -102,25 +85,28 @@ func NotFound(w http.ResponseWriter, r *http.Request) {
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, id := intercept.WithRequestID(r.Context())
 	w.Header().Set(intercept.RequestIDHeader, id)
-	watching, err := asksToWatch(r)
-	watching = watching && r.URL.Path != metricsPath && Route(r.URL.EscapedPath()) == ""
-	procedure := procedureOf(r, watching && err == nil)
+	m := matchOf(r)
+	watching, procedure := m.watching(), m.procedure(r)
 	logged := access.From(ctx)
 	logged.Is(procedure, id)
-	if !watching || err != nil {
+	if !watching {
+		limit := timeout
+		if m.operation != nil && m.operation.waits {
+			limit += waitMax
+		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeoutOf(r))
+		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 		var call *meter.Call
 		ctx, call = meter.WithCall(ctx)
 		w = &costWriter{ResponseWriter: w, call: call}
 		// A context does not end the reading of a body that trickles in.
-		if err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeoutOf(r) + intercept.ReadSlack)); err != nil {
+		if err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(limit + intercept.ReadSlack)); err != nil {
 			h.log.Debug("no read deadline", "request_id", id, "err", err)
 		}
 	}
 	begin := time.Now()
-	err = h.recovering(w, r.WithContext(ctx))
+	err := h.recovering(w, r.WithContext(ctx), &m)
 	reason := "ok"
 	if err != nil {
 		switch {
@@ -139,37 +125,6 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.log.Debug("http", "method", r.Method, "reason", reason, "duration", duration, "request_id", id)
 }
 
-// procedureOf names a request in metrics, as the interface's RPCs are named.
-// Watches are by themselves: they last as long as their callers like.
-func procedureOf(r *http.Request, watching bool) string {
-	if m, ok := endpointOf(r.URL.EscapedPath()); ok {
-		if m.handler(r.Method) == nil {
-			return "other /v1/" + m.path
-		}
-		return r.Method + " /v1/" + m.path
-	}
-	if q, ok := queueOf(r); ok {
-		switch call := r.Method + " " + q.verb; call {
-		case "POST messages", "POST receive", "DELETE messages":
-			return r.Method + " /v1/queues/" + q.verb
-		default:
-			return "other /v1/queues"
-		}
-	}
-	if r.URL.Path == metricsPath {
-		return "GET " + metricsPath
-	}
-	if watching {
-		return "watch /v1/kv"
-	}
-	switch r.Method {
-	case http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost, http.MethodDelete:
-		return r.Method + " /v1/kv"
-	default:
-		return "other /v1/kv"
-	}
-}
-
 // codeOf is the outcome in metrics: the code that an RPC would have had.
 func codeOf(err error) string {
 	switch {
@@ -183,12 +138,12 @@ func codeOf(err error) string {
 }
 
 // recovering turns a panic into an error: one request cannot end the others.
-func (h *Handler) recovering(w http.ResponseWriter, r *http.Request) (err error) {
+func (h *Handler) recovering(w http.ResponseWriter, r *http.Request, m *match) (err error) {
 	defer intercept.Recovered(&err)
-	return h.serve(w, r)
+	return h.serve(w, r, m)
 }
 
-func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
+func (h *Handler) serve(w http.ResponseWriter, r *http.Request, m *match) error {
 	principal, err := h.auth.Authenticate(r.Context(), intercept.Caller{
 		Authorization: r.Header.Get("Authorization"), EventsToken: eventsToken(r), Address: r.RemoteAddr, CommonName: intercept.CommonName(r),
 	})
@@ -199,77 +154,15 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	r = r.WithContext(ctx)
-	if m, ok := endpointOf(r.URL.EscapedPath()); ok {
-		return m.serve(h, w, r)
+	if m.err != nil {
+		return m.err
 	}
-	if q, ok := queueOf(r); ok {
-		return h.serveQueue(w, r, q, principal.Limits)
-	}
-	if r.URL.Path == metricsPath {
-		return h.serveMetrics(w, r)
-	}
-	t, err := targetOf(r)
-	if err != nil {
-		return err
-	}
-	watching, err := asksToWatch(r)
-	switch {
-	case err != nil:
-		return err
-	case watching:
-		return h.watch(w, r, t)
-	case t.key == nil && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-		return h.list(w, r, t)
-	case t.key == nil && r.Method == http.MethodDelete:
-		return h.deleteRange(w, r, t)
-	case t.key == nil:
-		return &apierr.MethodError{Allow: "GET, HEAD, DELETE"}
-	case r.Method == http.MethodGet, r.Method == http.MethodHead:
-		return h.get(w, r, t)
-	case r.Method == http.MethodPut:
-		return h.put(w, r, t, principal.Limits)
-	case r.Method == http.MethodPost && r.URL.Query().Has("add"):
-		return h.add(w, r, t)
-	case r.Method == http.MethodDelete:
-		return h.delete(w, r, t)
-	default:
-		return &apierr.MethodError{Allow: "GET, HEAD, PUT, DELETE"}
-	}
-}
-
-// target is what a path names.
-type target struct {
-	namespace string
-	key       []byte // nil for the list of keys
-}
-
-func targetOf(r *http.Request) (target, error) {
-	var t target
-	rest := strings.TrimPrefix(r.URL.EscapedPath(), "/v1/")
-	if after, ok := strings.CutPrefix(rest, "ns/"); ok {
-		t.namespace, rest, _ = strings.Cut(after, "/")
-		if t.namespace == "" {
-			return target{}, apierr.ErrNoSuchPath
-		}
-	}
-	if rest == "kv" || rest == "kv/" {
-		return t, nil
-	}
-	escaped, ok := strings.CutPrefix(rest, "kv/")
-	if !ok {
-		return target{}, apierr.ErrNoSuchPath
-	}
-	key, err := url.PathUnescape(escaped)
-	if err != nil {
-		return target{}, &mvcc.InvalidError{Field: "key", Message: "is not percent-encoded as a URL path must be"}
-	}
-	t.key = []byte(key)
-	return t, nil
+	m.query, m.limits = onlyParams(r, m.operation.Query), principal.Limits
+	return m.operation.serve(h, w, r.WithContext(ctx), m.target)
 }
 
 func (h *Handler) get(w http.ResponseWriter, r *http.Request, t target) error {
-	query := onlyParams(r, "revision", "serializable", "watch")
+	query := t.query
 	request := &flotillav1.GetRequest{
 		Namespace: t.namespace, Key: t.key, Revision: query.uint("revision"), Serializable: query.bool("serializable"),
 	}
@@ -308,8 +201,13 @@ func (h *Handler) get(w http.ResponseWriter, r *http.Request, t target) error {
 	return nil
 }
 
-func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target, limits tenancy.Limits) error {
-	query := onlyParams(r, "fence", "ttl")
+// written is the answer to a put.
+type written struct {
+	Revision uint64 `json:"revision,string" doc:"The revision of the write."`
+}
+
+func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target) error {
+	query := t.query
 	fence, ttl := query.fence(), query.duration("ttl")
 	if query.err != nil {
 		return query.err
@@ -321,7 +219,7 @@ func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target, limits t
 	if err := checkContent(r); err != nil {
 		return err
 	}
-	value, err := readBody(w, r, limits)
+	value, err := readBody(w, r, t.limits)
 	if err != nil {
 		return err
 	}
@@ -347,7 +245,7 @@ func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target, limits t
 	}
 	setRevision(w, response.GetRevision())
 	w.Header().Set("ETag", etag(response.GetRevision()))
-	return writeJSON(w, map[string]string{"revision": strconv.FormatUint(response.GetRevision(), 10)})
+	return writeJSON(w, written{Revision: response.GetRevision()})
 }
 
 // checkContent refuses a body that is not the value: a part of it (RFC 9110, 14.5), or

@@ -22,15 +22,15 @@ const targetsBytesMax = 16 << 20
 
 // A targetGroup is an instance as Prometheus's HTTP service discovery reads it.
 type targetGroup struct {
-	Targets []string          `json:"targets"`
-	Labels  map[string]string `json:"labels"`
+	Targets []string          `json:"targets" doc:"The instance's address and port."`
+	Labels  map[string]string `json:"labels" doc:"service, zone and version, and for rules those that begin with __meta_flotilla_."`
 }
 
 // listTargets serves GET /v1/services?format=prometheus. The answer is whole or an error: Prometheus keeps its targets after an
 // error, and would drop those that a part leaves out.
-func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request) error {
-	namespace := cmp.Or(r.PathValue("namespace"), tenancy.DefaultNamespace)
-	query := onlyParams(r, "format", "service", "prefix", "healthy")
+func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request, t target) error {
+	namespace := cmp.Or(t.namespace, tenancy.DefaultNamespace)
+	query := t.query
 	service, prefix, healthy := query.text("service"), query.text("prefix"), query.bool("healthy")
 	switch {
 	case query.err != nil:

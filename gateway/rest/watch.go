@@ -23,7 +23,7 @@ import (
 )
 
 // asksToWatch reports whether a request is for a stream of server-sent events.
-func asksToWatch(r *http.Request) (bool, error) {
+func asksToWatch(r *http.Request, _ target) (bool, error) {
 	if r.Method != http.MethodGet {
 		return false, nil
 	}
@@ -41,7 +41,7 @@ const tokenParam = "access_token"
 
 // eventsToken is the token in the URL of an event stream; empty for other requests.
 func eventsToken(r *http.Request) string {
-	if watching, err := asksToWatch(r); !watching || err != nil {
+	if watching, err := asksToWatch(r, target{}); !watching || err != nil {
 		return ""
 	}
 	query, _ := QueryOf(r) // it was read just now
@@ -88,11 +88,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request, t target) error 
 
 // watchOf is what a request asks to watch.
 func watchOf(r *http.Request, t target) (*flotillav1.WatchCreate, error) {
-	known := []string{"watch", "start_revision", "prev_kv", tokenParam}
-	if t.key == nil {
-		known = append(known, "prefix", "start", "end")
-	}
-	query := onlyParams(r, known...)
+	query := t.query
 	from, prevKV, resumes := query.uint("start_revision"), query.bool("prev_kv"), false
 	if query.err != nil {
 		return nil, query.err
@@ -207,18 +203,18 @@ type endedError struct{ error }
 // Unwrap returns why it ended.
 func (e endedError) Unwrap() error { return e.error }
 
-// sseEvent is one change. What is not valid UTF-8 is given in base64 instead.
-type sseEvent struct {
+// putEvent is one change. What is not valid UTF-8 is given in base64 instead.
+type putEvent struct {
 	listKey
-	PrevKV *listKey `json:"prev_kv,omitempty"`
+	PrevKV *listKey `json:"prev_kv,omitempty" doc:"The version before the change, if there was one and prev_kv asks for it."`
 }
 
-// sseDeletion is a change that has no version.
-type sseDeletion struct {
-	Key         string   `json:"key,omitempty"`
-	KeyBase64   []byte   `json:"key_base64,omitempty"`
-	ModRevision string   `json:"mod_revision"`
-	PrevKV      *listKey `json:"prev_kv,omitempty"`
+// deleteEvent is a change that has no version.
+type deleteEvent struct {
+	Key         string   `json:"key,omitempty" doc:"The key, if it is UTF-8."`
+	KeyBase64   []byte   `json:"key_base64,omitempty" doc:"The key, if it is not UTF-8."`
+	ModRevision string   `json:"mod_revision" doc:"The revision of the deletion."`
+	PrevKV      *listKey `json:"prev_kv,omitempty" doc:"The version before the change, if there was one and prev_kv asks for it."`
 }
 
 func writeAnswer(out *bytes.Buffer, a *watch.Answer, requestID string) error {
@@ -233,11 +229,11 @@ func writeAnswer(out *bytes.Buffer, a *watch.Answer, requestID string) error {
 		}
 		var err error
 		if e.IsDelete() {
-			d := sseDeletion{ModRevision: strconv.FormatUint(uint64(e.Revision), 10), PrevKV: prev}
+			d := deleteEvent{ModRevision: strconv.FormatUint(uint64(e.Revision), 10), PrevKV: prev}
 			d.Key, d.KeyBase64 = text(e.Key)
 			err = writeEvent(out, "delete", d)
 		} else {
-			err = writeEvent(out, "put", sseEvent{listKey: listKeyOf(e.KeyValue()), PrevKV: prev})
+			err = writeEvent(out, "put", putEvent{listKey: listKeyOf(e.KeyValue()), PrevKV: prev})
 		}
 		if err != nil {
 			return err
