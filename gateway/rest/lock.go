@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
@@ -17,12 +18,20 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/lock"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // A lock that is taken here has a lease of its own, which callers never see: they name the lock and their fencing token.
 
 // lockTTLDefault leaves a script time to do something before it has to renew.
 const lockTTLDefault = time.Minute
+
+// errRetryDiffers keeps a caller who asks for a lock alone from getting a token that shares it.
+var errRetryDiffers = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED, Code: codes.FailedPrecondition, HTTPStatus: http.StatusUnprocessableEntity,
+	What:   "this Idempotency-Key holds the lock with another value of shared or permits",
+	Advice: "repeat the first request as it was, or use a new key",
+}
 
 // heldLock is the answer to taking or renewing a lock.
 type heldLock struct {
@@ -59,17 +68,23 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) err
 		return query.err
 	}
 	lease := req.GetLease()
+	token, err := h.takenBefore(r, t, req)
+	if err != nil {
+		return err
+	}
 	if err := h.grantOrRenew(ctx, &flotillav1.GrantLeaseRequest{Namespace: namespace, Id: lease, Ttl: ttl}); err != nil {
 		return err
 	}
-	if token := h.takenBefore(r, t, lease); token != 0 {
+	if token != 0 {
 		return h.renew(w, r, t, token)
 	}
 	taken, err := h.acquire(ctx, req, ttl.AsDuration())
 	if err == nil {
 		return h.renew(w, r, t, taken.GetToken()) // its time begins now
 	}
-	if token := h.takenBefore(r, t, lease); token != 0 { // it has waited behind an earlier attempt
+	if token, differs := h.takenBefore(r, t, req); differs != nil {
+		return differs
+	} else if token != 0 { // it has waited behind an earlier attempt
 		return h.renew(w, r, t, token)
 	}
 	if retried == "" { // else another attempt may be about to use the lease, which is left to end by itself
@@ -80,17 +95,21 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) err
 
 // takenBefore is the token under which an attempt with the same Idempotency-Key holds the lock; 0 if none is known to. Retries are known by their
 // lease and not by a request id: with one, the shard would keep a place in the line for a caller that has gone, and repeat a refusal once the lock is free.
-func (h *Handler) takenBefore(r *http.Request, t target, lease int64) uint64 {
+func (h *Handler) takenBefore(r *http.Request, t target, req *flotillav1.AcquireLockRequest) (uint64, error) {
 	if r.Header.Get("Idempotency-Key") == "" {
-		return 0
+		return 0, nil
 	}
 	held, _ := h.lockOf(r.Context(), t) // taking the lock fails in the same way
 	for _, holder := range held.GetHolders() {
-		if holder.GetLease() == lease {
-			return holder.GetToken()
+		if holder.GetLease() != req.GetLease() {
+			continue
 		}
+		if holder.GetShared() != req.GetShared() || held.GetPermits() != req.GetPermits() {
+			return 0, errRetryDiffers
+		}
+		return holder.GetToken(), nil
 	}
-	return 0
+	return 0, nil
 }
 
 // acquire keeps the lease alive while it waits, which may be for longer than the lease lasts.

@@ -56,6 +56,9 @@ func TestLocksByPlainHTTP(t *testing.T) {
 		c.do(t, http.MethodPost, path, "").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
 	}
 	require.Equal(t, "GET, HEAD, POST", c.delete(t, lock).header.Get("Allow"))
+	for _, path := range []string{"/v1/locks/jobs/nightly", "/v1/locks/jobs/nightly/eu"} {
+		require.Contains(t, c.do(t, http.MethodPost, path, "").body, "%2F")
+	}
 	require.Zero(t, leaseCount(t, c))
 
 	reader := takeByHTTP(t, c, lock+"?shared=true")
@@ -72,6 +75,23 @@ func TestARetryTakesALockOnce(t *testing.T) {
 	c.do(t, http.MethodPost, lock+"?wait=100ms", "", "Idempotency-Key", "b").refused(t, http.StatusConflict, lockHeld)
 	require.Equal(t, http.StatusNoContent, c.delete(t, lock+"/"+token).status)
 	require.NotEqual(t, token, takeByHTTP(t, c, lock+"?wait=100ms", "Idempotency-Key", "b"))
+}
+
+// TestARetryAsksForTheSameKindOfLock: a caller who wants it alone must not get a token that shares it.
+func TestARetryAsksForTheSameKindOfLock(t *testing.T) {
+	t.Parallel()
+	c := curlOf(process.Dev(t))
+	kinds := []string{"", "&shared=true", "&permits=1", "&permits=2"}
+	for i, first := range kinds {
+		lock := "/v1/locks/" + strconv.Itoa(i) + "?ttl=1h"
+		token := takeByHTTP(t, c, lock+first, "Idempotency-Key", "a")
+		for _, second := range kinds {
+			if second != first {
+				c.do(t, http.MethodPost, lock+second, "", "Idempotency-Key", "a").refused(t, http.StatusUnprocessableEntity, flotillav1.Reason_REASON_REQUEST_ID_REUSED)
+			}
+		}
+		require.Equal(t, token, takeByHTTP(t, c, lock+first, "Idempotency-Key", "a"))
+	}
 }
 
 // TestACallerThatHasGoneLeavesTheLine, also one that might come back with its key: it would hold the lock for nobody.
