@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/console"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/gateway/openapi"
 	"github.com/flotillakv/flotilla/gateway/rest"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/scrape"
@@ -131,6 +132,7 @@ func New(
 	}
 	mux.Handle(healthHandler(newChecker(cfg.Ready, "flotilla.v1")))
 	console.Mount(mux, console.Tenants)
+	openapi.Mount(mux)
 	mux.HandleFunc("/", rest.NotFound)
 	calls := limitBodyTime(intercept.KeepCertificate(checkCallQuery(tellRefusals(mux, log))), intercept.TimeoutMax+intercept.ReadSlack, log)
 	plain := tracePlain(rest.New(kv, scrape.New(kv, cat, time.Now), authenticator, metrics, log, &s.watches, cfg.StallMax, cfg.WatchSilenceMax), cfg.Tracing)

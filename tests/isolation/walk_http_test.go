@@ -98,6 +98,7 @@ func TestPlainWalk(t *testing.T) {
 		}
 	}
 	require.Equal(t, http.StatusOK, plain(t, http2(""), http.MethodGet, "/.well-known/jwks.json", ""), "public keys are for everybody")
+	require.Equal(t, http.StatusOK, plain(t, http2(""), http.MethodGet, "/openapi.json", ""), "so is the description of the API")
 }
 
 func as2(pair [2]string) []string { return pair[:] }
