@@ -19,8 +19,8 @@ const retryAfterHeader = "Retry-After"
 var ErrNoSuchPath = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusNotFound,
 	What: "there is nothing at this path",
-	Advice: "keys are at /v1/kv/{key}, queues at /v1/queues/{queue}/messages and locks at /v1/locks/{lock}, with %2F for a slash in the name of a queue or a lock; " +
-		"other namespaces are below /v1/ns/{namespace}/, RPCs are at /flotilla.v1.{Service}/{Method}, and /openapi.json lists all paths",
+	Advice: "keys are at /v1/kv/{key} and /v1/ns/{namespace}/kv/{key}, queues at /v1/queues/{queue}/messages, locks at /v1/locks/{lock}, " +
+		"and RPCs at /flotilla.v1.{Service}/{Method}; write a slash in the name of a queue or a lock as %2F; /openapi.json lists all paths",
 }
 
 // MethodError says that the method of a request is not one of its path.
