@@ -18,6 +18,10 @@ const (
 	attributesMax     = 32
 	attributeBytesMax = 128 // of a name
 	attributesBytes   = 16 << 10
+	largeBytesMax     = 3 << 19 // of a large message as a whole
+	largeNameBytesMax = 256     // of its attributes
+	notesMax          = 100
+	notesBytesMax     = 32 << 10
 	labelBytesMax     = 128 // of groups and dedup ids
 	priorityMax       = 9
 	reasonBytesMax    = 1 << 10
@@ -73,16 +77,20 @@ func checkSend(req *flotillav1.SendMessagesRequest) error {
 // checkNew refuses a message for its form, and returns when it may be received.
 func (q *queue) checkNew(m *flotillav1.NewMessage) (when moment, err error) {
 	bytes, named := 0, true
+	nameMax, bodyMax, attributesBytesMax := attributeBytesMax, bodyBytesMax, attributesBytes
+	if q.large {
+		nameMax, bodyMax, attributesBytesMax = largeNameBytesMax, largeBytesMax, largeBytesMax-len(m.GetBody())
+	}
 	for name, value := range m.GetAttributes() { //tidy:order because only the sum counts, and whether all are named
 		bytes += len(name) + len(value)
-		named = named && name != "" && len(name) <= attributeBytesMax
+		named = named && name != "" && len(name) <= nameMax
 	}
 	settings, delayed := q.GetSettings(), m.GetDelay() != nil || m.GetAt() != nil
 	err = cmp.Or(
-		procedure.Require(named, "attributes", "must have names of 1 to %d bytes", attributeBytesMax),
-		procedure.CheckSize("message_body_bytes_max", len(m.GetBody()), bodyBytesMax, "put it under a key, and let the message name that"),
+		procedure.Require(named, "attributes", "must have names of 1 to %d bytes", nameMax),
+		procedure.CheckSize("message_body_bytes_max", len(m.GetBody()), bodyMax, "put it under a key, and let the message name that"),
 		procedure.CheckSize("message_attributes_max", len(m.GetAttributes()), attributesMax, "put some of them into the body"),
-		procedure.CheckSize("message_attributes_bytes_max", bytes, attributesBytes, "put some of them into the body"),
+		procedure.CheckSize("message_attributes_bytes_max", bytes, attributesBytesMax, "put some of them into the body"),
 		checkGroup(m.GetGroup()),
 		procedure.CheckSize("message_dedup_id_bytes_max", len(m.GetDedupId()), labelBytesMax, "take a shorter one, such as a hash"),
 		procedure.CheckDuration("delay", m.GetDelay(), 0, delayMax),
@@ -210,6 +218,18 @@ func checkLimits(s *flotillav1.QueueSettings) error {
 		procedure.Require(all == 0 || each <= all, "settings.group_in_flight_max", "must not be above in_flight_max, which holds for all groups together: lower it, or leave it out"),
 		procedure.Require(rateOfAll == 0 || rateOfEach <= rateOfAll, "settings.group_deliveries_per_second",
 			"must not be above deliveries_per_second, which holds for all groups together: lower it, or leave it out"),
+	)
+}
+
+// checkNotes is checkSet for what came with levelVersions.
+func checkNotes(notes map[string]string) error {
+	bytes := 0
+	for name, value := range notes { //tidy:order because only the sum counts
+		bytes += len(name) + len(value)
+	}
+	return cmp.Or(
+		procedure.CheckSize("queue_notes_max", len(notes), notesMax, "keep the others under keys"),
+		procedure.CheckSize("queue_notes_bytes_max", bytes, notesBytesMax, "keep the long ones under keys"),
 	)
 }
 

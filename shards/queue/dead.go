@@ -36,7 +36,7 @@ func (q *queue) bury(m *internalv1.QueueMessage) {
 
 // adopt adds a message that another queue had.
 func (q *queue) adopt(m *internalv1.QueueMessage) {
-	m.Message.Deliveries = 0
+	m.Message.Deliveries, m.Message.FirstDeliveredAt, m.Turn = 0, nil, 0
 	if q.GetSettings().GetFifo() {
 		m.Message.Priority = 0
 	}
@@ -47,8 +47,10 @@ func (q *queue) adopt(m *internalv1.QueueMessage) {
 // stop has a group stop at a message that has had all its deliveries.
 func (q *queue) stop(m *internalv1.QueueMessage) {
 	l := q.lane(laneID{group: m.GetMessage().GetGroup()})
-	l.Stopped = true
-	q.Stopped++
+	if !l.GetStopped() { // it may be, at another message of a run from before the queue had stops
+		l.Stopped = true
+		q.Stopped++
+	}
 	q.claim(m)
 	q.push(m, true)
 }

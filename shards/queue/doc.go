@@ -21,7 +21,7 @@
 //	    before, as many waiting receivers are signalled as can have a message.
 //
 // A message that comes back is written anew, in a second row of places of its lane that is served
-// before the first. So nothing has to be put between two waiting messages.
+// before the first. So nothing has to be put between two waiting messages, but for the few of a run (run.go).
 //
 // # The life of an operation
 //

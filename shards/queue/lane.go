@@ -200,8 +200,7 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 	l := q.laneToChange(laneID{m.GetMessage().GetPriority(), m.GetMessage().GetGroup()})
 	place := l.GetEnd()
 	if back {
-		place = backPlaces | l.GetBackEnd()
-		l.BackEnd++
+		place = q.placeBack(l, m)
 	} else {
 		l.End++
 	}

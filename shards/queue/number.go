@@ -28,15 +28,19 @@ type numbered interface {
 }
 
 // find returns the row of a message by its number, as foundKey takes it; nil if there is none.
-func find(rows procedure.Rows, q *queue, id uint64) ([]byte, *internalv1.QueueMessage) {
+func find(rows procedure.Rows, q *queue, id uint64, back *flotillav1.CameBack) ([]byte, *internalv1.QueueMessage) {
 	for _, kind := range []byte{momentRows, delayedRows, messageRows} {
-		start, end := q.key(kind, 0), q.key(kind+1, 0)
+		all, start, end := q.key(kind, 0), q.key(kind, 0), q.key(kind+1, 0)
+		if kind == messageRows && back != nil {
+			lane := laneID{back.GetPriority(), back.GetGroup()}
+			start, end = q.messageKey(lane, backPlaces), q.messageKey(lane, leftPlaces)
+		}
 		for key, value := range rows.Visit(start, end) {
 			if kind == messageRows && idOf(value) != id || kind != messageRows && binary.BigEndian.Uint64(key[len(key)-8:]) != id {
 				continue
 			}
 			if m := procedure.DecodeRow[internalv1.QueueMessage](value); !m.GetTakenOut() {
-				return append([]byte{kind}, key[len(start):]...), m
+				return append([]byte{kind}, key[len(all):]...), m
 			}
 		}
 	}
@@ -106,7 +110,7 @@ func (q *queue) underWay(s *spot) bool {
 
 func getMessage(rows procedure.Rows, req *flotillav1.GetMessageRequest) (*flotillav1.GetMessageResponse, error) {
 	q := openQueue(rows, req.GetQueue())
-	found, m := find(rows, q, req.GetId())
+	found, m := find(rows, q, req.GetId(), req.GetCameBack())
 	if m == nil {
 		return &flotillav1.GetMessageResponse{}, nil
 	}
@@ -133,7 +137,11 @@ func searching[R numbered](d procedure.Declaration[R], tell func(req R, found []
 		return nil
 	}
 	d.Ask = func(req R) proto.Message {
-		return &flotillav1.GetMessageRequest{Queue: req.GetQueue(), Id: req.GetId()}
+		question := &flotillav1.GetMessageRequest{Queue: req.GetQueue(), Id: req.GetId()}
+		if narrow, ok := any(req).(interface{ GetCameBack() *flotillav1.CameBack }); ok {
+			question.CameBack = narrow.GetCameBack()
+		}
+		return question
 	}
 	d.Judge = func(req R, answer proto.Message) error {
 		seen, _ := answer.(*flotillav1.GetMessageResponse)

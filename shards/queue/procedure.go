@@ -26,14 +26,14 @@ func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
-			procedure.Write(newer(billed(accessed(declare(1, sends, checkSend), leaving)), keepingOut), send),
-			procedure.WriteOnceReady(billed(declare(2, receives, checkReceive)).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
+			procedure.Write(newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendsAnew), send),
+			procedure.WriteOnceReady(newer(billed(declare(2, receives, checkReceive)), receivesAnew).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
 				Await: awaitAfter, Keep: kept, Recall: recall,
 			}, receive),
 			procedure.Write(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest]).FreeingSpace(), ack),
 			procedure.Write(newer(declare(4, receives, checkNack), explaining).FreeingSpace(), nack),
 			procedure.Write(declare(5, receives, checkExtend).FreeingSpace(), extend),
-			procedure.Write(newer(accessed(declare(6, manages, checkSet), setting), limiting), set),
+			procedure.Write(newer(accessed(declare(6, manages, checkSet), setting), setsAnew), set),
 			procedure.Write(declare(7, manages, checkNamed[*flotillav1.PurgeQueueRequest]).FreeingSpace(), purge),
 			procedure.Write(accessed(declare(8, receives, checkRedrive), redriving), redrive),
 			procedure.Write(declare(9, manages, checkResume), resume),
@@ -94,9 +94,18 @@ func newer[R proto.Message](d procedure.Declaration[R], is func(R) bool) procedu
 	return d
 }
 
-func limiting(req *flotillav1.SetQueueRequest) bool {
+func sendsAnew(req *flotillav1.SendMessagesRequest) bool {
+	return req.GetIfVersion() != 0 || req.GetLarge() || keepingOut(req)
+}
+
+func receivesAnew(req *flotillav1.ReceiveMessagesRequest) bool {
+	return req.GetIfVersion() != 0 || req.GetRuns() || req.GetDated()
+}
+
+func setsAnew(req *flotillav1.SetQueueRequest) bool {
 	s := req.GetSettings()
-	return s.GetInFlightMax() > 0 || s.GetGroupInFlightMax() > 0 || s.GetDeliveriesPerSecond() > 0 || s.GetGroupDeliveriesPerSecond() > 0
+	return req.IfVersion != nil || req.GetNotes() != nil ||
+		s.GetInFlightMax() > 0 || s.GetGroupInFlightMax() > 0 || s.GetDeliveriesPerSecond() > 0 || s.GetGroupDeliveriesPerSecond() > 0
 }
 
 func explaining(req *flotillav1.NackMessagesRequest) bool {

@@ -29,10 +29,11 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 		tx.WakeAt(tx.ClockMS(), q.timer(timerRemoval, 0))
 	}
 	if req.GetRemove() {
+		q.dropNotes()
 		tx.DeleteRow(stateKey(q.name))
 		return response, nil
 	}
-	q.QueueState = &internalv1.QueueState{Settings: q.GetSettings(), Counts: q.GetCounts()}
+	q.QueueState = &internalv1.QueueState{Settings: q.GetSettings(), Counts: q.GetCounts(), Noted: q.GetNoted()}
 	if rate != 0 {
 		q.Room = &internalv1.QueueRoom{FullNs: rate}
 	}

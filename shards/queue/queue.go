@@ -28,6 +28,8 @@ type queue struct {
 	tx      procedure.Tx
 	others  *session
 	changed bool
+	// large is SendMessagesRequest.large.
+	large bool
 	// arrived is how many messages can be received that could not be before.
 	arrived int
 	allowed room
@@ -89,7 +91,7 @@ func (q *queue) save() {
 
 // idle reports whether there is nothing worth remembering.
 func (q *queue) idle() bool {
-	return q.GetSettings() == nil && q.messages() == 0 && q.GetDedupFirst() == ""
+	return q.GetSettings() == nil && !q.GetNoted() && q.messages() == 0 && q.GetDedupFirst() == ""
 }
 
 func (q *queue) messages() uint64 { return q.GetReady() + q.GetInFlight() + q.GetDelayed() }

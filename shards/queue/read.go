@@ -16,7 +16,8 @@ import (
 const lanesTold = 100
 
 func get(rows procedure.Rows, req *flotillav1.GetQueueRequest) (*flotillav1.GetQueueResponse, error) {
-	return &flotillav1.GetQueueResponse{Queue: openQueue(rows, req.GetQueue()).describe()}, nil
+	q := openQueue(rows, req.GetQueue())
+	return &flotillav1.GetQueueResponse{Queue: q.describe(), Version: q.version(), Notes: q.notes()}, nil
 }
 
 func (q *queue) describe() *flotillav1.Queue {

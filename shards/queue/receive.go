@@ -49,6 +49,9 @@ func ofReceipt(receipt string) (delivery uint64, given *internalv1.QueueDelivere
 func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotillav1.ReceiveMessagesResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
+	if err := q.checkAnyVersion(req.GetIfVersion()); err != nil {
+		return nil, err
+	}
 	response := &flotillav1.ReceiveMessagesResponse{}
 	left := q.left()
 	if len(q.GetRings()) == 0 || left == 0 {
@@ -60,12 +63,21 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	}
 	d := &delivery{tx.NextToken(), &internalv1.QueueDelivery{Lease: req.GetLease(), WakeMs: tx.ClockMS() + q.visibilityMS(req.GetVisibility())}}
 	limit, bytes := int(min(uint64(max(req.GetLimit(), 1)), left)), 0
+	var how manner
+	if tx.Level() >= levelVersions {
+		how = manner{runs: req.GetRuns() && q.GetSettings().GetFifo() && !q.GetSettings().GetStops(), dated: req.GetDated()}
+	}
+	var l *lane
+	run := 0 // how many messages of that lane are in the delivery
 	for looked := 0; len(d.GetMessages()) < limit && bytes < answerBytesMax && looked < limit+wakesMax; looked++ {
-		l := q.front()
+		if !how.runs || !q.runsOn(l, run) {
+			l, run = q.front(), 0
+		}
 		if l == nil {
 			break
 		}
-		if m := q.deliver(l, d); m != nil {
+		if m := q.deliver(l, d, how); m != nil {
+			run++
 			response.Messages = append(response.Messages, m)
 			bytes += proto.Size(m)
 		}
@@ -79,9 +91,12 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	return response, nil
 }
 
+// A manner is how messages are received: see ReceiveMessagesRequest.
+type manner struct{ runs, dated bool }
+
 // deliver adds the first message of a lane to a delivery. It returns nil for one that has been
 // there for too long, which is gone then, and if the lane should not stand where it does.
-func (q *queue) deliver(l *lane, d *delivery) *flotillav1.Message {
+func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	if q.leftFor(l) == 0 { // the group has a limit since it stood here, or has just come to it
 		q.change()
 		q.settle(l)
@@ -106,6 +121,10 @@ func (q *queue) deliver(l *lane, d *delivery) *flotillav1.Message {
 	given := &internalv1.QueueDelivered{
 		Number: uint32(len(d.GetMessages())), Priority: l.id.priority, Group: l.id.group, Place: place, DueMs: d.GetWakeMs(),
 		Owned: len(m.GetOwner()) > 0 || m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_DONE, Check: checkOf(m.GetMessage()),
+		InRun: how.runs,
+	}
+	if how.dated && m.GetMessage().GetFirstDeliveredAt() == nil {
+		given.DatedMs = q.tx.TimeMS()
 	}
 	if m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN {
 		q.letOthersIn(m)
@@ -120,7 +139,15 @@ func tell(m *internalv1.QueueMessage, delivery uint64, given *internalv1.QueueDe
 	told := m.GetMessage()
 	told.Receipt = receiptOf(delivery, given)
 	told.Deliveries++
+	date(told, given)
 	return told
+}
+
+// date has a message say when it was first delivered, if that is this time and its receiver has asked for it.
+func date(m *flotillav1.Message, given *internalv1.QueueDelivered) {
+	if given.GetDatedMs() != 0 {
+		m.FirstDeliveredAt = procedure.Time(given.GetDatedMs())
+	}
 }
 
 // begin stores a delivery, which ends when its time is over or its lease ends.

@@ -41,6 +41,11 @@ var (
 	})
 	errKeepsOrder  = &mvcc.InvalidError{Field: "delay", Message: "is not for single messages of a queue that is first in, first out: they keep their order"}
 	errFromNowhere = &mvcc.InvalidError{Field: "to", Message: "must be set: the message comes from no other queue"}
+	// ErrVersionMismatch refuses a request that was made for other settings than the queue has.
+	ErrVersionMismatch = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
+		What: "the queue has another version than the request names", Advice: "nothing was changed; read the queue again",
+	})
 	// ErrNotEmpty refuses to change the order of messages that are there.
 	ErrNotEmpty = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,

@@ -12,6 +12,10 @@ import (
 func send(tx procedure.Tx, req *flotillav1.SendMessagesRequest) (*flotillav1.SendMessagesResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
+	if err := q.checkAnyVersion(req.GetIfVersion()); err != nil {
+		return nil, err
+	}
+	q.large = req.GetLarge() && tx.Level() >= levelVersions
 	response := &flotillav1.SendMessagesResponse{Results: make([]*flotillav1.SendResult, len(req.GetMessages()))}
 	for i, m := range req.GetMessages() {
 		result, err := q.send(m, nil)

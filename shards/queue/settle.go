@@ -180,6 +180,10 @@ func (q *queue) giveBack(given *internalv1.QueueDelivered, why comeback) {
 	key := q.takeBack(given)
 	m := q.readMessage(key)
 	q.tx.DeleteRow(key)
+	date(m.GetMessage(), given)
+	if given.GetInRun() && given.GetPlace() < backPlaces {
+		m.Turn = given.GetPlace() + 1
+	}
 	left := given.GetPlace() >= leftPlaces
 	if left && !why.dies { // its time has come
 		q.add(m, q.after(max(why.delayMS, q.orderedDelayMS())))

@@ -61,7 +61,11 @@ type QueueState struct {
 	// kept while groups have limits.
 	Priorities uint32 `protobuf:"varint,17,opt,name=priorities,proto3" json:"priorities,omitempty"`
 	// Its messages under way were counted anew, or are counted rightly from its beginning on.
-	Recounted     bool `protobuf:"varint,18,opt,name=recounted,proto3" json:"recounted,omitempty"`
+	Recounted bool `protobuf:"varint,18,opt,name=recounted,proto3" json:"recounted,omitempty"`
+	// Changes with its settings and notes; 0 while its life says as much.
+	Version uint64 `protobuf:"varint,19,opt,name=version,proto3" json:"version,omitempty"`
+	// There is a row of notes.
+	Noted         bool `protobuf:"varint,20,opt,name=noted,proto3" json:"noted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +222,20 @@ func (x *QueueState) GetPriorities() uint32 {
 func (x *QueueState) GetRecounted() bool {
 	if x != nil {
 		return x.Recounted
+	}
+	return false
+}
+
+func (x *QueueState) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *QueueState) GetNoted() bool {
+	if x != nil {
+		return x.Noted
 	}
 	return false
 }
@@ -571,7 +589,10 @@ type QueueMessage struct {
 	// See unique_key.
 	UniqueUntil v1.UniqueUntil `protobuf:"varint,7,opt,name=unique_until,json=uniqueUntil,proto3,enum=flotilla.v1.UniqueUntil" json:"unique_until,omitempty"`
 	// It is none any more: what is left of one that was taken out from between others, until its turn comes.
-	TakenOut      bool `protobuf:"varint,8,opt,name=taken_out,json=takenOut,proto3" json:"taken_out,omitempty"`
+	TakenOut bool `protobuf:"varint,8,opt,name=taken_out,json=takenOut,proto3" json:"taken_out,omitempty"`
+	// Orders those that came back to a queue that is first in, first out: one more than its place when it was first
+	// received in a run; 0 comes before all others.
+	Turn          uint64 `protobuf:"varint,9,opt,name=turn,proto3" json:"turn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -662,6 +683,13 @@ func (x *QueueMessage) GetTakenOut() bool {
 	return false
 }
 
+func (x *QueueMessage) GetTurn() uint64 {
+	if x != nil {
+		return x.Turn
+	}
+	return 0
+}
+
 // QueueDelivery is the row of messages that somebody received at once.
 type QueueDelivery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -742,7 +770,11 @@ type QueueDelivered struct {
 	// The message has an owner, or keeps others out until it is gone.
 	Owned bool `protobuf:"varint,6,opt,name=owned,proto3" json:"owned,omitempty"`
 	// What its receipt ends in.
-	Check         uint32 `protobuf:"varint,7,opt,name=check,proto3" json:"check,omitempty"`
+	Check uint32 `protobuf:"varint,7,opt,name=check,proto3" json:"check,omitempty"`
+	// It was received with ReceiveMessagesRequest.runs.
+	InRun bool `protobuf:"varint,8,opt,name=in_run,json=inRun,proto3" json:"in_run,omitempty"`
+	// When it was delivered, in milliseconds since 1970, if the message is to remember that.
+	DatedMs       uint64 `protobuf:"varint,9,opt,name=dated_ms,json=datedMs,proto3" json:"dated_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -826,6 +858,20 @@ func (x *QueueDelivered) GetCheck() uint32 {
 	return 0
 }
 
+func (x *QueueDelivered) GetInRun() bool {
+	if x != nil {
+		return x.InRun
+	}
+	return false
+}
+
+func (x *QueueDelivered) GetDatedMs() uint64 {
+	if x != nil {
+		return x.DatedMs
+	}
+	return 0
+}
+
 // QueueDedup is the row of an id that keeps messages out, or of a unique key, which has the message alone.
 type QueueDedup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -894,7 +940,7 @@ var File_flotilla_internal_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x17flotilla/v1/queue.proto\"\x8a\x05\n" +
+	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x17flotilla/v1/queue.proto\"\xba\x05\n" +
 	"\n" +
 	"QueueState\x126\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x12\n" +
@@ -920,7 +966,9 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"priorities\x18\x11 \x01(\rR\n" +
 	"priorities\x12\x1c\n" +
-	"\trecounted\x18\x12 \x01(\bR\trecounted\"Q\n" +
+	"\trecounted\x18\x12 \x01(\bR\trecounted\x12\x18\n" +
+	"\aversion\x18\x13 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05noted\x18\x14 \x01(\bR\x05noted\"Q\n" +
 	"\tQueueRoom\x12\x12\n" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x17\n" +
 	"\afull_ns\x18\x02 \x01(\x04R\x06fullNs\x12\x17\n" +
@@ -951,7 +999,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05mixed\x18\x0e \x01(\bR\x05mixed\x12(\n" +
 	"\x10held_by_calendar\x18\x0f \x01(\bR\x0eheldByCalendar\x12$\n" +
 	"\x0eheld_latest_ms\x18\x10 \x01(\x04R\fheldLatestMs\x12\x1b\n" +
-	"\ttaken_out\x18\x11 \x01(\x04R\btakenOut\"\xae\x02\n" +
+	"\ttaken_out\x18\x11 \x01(\x04R\btakenOut\"\xc2\x02\n" +
 	"\fQueueMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12\"\n" +
 	"\rkept_until_ms\x18\x02 \x01(\x04R\vkeptUntilMs\x12\x14\n" +
@@ -961,11 +1009,12 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"unique_key\x18\x06 \x01(\tR\tuniqueKey\x12;\n" +
 	"\funique_until\x18\a \x01(\x0e2\x18.flotilla.v1.UniqueUntilR\vuniqueUntil\x12\x1b\n" +
-	"\ttaken_out\x18\b \x01(\bR\btakenOut\"\x80\x01\n" +
+	"\ttaken_out\x18\b \x01(\bR\btakenOut\x12\x12\n" +
+	"\x04turn\x18\t \x01(\x04R\x04turn\"\x80\x01\n" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\xb3\x01\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\xe5\x01\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -973,7 +1022,9 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05place\x18\x04 \x01(\x04R\x05place\x12\x15\n" +
 	"\x06due_ms\x18\x05 \x01(\x04R\x05dueMs\x12\x14\n" +
 	"\x05owned\x18\x06 \x01(\bR\x05owned\x12\x14\n" +
-	"\x05check\x18\a \x01(\rR\x05check\"^\n" +
+	"\x05check\x18\a \x01(\rR\x05check\x12\x15\n" +
+	"\x06in_run\x18\b \x01(\bR\x05inRun\x12\x19\n" +
+	"\bdated_ms\x18\t \x01(\x04R\adatedMs\"^\n" +
 	"\n" +
 	"QueueDedup\x12\x1d\n" +
 	"\n" +

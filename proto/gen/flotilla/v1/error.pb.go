@@ -131,7 +131,7 @@ const (
 	Reason_REASON_NAME_TAKEN Reason = 47
 	// There is no configuration document of this name, or it has no such version.
 	Reason_REASON_CONFIG_NOT_FOUND Reason = 48
-	// The document's newest version is not the expected one. Metadata: version.
+	// The document's newest version, or the queue's version, is not the expected one. Metadata: version.
 	Reason_REASON_VERSION_MISMATCH Reason = 49
 	// Another version of the document is being rolled out than the request names, or none. Metadata:
 	// version.

@@ -445,7 +445,12 @@ type SendMessagesRequest struct {
 	// 1 to 1,000 messages.
 	Messages []*NewMessage `protobuf:"bytes,4,rep,name=messages,proto3" json:"messages,omitempty"`
 	// Refuse it unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	// Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+	IfVersion uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
+	// Each message may have 1.5 MiB in its body and attributes together, and names of attributes 256 bytes.
+	// Everybody who receives from the queue has to be ready for that.
+	Large         bool `protobuf:"varint,7,opt,name=large,proto3" json:"large,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -513,6 +518,20 @@ func (x *SendMessagesRequest) GetFence() *Fence {
 		return x.Fence
 	}
 	return nil
+}
+
+func (x *SendMessagesRequest) GetIfVersion() uint64 {
+	if x != nil {
+		return x.IfVersion
+	}
+	return 0
+}
+
+func (x *SendMessagesRequest) GetLarge() bool {
+	if x != nil {
+		return x.Large
+	}
+	return false
 }
 
 // SendMessagesResponse says what became of the messages.
@@ -663,8 +682,10 @@ type Message struct {
 	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Of a dead letter: how often it was delivered in the queue that it comes from.
 	DeadDeliveries uint32 `protobuf:"varint,11,opt,name=dead_deliveries,json=deadDeliveries,proto3" json:"dead_deliveries,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// When it was first delivered in this queue, if a receiver has asked for that: see ReceiveMessagesRequest.dated.
+	FirstDeliveredAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=first_delivered_at,json=firstDeliveredAt,proto3" json:"first_delivered_at,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -774,6 +795,13 @@ func (x *Message) GetDeadDeliveries() uint32 {
 	return 0
 }
 
+func (x *Message) GetFirstDeliveredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstDeliveredAt
+	}
+	return nil
+}
+
 // ReceiveMessagesRequest asks for messages.
 type ReceiveMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -793,7 +821,14 @@ type ReceiveMessagesRequest struct {
 	// A lease with which they come back, if it ends before their time is over; 0 is none.
 	Lease int64 `protobuf:"varint,7,opt,name=lease,proto3" json:"lease,omitempty"`
 	// Refuse it unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
+	// Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+	IfVersion uint64 `protobuf:"varint,9,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
+	// Of a queue that is first in, first out: take up to ten messages of a group at once, in their order. The group
+	// goes on when all of them are settled, and those that come back keep their order. A queue with `stops` gives one.
+	Runs bool `protobuf:"varint,10,opt,name=runs,proto3" json:"runs,omitempty"`
+	// Have Message.first_delivered_at set, for this and later deliveries.
+	Dated         bool `protobuf:"varint,11,opt,name=dated,proto3" json:"dated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -882,6 +917,27 @@ func (x *ReceiveMessagesRequest) GetFence() *Fence {
 		return x.Fence
 	}
 	return nil
+}
+
+func (x *ReceiveMessagesRequest) GetIfVersion() uint64 {
+	if x != nil {
+		return x.IfVersion
+	}
+	return 0
+}
+
+func (x *ReceiveMessagesRequest) GetRuns() bool {
+	if x != nil {
+		return x.Runs
+	}
+	return false
+}
+
+func (x *ReceiveMessagesRequest) GetDated() bool {
+	if x != nil {
+		return x.Dated
+	}
+	return false
 }
 
 // ReceiveMessagesResponse is messages.
@@ -1539,7 +1595,11 @@ type SetQueueRequest struct {
 	// already keep the delay and the time to be kept that they were sent with.
 	Settings *QueueSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
 	// Refuse it unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	// Refuse it with VERSION_MISMATCH unless this is the queue's version. 0 is that there is no such queue; absent is any.
+	IfVersion *uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
+	// All of its notes; absent leaves them as they are.
+	Notes         *QueueNotes `protobuf:"bytes,7,opt,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1609,6 +1669,66 @@ func (x *SetQueueRequest) GetFence() *Fence {
 	return nil
 }
 
+func (x *SetQueueRequest) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
+	}
+	return 0
+}
+
+func (x *SetQueueRequest) GetNotes() *QueueNotes {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+// QueueNotes is what programs note about a queue. They change nothing of how it works.
+type QueueNotes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 100 notes of 32 KiB in all. SQS's protocol keeps attributes and tags under names that begin with "sqs.".
+	Notes         map[string]string `protobuf:"bytes,1,rep,name=notes,proto3" json:"notes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueNotes) Reset() {
+	*x = QueueNotes{}
+	mi := &file_flotilla_v1_queue_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueNotes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueNotes) ProtoMessage() {}
+
+func (x *QueueNotes) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_queue_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueNotes.ProtoReflect.Descriptor instead.
+func (*QueueNotes) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *QueueNotes) GetNotes() map[string]string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
 // SetQueueResponse says that they are set.
 type SetQueueResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1618,7 +1738,7 @@ type SetQueueResponse struct {
 
 func (x *SetQueueResponse) Reset() {
 	*x = SetQueueResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[18]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1750,7 @@ func (x *SetQueueResponse) String() string {
 func (*SetQueueResponse) ProtoMessage() {}
 
 func (x *SetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[18]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1763,7 @@ func (x *SetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueueResponse.ProtoReflect.Descriptor instead.
 func (*SetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{19}
 }
 
 // Queue is a queue, and what is in it.
@@ -1677,7 +1797,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[19]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1689,7 +1809,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[19]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1702,7 +1822,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Queue) GetName() string {
@@ -1798,7 +1918,7 @@ type QueueCounts struct {
 
 func (x *QueueCounts) Reset() {
 	*x = QueueCounts{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[20]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1930,7 @@ func (x *QueueCounts) String() string {
 func (*QueueCounts) ProtoMessage() {}
 
 func (x *QueueCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[20]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1943,7 @@ func (x *QueueCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCounts.ProtoReflect.Descriptor instead.
 func (*QueueCounts) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QueueCounts) GetSent() uint64 {
@@ -1888,7 +2008,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[21]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +2020,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[21]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +2033,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetQueueRequest) GetNamespace() string {
@@ -1934,14 +2054,18 @@ func (x *GetQueueRequest) GetQueue() string {
 type GetQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One that nothing was ever sent to is empty, with the default settings.
-	Queue         *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Queue *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// A number that changes whenever its settings or notes do, and never comes back. 0 if there is no such queue.
+	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// Absent if there are none.
+	Notes         *QueueNotes `protobuf:"bytes,3,opt,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[22]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2077,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[22]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,12 +2090,26 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetQueueResponse) GetQueue() *Queue {
 	if x != nil {
 		return x.Queue
+	}
+	return nil
+}
+
+func (x *GetQueueResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *GetQueueResponse) GetNotes() *QueueNotes {
+	if x != nil {
+		return x.Notes
 	}
 	return nil
 }
@@ -1993,7 +2131,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[23]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2143,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[23]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2156,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListQueuesRequest) GetNamespace() string {
@@ -2062,7 +2200,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[24]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2212,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[24]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2225,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -2123,7 +2261,7 @@ type PeekMessagesRequest struct {
 
 func (x *PeekMessagesRequest) Reset() {
 	*x = PeekMessagesRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[25]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2135,7 +2273,7 @@ func (x *PeekMessagesRequest) String() string {
 func (*PeekMessagesRequest) ProtoMessage() {}
 
 func (x *PeekMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[25]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2148,7 +2286,7 @@ func (x *PeekMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekMessagesRequest.ProtoReflect.Descriptor instead.
 func (*PeekMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PeekMessagesRequest) GetNamespace() string {
@@ -2199,7 +2337,7 @@ type PeekMessagesResponse struct {
 
 func (x *PeekMessagesResponse) Reset() {
 	*x = PeekMessagesResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[26]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2211,7 +2349,7 @@ func (x *PeekMessagesResponse) String() string {
 func (*PeekMessagesResponse) ProtoMessage() {}
 
 func (x *PeekMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[26]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2224,7 +2362,7 @@ func (x *PeekMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekMessagesResponse.ProtoReflect.Descriptor instead.
 func (*PeekMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PeekMessagesResponse) GetMessages() []*Message {
@@ -2260,7 +2398,7 @@ type PurgeQueueRequest struct {
 
 func (x *PurgeQueueRequest) Reset() {
 	*x = PurgeQueueRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[27]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2272,7 +2410,7 @@ func (x *PurgeQueueRequest) String() string {
 func (*PurgeQueueRequest) ProtoMessage() {}
 
 func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[27]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2423,7 @@ func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueRequest.ProtoReflect.Descriptor instead.
 func (*PurgeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PurgeQueueRequest) GetNamespace() string {
@@ -2334,7 +2472,7 @@ type PurgeQueueResponse struct {
 
 func (x *PurgeQueueResponse) Reset() {
 	*x = PurgeQueueResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[28]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2484,7 @@ func (x *PurgeQueueResponse) String() string {
 func (*PurgeQueueResponse) ProtoMessage() {}
 
 func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[28]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2497,7 @@ func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueResponse.ProtoReflect.Descriptor instead.
 func (*PurgeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PurgeQueueResponse) GetMessages() uint64 {
@@ -2391,7 +2529,7 @@ type RedriveMessagesRequest struct {
 
 func (x *RedriveMessagesRequest) Reset() {
 	*x = RedriveMessagesRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[29]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2541,7 @@ func (x *RedriveMessagesRequest) String() string {
 func (*RedriveMessagesRequest) ProtoMessage() {}
 
 func (x *RedriveMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[29]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2416,7 +2554,7 @@ func (x *RedriveMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveMessagesRequest.ProtoReflect.Descriptor instead.
 func (*RedriveMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RedriveMessagesRequest) GetNamespace() string {
@@ -2474,7 +2612,7 @@ type RedriveMessagesResponse struct {
 
 func (x *RedriveMessagesResponse) Reset() {
 	*x = RedriveMessagesResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[30]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2624,7 @@ func (x *RedriveMessagesResponse) String() string {
 func (*RedriveMessagesResponse) ProtoMessage() {}
 
 func (x *RedriveMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[30]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2637,7 @@ func (x *RedriveMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveMessagesResponse.ProtoReflect.Descriptor instead.
 func (*RedriveMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RedriveMessagesResponse) GetMoved() uint32 {
@@ -2538,7 +2676,7 @@ type ResumeGroupRequest struct {
 
 func (x *ResumeGroupRequest) Reset() {
 	*x = ResumeGroupRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[31]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2688,7 @@ func (x *ResumeGroupRequest) String() string {
 func (*ResumeGroupRequest) ProtoMessage() {}
 
 func (x *ResumeGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[31]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2701,7 @@ func (x *ResumeGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeGroupRequest.ProtoReflect.Descriptor instead.
 func (*ResumeGroupRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ResumeGroupRequest) GetNamespace() string {
@@ -2619,7 +2757,7 @@ type ResumeGroupResponse struct {
 
 func (x *ResumeGroupResponse) Reset() {
 	*x = ResumeGroupResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[32]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +2769,7 @@ func (x *ResumeGroupResponse) String() string {
 func (*ResumeGroupResponse) ProtoMessage() {}
 
 func (x *ResumeGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[32]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +2782,7 @@ func (x *ResumeGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeGroupResponse.ProtoReflect.Descriptor instead.
 func (*ResumeGroupResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ResumeGroupResponse) GetResumed() bool {
@@ -2662,14 +2800,16 @@ type GetMessageRequest struct {
 	// The queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The message's number, as SendMessages has returned it.
-	Id            uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	Id uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	// Where to look for it; absent is everywhere.
+	CameBack      *CameBack `protobuf:"bytes,4,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetMessageRequest) Reset() {
 	*x = GetMessageRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[33]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2821,7 @@ func (x *GetMessageRequest) String() string {
 func (*GetMessageRequest) ProtoMessage() {}
 
 func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[33]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2834,7 @@ func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageRequest.ProtoReflect.Descriptor instead.
 func (*GetMessageRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetMessageRequest) GetNamespace() string {
@@ -2718,6 +2858,69 @@ func (x *GetMessageRequest) GetId() uint64 {
 	return 0
 }
 
+func (x *GetMessageRequest) GetCameBack() *CameBack {
+	if x != nil {
+		return x.CameBack
+	}
+	return nil
+}
+
+// CameBack has a message looked for only among those of one group and priority that came back from a receiver, and among
+// the delayed ones. That is quick however many others wait.
+type CameBack struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The message's group.
+	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// Its priority.
+	Priority      uint32 `protobuf:"varint,2,opt,name=priority,proto3" json:"priority,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CameBack) Reset() {
+	*x = CameBack{}
+	mi := &file_flotilla_v1_queue_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CameBack) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CameBack) ProtoMessage() {}
+
+func (x *CameBack) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_queue_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CameBack.ProtoReflect.Descriptor instead.
+func (*CameBack) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *CameBack) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *CameBack) GetPriority() uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
 // GetMessageResponse is one message.
 type GetMessageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2735,7 +2938,7 @@ type GetMessageResponse struct {
 
 func (x *GetMessageResponse) Reset() {
 	*x = GetMessageResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[34]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2747,7 +2950,7 @@ func (x *GetMessageResponse) String() string {
 func (*GetMessageResponse) ProtoMessage() {}
 
 func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[34]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2760,7 +2963,7 @@ func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageResponse.ProtoReflect.Descriptor instead.
 func (*GetMessageResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetMessageResponse) GetMessage() *Message {
@@ -2805,14 +3008,16 @@ type CancelMessageRequest struct {
 	// Refuse it unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	// Set by the server.
-	FoundAt       []byte `protobuf:"bytes,6,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
+	FoundAt []byte `protobuf:"bytes,6,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
+	// Where to look for it; absent is everywhere.
+	CameBack      *CameBack `protobuf:"bytes,7,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CancelMessageRequest) Reset() {
 	*x = CancelMessageRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[35]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +3029,7 @@ func (x *CancelMessageRequest) String() string {
 func (*CancelMessageRequest) ProtoMessage() {}
 
 func (x *CancelMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[35]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +3042,7 @@ func (x *CancelMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMessageRequest.ProtoReflect.Descriptor instead.
 func (*CancelMessageRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelMessageRequest) GetNamespace() string {
@@ -2882,6 +3087,13 @@ func (x *CancelMessageRequest) GetFoundAt() []byte {
 	return nil
 }
 
+func (x *CancelMessageRequest) GetCameBack() *CameBack {
+	if x != nil {
+		return x.CameBack
+	}
+	return nil
+}
+
 // CancelMessageResponse says that it is removed.
 type CancelMessageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2891,7 +3103,7 @@ type CancelMessageResponse struct {
 
 func (x *CancelMessageResponse) Reset() {
 	*x = CancelMessageResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[36]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +3115,7 @@ func (x *CancelMessageResponse) String() string {
 func (*CancelMessageResponse) ProtoMessage() {}
 
 func (x *CancelMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[36]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +3128,7 @@ func (x *CancelMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMessageResponse.ProtoReflect.Descriptor instead.
 func (*CancelMessageResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{38}
 }
 
 // RescheduleMessageRequest changes when one message is received. Without a time that is now.
@@ -2937,14 +3149,16 @@ type RescheduleMessageRequest struct {
 	// Refuse it unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,7,opt,name=fence,proto3" json:"fence,omitempty"`
 	// Set by the server.
-	FoundAt       []byte `protobuf:"bytes,8,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
+	FoundAt []byte `protobuf:"bytes,8,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
+	// Where to look for it; absent is everywhere.
+	CameBack      *CameBack `protobuf:"bytes,9,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RescheduleMessageRequest) Reset() {
 	*x = RescheduleMessageRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[37]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2956,7 +3170,7 @@ func (x *RescheduleMessageRequest) String() string {
 func (*RescheduleMessageRequest) ProtoMessage() {}
 
 func (x *RescheduleMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[37]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3183,7 @@ func (x *RescheduleMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleMessageRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleMessageRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RescheduleMessageRequest) GetNamespace() string {
@@ -3028,6 +3242,13 @@ func (x *RescheduleMessageRequest) GetFoundAt() []byte {
 	return nil
 }
 
+func (x *RescheduleMessageRequest) GetCameBack() *CameBack {
+	if x != nil {
+		return x.CameBack
+	}
+	return nil
+}
+
 // RescheduleMessageResponse says that it is done.
 type RescheduleMessageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3037,7 +3258,7 @@ type RescheduleMessageResponse struct {
 
 func (x *RescheduleMessageResponse) Reset() {
 	*x = RescheduleMessageResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[38]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3049,7 +3270,7 @@ func (x *RescheduleMessageResponse) String() string {
 func (*RescheduleMessageResponse) ProtoMessage() {}
 
 func (x *RescheduleMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[38]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3062,7 +3283,7 @@ func (x *RescheduleMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleMessageResponse.ProtoReflect.Descriptor instead.
 func (*RescheduleMessageResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{40}
 }
 
 // RedriveMessageRequest sends one dead letter back.
@@ -3088,7 +3309,7 @@ type RedriveMessageRequest struct {
 
 func (x *RedriveMessageRequest) Reset() {
 	*x = RedriveMessageRequest{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[39]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3321,7 @@ func (x *RedriveMessageRequest) String() string {
 func (*RedriveMessageRequest) ProtoMessage() {}
 
 func (x *RedriveMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[39]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3334,7 @@ func (x *RedriveMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveMessageRequest.ProtoReflect.Descriptor instead.
 func (*RedriveMessageRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RedriveMessageRequest) GetNamespace() string {
@@ -3174,7 +3395,7 @@ type RedriveMessageResponse struct {
 
 func (x *RedriveMessageResponse) Reset() {
 	*x = RedriveMessageResponse{}
-	mi := &file_flotilla_v1_queue_proto_msgTypes[40]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3186,7 +3407,7 @@ func (x *RedriveMessageResponse) String() string {
 func (*RedriveMessageResponse) ProtoMessage() {}
 
 func (x *RedriveMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_queue_proto_msgTypes[40]
+	mi := &file_flotilla_v1_queue_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3199,7 +3420,7 @@ func (x *RedriveMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveMessageResponse.ProtoReflect.Descriptor instead.
 func (*RedriveMessageResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{42}
 }
 
 var File_flotilla_v1_queue_proto protoreflect.FileDescriptor
@@ -3243,14 +3464,17 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	" \x01(\x0e2\x18.flotilla.v1.UniqueUntilR\vuniqueUntil\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc7\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x01\n" +
 	"\x13SendMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x123\n" +
 	"\bmessages\x18\x04 \x03(\v2\x17.flotilla.v1.NewMessageR\bmessages\x12(\n" +
-	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"I\n" +
+	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1d\n" +
+	"\n" +
+	"if_version\x18\x06 \x01(\x04R\tifVersion\x12\x14\n" +
+	"\x05large\x18\a \x01(\bR\x05large\"I\n" +
 	"\x14SendMessagesResponse\x121\n" +
 	"\aresults\x18\x01 \x03(\v2\x17.flotilla.v1.SendResultR\aresults\"~\n" +
 	"\n" +
@@ -3258,7 +3482,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x12(\n" +
 	"\x05error\x18\x03 \x01(\v2\x12.flotilla.v1.ErrorR\x05error\x12\x18\n" +
-	"\areceipt\x18\x04 \x01(\tR\areceipt\"\xb1\x03\n" +
+	"\areceipt\x18\x04 \x01(\tR\areceipt\"\xfb\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12D\n" +
@@ -3275,10 +3499,11 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\tdead_from\x18\t \x01(\tR\bdeadFrom\x12\x16\n" +
 	"\x06reason\x18\n" +
 	" \x01(\tR\x06reason\x12'\n" +
-	"\x0fdead_deliveries\x18\v \x01(\rR\x0edeadDeliveries\x1a=\n" +
+	"\x0fdead_deliveries\x18\v \x01(\rR\x0edeadDeliveries\x12H\n" +
+	"\x12first_delivered_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf4\x02\n" +
 	"\x16ReceiveMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3290,7 +3515,12 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"visibility\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"visibility\x12\x14\n" +
 	"\x05lease\x18\a \x01(\x03R\x05lease\x12(\n" +
-	"\x05fence\x18\b \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"_\n" +
+	"\x05fence\x18\b \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1d\n" +
+	"\n" +
+	"if_version\x18\t \x01(\x04R\tifVersion\x12\x12\n" +
+	"\x04runs\x18\n" +
+	" \x01(\bR\x04runs\x12\x14\n" +
+	"\x05dated\x18\v \x01(\bR\x05dated\"_\n" +
 	"\x17ReceiveMessagesResponse\x120\n" +
 	"\bmessages\x18\x01 \x03(\v2\x14.flotilla.v1.MessageR\bmessages\x12\x12\n" +
 	"\x04over\x18\x02 \x01(\bR\x04over\"y\n" +
@@ -3336,14 +3566,25 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"visibility\x12(\n" +
 	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"N\n" +
 	"\x16ExtendMessagesResponse\x124\n" +
-	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\xc6\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\xa8\x02\n" +
 	"\x0fSetQueueRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x126\n" +
 	"\bsettings\x18\x04 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12(\n" +
-	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"\x12\n" +
+	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\"\n" +
+	"\n" +
+	"if_version\x18\x06 \x01(\x04H\x00R\tifVersion\x88\x01\x01\x12-\n" +
+	"\x05notes\x18\a \x01(\v2\x17.flotilla.v1.QueueNotesR\x05notesB\r\n" +
+	"\v_if_version\"\x80\x01\n" +
+	"\n" +
+	"QueueNotes\x128\n" +
+	"\x05notes\x18\x01 \x03(\v2\".flotilla.v1.QueueNotes.NotesEntryR\x05notes\x1a8\n" +
+	"\n" +
+	"NotesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
 	"\x10SetQueueResponse\"\xd4\x02\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
@@ -3367,9 +3608,11 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\bcanceled\x18\a \x01(\x04R\bcanceled\"E\n" +
 	"\x0fGetQueueRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
-	"\x05queue\x18\x02 \x01(\tR\x05queue\"<\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\"\x85\x01\n" +
 	"\x10GetQueueResponse\x12(\n" +
-	"\x05queue\x18\x01 \x01(\v2\x12.flotilla.v1.QueueR\x05queue\"u\n" +
+	"\x05queue\x18\x01 \x01(\v2\x12.flotilla.v1.QueueR\x05queue\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12-\n" +
+	"\x05notes\x18\x03 \x01(\v2\x17.flotilla.v1.QueueNotesR\x05notes\"u\n" +
 	"\x11ListQueuesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x14\n" +
@@ -3417,16 +3660,20 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x04skip\x18\x05 \x01(\bR\x04skip\x12(\n" +
 	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"/\n" +
 	"\x13ResumeGroupResponse\x12\x18\n" +
-	"\aresumed\x18\x01 \x01(\bR\aresumed\"W\n" +
+	"\aresumed\x18\x01 \x01(\bR\aresumed\"\x8b\x01\n" +
 	"\x11GetMessageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\x04R\x02id\"\xc3\x01\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\x122\n" +
+	"\tcame_back\x18\x04 \x01(\v2\x15.flotilla.v1.CameBackR\bcameBack\"<\n" +
+	"\bCameBack\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
+	"\bpriority\x18\x02 \x01(\rR\bpriority\"\xc3\x01\n" +
 	"\x12GetMessageResponse\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12/\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x19.flotilla.v1.MessageStateR\x05state\x121\n" +
 	"\x06due_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x12\x19\n" +
-	"\bfound_at\x18\x04 \x01(\fR\afoundAt\"\xbe\x01\n" +
+	"\bfound_at\x18\x04 \x01(\fR\afoundAt\"\xf2\x01\n" +
 	"\x14CancelMessageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3434,8 +3681,9 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\x04R\x02id\x12(\n" +
 	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x19\n" +
-	"\bfound_at\x18\x06 \x01(\fR\afoundAt\"\x17\n" +
-	"\x15CancelMessageResponse\"\x9f\x02\n" +
+	"\bfound_at\x18\x06 \x01(\fR\afoundAt\x122\n" +
+	"\tcame_back\x18\a \x01(\v2\x15.flotilla.v1.CameBackR\bcameBack\"\x17\n" +
+	"\x15CancelMessageResponse\"\xd3\x02\n" +
 	"\x18RescheduleMessageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3445,7 +3693,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12*\n" +
 	"\x02at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12(\n" +
 	"\x05fence\x18\a \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x19\n" +
-	"\bfound_at\x18\b \x01(\fR\afoundAt\"\x1b\n" +
+	"\bfound_at\x18\b \x01(\fR\afoundAt\x122\n" +
+	"\tcame_back\x18\t \x01(\v2\x15.flotilla.v1.CameBackR\bcameBack\"\x1b\n" +
 	"\x19RescheduleMessageResponse\"\xcf\x01\n" +
 	"\x15RedriveMessageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -3503,7 +3752,7 @@ func file_flotilla_v1_queue_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_v1_queue_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_flotilla_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_flotilla_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_flotilla_v1_queue_proto_goTypes = []any{
 	(UniqueUntil)(0),                  // 0: flotilla.v1.UniqueUntil
 	(MessageState)(0),                 // 1: flotilla.v1.MessageState
@@ -3525,123 +3774,133 @@ var file_flotilla_v1_queue_proto_goTypes = []any{
 	(*ExtendMessagesRequest)(nil),     // 17: flotilla.v1.ExtendMessagesRequest
 	(*ExtendMessagesResponse)(nil),    // 18: flotilla.v1.ExtendMessagesResponse
 	(*SetQueueRequest)(nil),           // 19: flotilla.v1.SetQueueRequest
-	(*SetQueueResponse)(nil),          // 20: flotilla.v1.SetQueueResponse
-	(*Queue)(nil),                     // 21: flotilla.v1.Queue
-	(*QueueCounts)(nil),               // 22: flotilla.v1.QueueCounts
-	(*GetQueueRequest)(nil),           // 23: flotilla.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),          // 24: flotilla.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),         // 25: flotilla.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),        // 26: flotilla.v1.ListQueuesResponse
-	(*PeekMessagesRequest)(nil),       // 27: flotilla.v1.PeekMessagesRequest
-	(*PeekMessagesResponse)(nil),      // 28: flotilla.v1.PeekMessagesResponse
-	(*PurgeQueueRequest)(nil),         // 29: flotilla.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),        // 30: flotilla.v1.PurgeQueueResponse
-	(*RedriveMessagesRequest)(nil),    // 31: flotilla.v1.RedriveMessagesRequest
-	(*RedriveMessagesResponse)(nil),   // 32: flotilla.v1.RedriveMessagesResponse
-	(*ResumeGroupRequest)(nil),        // 33: flotilla.v1.ResumeGroupRequest
-	(*ResumeGroupResponse)(nil),       // 34: flotilla.v1.ResumeGroupResponse
-	(*GetMessageRequest)(nil),         // 35: flotilla.v1.GetMessageRequest
-	(*GetMessageResponse)(nil),        // 36: flotilla.v1.GetMessageResponse
-	(*CancelMessageRequest)(nil),      // 37: flotilla.v1.CancelMessageRequest
-	(*CancelMessageResponse)(nil),     // 38: flotilla.v1.CancelMessageResponse
-	(*RescheduleMessageRequest)(nil),  // 39: flotilla.v1.RescheduleMessageRequest
-	(*RescheduleMessageResponse)(nil), // 40: flotilla.v1.RescheduleMessageResponse
-	(*RedriveMessageRequest)(nil),     // 41: flotilla.v1.RedriveMessageRequest
-	(*RedriveMessageResponse)(nil),    // 42: flotilla.v1.RedriveMessageResponse
-	nil,                               // 43: flotilla.v1.NewMessage.AttributesEntry
-	nil,                               // 44: flotilla.v1.Message.AttributesEntry
-	(*durationpb.Duration)(nil),       // 45: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),     // 46: google.protobuf.Timestamp
-	(*Fence)(nil),                     // 47: flotilla.v1.Fence
-	(*Error)(nil),                     // 48: flotilla.v1.Error
+	(*QueueNotes)(nil),                // 20: flotilla.v1.QueueNotes
+	(*SetQueueResponse)(nil),          // 21: flotilla.v1.SetQueueResponse
+	(*Queue)(nil),                     // 22: flotilla.v1.Queue
+	(*QueueCounts)(nil),               // 23: flotilla.v1.QueueCounts
+	(*GetQueueRequest)(nil),           // 24: flotilla.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),          // 25: flotilla.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),         // 26: flotilla.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),        // 27: flotilla.v1.ListQueuesResponse
+	(*PeekMessagesRequest)(nil),       // 28: flotilla.v1.PeekMessagesRequest
+	(*PeekMessagesResponse)(nil),      // 29: flotilla.v1.PeekMessagesResponse
+	(*PurgeQueueRequest)(nil),         // 30: flotilla.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),        // 31: flotilla.v1.PurgeQueueResponse
+	(*RedriveMessagesRequest)(nil),    // 32: flotilla.v1.RedriveMessagesRequest
+	(*RedriveMessagesResponse)(nil),   // 33: flotilla.v1.RedriveMessagesResponse
+	(*ResumeGroupRequest)(nil),        // 34: flotilla.v1.ResumeGroupRequest
+	(*ResumeGroupResponse)(nil),       // 35: flotilla.v1.ResumeGroupResponse
+	(*GetMessageRequest)(nil),         // 36: flotilla.v1.GetMessageRequest
+	(*CameBack)(nil),                  // 37: flotilla.v1.CameBack
+	(*GetMessageResponse)(nil),        // 38: flotilla.v1.GetMessageResponse
+	(*CancelMessageRequest)(nil),      // 39: flotilla.v1.CancelMessageRequest
+	(*CancelMessageResponse)(nil),     // 40: flotilla.v1.CancelMessageResponse
+	(*RescheduleMessageRequest)(nil),  // 41: flotilla.v1.RescheduleMessageRequest
+	(*RescheduleMessageResponse)(nil), // 42: flotilla.v1.RescheduleMessageResponse
+	(*RedriveMessageRequest)(nil),     // 43: flotilla.v1.RedriveMessageRequest
+	(*RedriveMessageResponse)(nil),    // 44: flotilla.v1.RedriveMessageResponse
+	nil,                               // 45: flotilla.v1.NewMessage.AttributesEntry
+	nil,                               // 46: flotilla.v1.Message.AttributesEntry
+	nil,                               // 47: flotilla.v1.QueueNotes.NotesEntry
+	(*durationpb.Duration)(nil),       // 48: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),     // 49: google.protobuf.Timestamp
+	(*Fence)(nil),                     // 50: flotilla.v1.Fence
+	(*Error)(nil),                     // 51: flotilla.v1.Error
 }
 var file_flotilla_v1_queue_proto_depIdxs = []int32{
-	45, // 0: flotilla.v1.QueueSettings.visibility:type_name -> google.protobuf.Duration
-	45, // 1: flotilla.v1.QueueSettings.retention:type_name -> google.protobuf.Duration
-	45, // 2: flotilla.v1.QueueSettings.delay:type_name -> google.protobuf.Duration
-	45, // 3: flotilla.v1.QueueSettings.dedup_window:type_name -> google.protobuf.Duration
-	43, // 4: flotilla.v1.NewMessage.attributes:type_name -> flotilla.v1.NewMessage.AttributesEntry
-	45, // 5: flotilla.v1.NewMessage.delay:type_name -> google.protobuf.Duration
-	46, // 6: flotilla.v1.NewMessage.at:type_name -> google.protobuf.Timestamp
+	48, // 0: flotilla.v1.QueueSettings.visibility:type_name -> google.protobuf.Duration
+	48, // 1: flotilla.v1.QueueSettings.retention:type_name -> google.protobuf.Duration
+	48, // 2: flotilla.v1.QueueSettings.delay:type_name -> google.protobuf.Duration
+	48, // 3: flotilla.v1.QueueSettings.dedup_window:type_name -> google.protobuf.Duration
+	45, // 4: flotilla.v1.NewMessage.attributes:type_name -> flotilla.v1.NewMessage.AttributesEntry
+	48, // 5: flotilla.v1.NewMessage.delay:type_name -> google.protobuf.Duration
+	49, // 6: flotilla.v1.NewMessage.at:type_name -> google.protobuf.Timestamp
 	0,  // 7: flotilla.v1.NewMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
 	3,  // 8: flotilla.v1.SendMessagesRequest.messages:type_name -> flotilla.v1.NewMessage
-	47, // 9: flotilla.v1.SendMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 9: flotilla.v1.SendMessagesRequest.fence:type_name -> flotilla.v1.Fence
 	6,  // 10: flotilla.v1.SendMessagesResponse.results:type_name -> flotilla.v1.SendResult
-	48, // 11: flotilla.v1.SendResult.error:type_name -> flotilla.v1.Error
-	44, // 12: flotilla.v1.Message.attributes:type_name -> flotilla.v1.Message.AttributesEntry
-	46, // 13: flotilla.v1.Message.sent_at:type_name -> google.protobuf.Timestamp
-	45, // 14: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
-	45, // 15: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	47, // 16: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	7,  // 17: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
-	45, // 18: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
-	47, // 19: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 20: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	48, // 21: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
-	45, // 22: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
-	47, // 23: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 24: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	45, // 25: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	47, // 26: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 27: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	2,  // 28: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
-	47, // 29: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
-	2,  // 30: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
-	46, // 31: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
-	22, // 32: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
-	21, // 33: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
-	21, // 34: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
-	7,  // 35: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
-	47, // 36: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
-	47, // 37: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	47, // 38: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
-	7,  // 39: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
-	1,  // 40: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
-	46, // 41: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
-	47, // 42: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
-	45, // 43: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
-	46, // 44: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
-	47, // 45: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
-	47, // 46: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
-	4,  // 47: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
-	8,  // 48: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
-	10, // 49: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
-	12, // 50: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
-	15, // 51: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
-	17, // 52: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
-	19, // 53: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
-	23, // 54: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
-	25, // 55: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
-	27, // 56: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
-	29, // 57: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
-	31, // 58: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
-	33, // 59: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
-	35, // 60: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
-	37, // 61: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
-	39, // 62: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
-	41, // 63: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
-	5,  // 64: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
-	9,  // 65: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
-	11, // 66: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
-	13, // 67: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
-	16, // 68: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
-	18, // 69: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
-	20, // 70: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
-	24, // 71: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
-	26, // 72: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
-	28, // 73: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
-	30, // 74: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
-	32, // 75: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
-	34, // 76: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
-	36, // 77: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
-	38, // 78: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
-	40, // 79: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
-	42, // 80: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
-	64, // [64:81] is the sub-list for method output_type
-	47, // [47:64] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	51, // 11: flotilla.v1.SendResult.error:type_name -> flotilla.v1.Error
+	46, // 12: flotilla.v1.Message.attributes:type_name -> flotilla.v1.Message.AttributesEntry
+	49, // 13: flotilla.v1.Message.sent_at:type_name -> google.protobuf.Timestamp
+	49, // 14: flotilla.v1.Message.first_delivered_at:type_name -> google.protobuf.Timestamp
+	48, // 15: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
+	48, // 16: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 17: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	7,  // 18: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
+	48, // 19: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
+	50, // 20: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 21: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	51, // 22: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
+	48, // 23: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
+	50, // 24: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 25: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	48, // 26: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 27: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 28: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	2,  // 29: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
+	50, // 30: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
+	20, // 31: flotilla.v1.SetQueueRequest.notes:type_name -> flotilla.v1.QueueNotes
+	47, // 32: flotilla.v1.QueueNotes.notes:type_name -> flotilla.v1.QueueNotes.NotesEntry
+	2,  // 33: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
+	49, // 34: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
+	23, // 35: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
+	22, // 36: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
+	20, // 37: flotilla.v1.GetQueueResponse.notes:type_name -> flotilla.v1.QueueNotes
+	22, // 38: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
+	7,  // 39: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
+	50, // 40: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 41: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 42: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 43: flotilla.v1.GetMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	7,  // 44: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
+	1,  // 45: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
+	49, // 46: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
+	50, // 47: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 48: flotilla.v1.CancelMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	48, // 49: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
+	49, // 50: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
+	50, // 51: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 52: flotilla.v1.RescheduleMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	50, // 53: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
+	4,  // 54: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
+	8,  // 55: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
+	10, // 56: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
+	12, // 57: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
+	15, // 58: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
+	17, // 59: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
+	19, // 60: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
+	24, // 61: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
+	26, // 62: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
+	28, // 63: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
+	30, // 64: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
+	32, // 65: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
+	34, // 66: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
+	36, // 67: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
+	39, // 68: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
+	41, // 69: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
+	43, // 70: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
+	5,  // 71: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
+	9,  // 72: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
+	11, // 73: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
+	13, // 74: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
+	16, // 75: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
+	18, // 76: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
+	21, // 77: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
+	25, // 78: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
+	27, // 79: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
+	29, // 80: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
+	31, // 81: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
+	33, // 82: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
+	35, // 83: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
+	38, // 84: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
+	40, // 85: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
+	42, // 86: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
+	44, // 87: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
+	71, // [71:88] is the sub-list for method output_type
+	54, // [54:71] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_queue_proto_init() }
@@ -3651,13 +3910,14 @@ func file_flotilla_v1_queue_proto_init() {
 	}
 	file_flotilla_v1_error_proto_init()
 	file_flotilla_v1_fence_proto_init()
+	file_flotilla_v1_queue_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_queue_proto_rawDesc), len(file_flotilla_v1_queue_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   43,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

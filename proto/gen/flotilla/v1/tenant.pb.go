@@ -1380,7 +1380,9 @@ type CreateAPIKeyRequest struct {
 	// When it ends, in the future; absent if it does not.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// What it allows, up to 64; empty is everything in the tenant.
-	Permissions   []*Permission `protobuf:"bytes,3,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	Permissions []*Permission `protobuf:"bytes,3,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	// Also give a pair with which clients of SQS sign as this key.
+	Aws           bool `protobuf:"varint,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1436,13 +1438,22 @@ func (x *CreateAPIKeyRequest) GetPermissions() []*Permission {
 	return nil
 }
 
+func (x *CreateAPIKeyRequest) GetAws() bool {
+	if x != nil {
+		return x.Aws
+	}
+	return false
+}
+
 // CreateAPIKeyResponse is the new key.
 type CreateAPIKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The key's description.
 	ApiKey *APIKey `protobuf:"bytes,1,opt,name=api_key,json=apiKey,proto3" json:"api_key,omitempty"`
 	// The whole key, flk_<id>_<secret>; shown only here.
-	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	// Set if it was asked for.
+	Aws           *AWSPair `protobuf:"bytes,3,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1491,6 +1502,68 @@ func (x *CreateAPIKeyResponse) GetSecret() string {
 	return ""
 }
 
+func (x *CreateAPIKeyResponse) GetAws() *AWSPair {
+	if x != nil {
+		return x.Aws
+	}
+	return nil
+}
+
+// AWSPair is an API key as AWS's SDKs take it, for SQS's protocol. It is shown only when the key is made.
+type AWSPair struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For AWS_ACCESS_KEY_ID.
+	AccessKeyId string `protobuf:"bytes,1,opt,name=access_key_id,json=accessKeyId,proto3" json:"access_key_id,omitempty"`
+	// For AWS_SECRET_ACCESS_KEY.
+	SecretAccessKey string `protobuf:"bytes,2,opt,name=secret_access_key,json=secretAccessKey,proto3" json:"secret_access_key,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *AWSPair) Reset() {
+	*x = AWSPair{}
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AWSPair) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AWSPair) ProtoMessage() {}
+
+func (x *AWSPair) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AWSPair.ProtoReflect.Descriptor instead.
+func (*AWSPair) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *AWSPair) GetAccessKeyId() string {
+	if x != nil {
+		return x.AccessKeyId
+	}
+	return ""
+}
+
+func (x *AWSPair) GetSecretAccessKey() string {
+	if x != nil {
+		return x.SecretAccessKey
+	}
+	return ""
+}
+
 // ListAPIKeysRequest asks for the tenant's keys.
 type ListAPIKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1500,7 +1573,7 @@ type ListAPIKeysRequest struct {
 
 func (x *ListAPIKeysRequest) Reset() {
 	*x = ListAPIKeysRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1512,7 +1585,7 @@ func (x *ListAPIKeysRequest) String() string {
 func (*ListAPIKeysRequest) ProtoMessage() {}
 
 func (x *ListAPIKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1525,7 +1598,7 @@ func (x *ListAPIKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAPIKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAPIKeysRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{21}
 }
 
 // ListAPIKeysResponse is the tenant's keys.
@@ -1539,7 +1612,7 @@ type ListAPIKeysResponse struct {
 
 func (x *ListAPIKeysResponse) Reset() {
 	*x = ListAPIKeysResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1551,7 +1624,7 @@ func (x *ListAPIKeysResponse) String() string {
 func (*ListAPIKeysResponse) ProtoMessage() {}
 
 func (x *ListAPIKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1564,7 +1637,7 @@ func (x *ListAPIKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAPIKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAPIKeysResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListAPIKeysResponse) GetApiKeys() []*APIKey {
@@ -1584,14 +1657,16 @@ type RotateAPIKeyRequest struct {
 	Overlap *durationpb.Duration `protobuf:"bytes,2,opt,name=overlap,proto3" json:"overlap,omitempty"`
 	// When the new key ends. Absent gives it the lifetime of the one that it replaces,
 	// from now on: it never ends only if that one never did.
-	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// Also give a pair with which clients of SQS sign as the new key.
+	Aws           bool `protobuf:"varint,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotateAPIKeyRequest) Reset() {
 	*x = RotateAPIKeyRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1678,7 @@ func (x *RotateAPIKeyRequest) String() string {
 func (*RotateAPIKeyRequest) ProtoMessage() {}
 
 func (x *RotateAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1691,7 @@ func (x *RotateAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RotateAPIKeyRequest) GetId() string {
@@ -1640,6 +1715,13 @@ func (x *RotateAPIKeyRequest) GetExpireTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *RotateAPIKeyRequest) GetAws() bool {
+	if x != nil {
+		return x.Aws
+	}
+	return false
+}
+
 // RotateAPIKeyResponse is the new key.
 type RotateAPIKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1648,14 +1730,16 @@ type RotateAPIKeyResponse struct {
 	// The whole key, flk_<id>_<secret>; shown only here.
 	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	// The key that was replaced, with the time at which it ends.
-	Replaced      *APIKey `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	Replaced *APIKey `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	// Set if it was asked for.
+	Aws           *AWSPair `protobuf:"bytes,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotateAPIKeyResponse) Reset() {
 	*x = RotateAPIKeyResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1751,7 @@ func (x *RotateAPIKeyResponse) String() string {
 func (*RotateAPIKeyResponse) ProtoMessage() {}
 
 func (x *RotateAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1764,7 @@ func (x *RotateAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RotateAPIKeyResponse) GetApiKey() *APIKey {
@@ -1704,6 +1788,13 @@ func (x *RotateAPIKeyResponse) GetReplaced() *APIKey {
 	return nil
 }
 
+func (x *RotateAPIKeyResponse) GetAws() *AWSPair {
+	if x != nil {
+		return x.Aws
+	}
+	return nil
+}
+
 // RevokeAPIKeyRequest names the key to end.
 type RevokeAPIKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1715,7 +1806,7 @@ type RevokeAPIKeyRequest struct {
 
 func (x *RevokeAPIKeyRequest) Reset() {
 	*x = RevokeAPIKeyRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +1818,7 @@ func (x *RevokeAPIKeyRequest) String() string {
 func (*RevokeAPIKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +1831,7 @@ func (x *RevokeAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RevokeAPIKeyRequest) GetId() string {
@@ -1759,7 +1850,7 @@ type RevokeAPIKeyResponse struct {
 
 func (x *RevokeAPIKeyResponse) Reset() {
 	*x = RevokeAPIKeyResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1771,7 +1862,7 @@ func (x *RevokeAPIKeyResponse) String() string {
 func (*RevokeAPIKeyResponse) ProtoMessage() {}
 
 func (x *RevokeAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1784,7 +1875,7 @@ func (x *RevokeAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*RevokeAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{26}
 }
 
 // SetIssuerRequest is the issuer to set.
@@ -1799,7 +1890,7 @@ type SetIssuerRequest struct {
 
 func (x *SetIssuerRequest) Reset() {
 	*x = SetIssuerRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1902,7 @@ func (x *SetIssuerRequest) String() string {
 func (*SetIssuerRequest) ProtoMessage() {}
 
 func (x *SetIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1915,7 @@ func (x *SetIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIssuerRequest.ProtoReflect.Descriptor instead.
 func (*SetIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetIssuerRequest) GetIssuer() *Issuer {
@@ -1845,7 +1936,7 @@ type SetIssuerResponse struct {
 
 func (x *SetIssuerResponse) Reset() {
 	*x = SetIssuerResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +1948,7 @@ func (x *SetIssuerResponse) String() string {
 func (*SetIssuerResponse) ProtoMessage() {}
 
 func (x *SetIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +1961,7 @@ func (x *SetIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIssuerResponse.ProtoReflect.Descriptor instead.
 func (*SetIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetIssuerResponse) GetIssuer() *Issuer {
@@ -1889,7 +1980,7 @@ type ListIssuersRequest struct {
 
 func (x *ListIssuersRequest) Reset() {
 	*x = ListIssuersRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +1992,7 @@ func (x *ListIssuersRequest) String() string {
 func (*ListIssuersRequest) ProtoMessage() {}
 
 func (x *ListIssuersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +2005,7 @@ func (x *ListIssuersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIssuersRequest.ProtoReflect.Descriptor instead.
 func (*ListIssuersRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{29}
 }
 
 // ListIssuersResponse is the tenant's issuers.
@@ -1931,7 +2022,7 @@ type ListIssuersResponse struct {
 
 func (x *ListIssuersResponse) Reset() {
 	*x = ListIssuersResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2034,7 @@ func (x *ListIssuersResponse) String() string {
 func (*ListIssuersResponse) ProtoMessage() {}
 
 func (x *ListIssuersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2047,7 @@ func (x *ListIssuersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIssuersResponse.ProtoReflect.Descriptor instead.
 func (*ListIssuersResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListIssuersResponse) GetIssuers() []*Issuer {
@@ -1984,7 +2075,7 @@ type DeleteIssuerRequest struct {
 
 func (x *DeleteIssuerRequest) Reset() {
 	*x = DeleteIssuerRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2087,7 @@ func (x *DeleteIssuerRequest) String() string {
 func (*DeleteIssuerRequest) ProtoMessage() {}
 
 func (x *DeleteIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2100,7 @@ func (x *DeleteIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeleteIssuerRequest) GetName() string {
@@ -2028,7 +2119,7 @@ type DeleteIssuerResponse struct {
 
 func (x *DeleteIssuerResponse) Reset() {
 	*x = DeleteIssuerResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2040,7 +2131,7 @@ func (x *DeleteIssuerResponse) String() string {
 func (*DeleteIssuerResponse) ProtoMessage() {}
 
 func (x *DeleteIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2053,7 +2144,7 @@ func (x *DeleteIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{32}
 }
 
 // SetOriginsRequest is all origins of the tenant.
@@ -2068,7 +2159,7 @@ type SetOriginsRequest struct {
 
 func (x *SetOriginsRequest) Reset() {
 	*x = SetOriginsRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2171,7 @@ func (x *SetOriginsRequest) String() string {
 func (*SetOriginsRequest) ProtoMessage() {}
 
 func (x *SetOriginsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2184,7 @@ func (x *SetOriginsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetOriginsRequest.ProtoReflect.Descriptor instead.
 func (*SetOriginsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetOriginsRequest) GetOrigins() []string {
@@ -2114,7 +2205,7 @@ type SetOriginsResponse struct {
 
 func (x *SetOriginsResponse) Reset() {
 	*x = SetOriginsResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2217,7 @@ func (x *SetOriginsResponse) String() string {
 func (*SetOriginsResponse) ProtoMessage() {}
 
 func (x *SetOriginsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2230,7 @@ func (x *SetOriginsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetOriginsResponse.ProtoReflect.Descriptor instead.
 func (*SetOriginsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SetOriginsResponse) GetOrigins() []string {
@@ -2158,7 +2249,7 @@ type ListOriginsRequest struct {
 
 func (x *ListOriginsRequest) Reset() {
 	*x = ListOriginsRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +2261,7 @@ func (x *ListOriginsRequest) String() string {
 func (*ListOriginsRequest) ProtoMessage() {}
 
 func (x *ListOriginsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2274,7 @@ func (x *ListOriginsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOriginsRequest.ProtoReflect.Descriptor instead.
 func (*ListOriginsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{35}
 }
 
 // ListOriginsResponse is the tenant's origins.
@@ -2197,7 +2288,7 @@ type ListOriginsResponse struct {
 
 func (x *ListOriginsResponse) Reset() {
 	*x = ListOriginsResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2300,7 @@ func (x *ListOriginsResponse) String() string {
 func (*ListOriginsResponse) ProtoMessage() {}
 
 func (x *ListOriginsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2313,7 @@ func (x *ListOriginsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOriginsResponse.ProtoReflect.Descriptor instead.
 func (*ListOriginsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListOriginsResponse) GetOrigins() []string {
@@ -2338,27 +2429,34 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"/\n" +
 	"\x17DeleteNamespacesRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"\x1a\n" +
-	"\x18DeleteNamespacesResponse\"\xaf\x01\n" +
+	"\x18DeleteNamespacesResponse\"\xc1\x01\n" +
 	"\x13CreateAPIKeyRequest\x12 \n" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12;\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x129\n" +
-	"\vpermissions\x18\x03 \x03(\v2\x17.flotilla.v1.PermissionR\vpermissions\"\\\n" +
+	"\vpermissions\x18\x03 \x03(\v2\x17.flotilla.v1.PermissionR\vpermissions\x12\x10\n" +
+	"\x03aws\x18\x04 \x01(\bR\x03aws\"\x84\x01\n" +
 	"\x14CreateAPIKeyResponse\x12,\n" +
 	"\aapi_key\x18\x01 \x01(\v2\x13.flotilla.v1.APIKeyR\x06apiKey\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x14\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12&\n" +
+	"\x03aws\x18\x03 \x01(\v2\x14.flotilla.v1.AWSPairR\x03aws\"Y\n" +
+	"\aAWSPair\x12\"\n" +
+	"\raccess_key_id\x18\x01 \x01(\tR\vaccessKeyId\x12*\n" +
+	"\x11secret_access_key\x18\x02 \x01(\tR\x0fsecretAccessKey\"\x14\n" +
 	"\x12ListAPIKeysRequest\"E\n" +
 	"\x13ListAPIKeysResponse\x12.\n" +
-	"\bapi_keys\x18\x01 \x03(\v2\x13.flotilla.v1.APIKeyR\aapiKeys\"\x97\x01\n" +
+	"\bapi_keys\x18\x01 \x03(\v2\x13.flotilla.v1.APIKeyR\aapiKeys\"\xa9\x01\n" +
 	"\x13RotateAPIKeyRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\aoverlap\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\aoverlap\x12;\n" +
 	"\vexpire_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTime\"\x8d\x01\n" +
+	"expireTime\x12\x10\n" +
+	"\x03aws\x18\x04 \x01(\bR\x03aws\"\xb5\x01\n" +
 	"\x14RotateAPIKeyResponse\x12,\n" +
 	"\aapi_key\x18\x01 \x01(\v2\x13.flotilla.v1.APIKeyR\x06apiKey\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\x12/\n" +
-	"\breplaced\x18\x03 \x01(\v2\x13.flotilla.v1.APIKeyR\breplaced\"%\n" +
+	"\breplaced\x18\x03 \x01(\v2\x13.flotilla.v1.APIKeyR\breplaced\x12&\n" +
+	"\x03aws\x18\x04 \x01(\v2\x14.flotilla.v1.AWSPairR\x03aws\"%\n" +
 	"\x13RevokeAPIKeyRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x16\n" +
 	"\x14RevokeAPIKeyResponse\"?\n" +
@@ -2428,7 +2526,7 @@ func file_flotilla_v1_tenant_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_v1_tenant_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_v1_tenant_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_flotilla_v1_tenant_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_flotilla_v1_tenant_proto_goTypes = []any{
 	(Action)(0),                      // 0: flotilla.v1.Action
 	(*Permission)(nil),               // 1: flotilla.v1.Permission
@@ -2451,89 +2549,92 @@ var file_flotilla_v1_tenant_proto_goTypes = []any{
 	(*DeleteNamespacesResponse)(nil), // 18: flotilla.v1.DeleteNamespacesResponse
 	(*CreateAPIKeyRequest)(nil),      // 19: flotilla.v1.CreateAPIKeyRequest
 	(*CreateAPIKeyResponse)(nil),     // 20: flotilla.v1.CreateAPIKeyResponse
-	(*ListAPIKeysRequest)(nil),       // 21: flotilla.v1.ListAPIKeysRequest
-	(*ListAPIKeysResponse)(nil),      // 22: flotilla.v1.ListAPIKeysResponse
-	(*RotateAPIKeyRequest)(nil),      // 23: flotilla.v1.RotateAPIKeyRequest
-	(*RotateAPIKeyResponse)(nil),     // 24: flotilla.v1.RotateAPIKeyResponse
-	(*RevokeAPIKeyRequest)(nil),      // 25: flotilla.v1.RevokeAPIKeyRequest
-	(*RevokeAPIKeyResponse)(nil),     // 26: flotilla.v1.RevokeAPIKeyResponse
-	(*SetIssuerRequest)(nil),         // 27: flotilla.v1.SetIssuerRequest
-	(*SetIssuerResponse)(nil),        // 28: flotilla.v1.SetIssuerResponse
-	(*ListIssuersRequest)(nil),       // 29: flotilla.v1.ListIssuersRequest
-	(*ListIssuersResponse)(nil),      // 30: flotilla.v1.ListIssuersResponse
-	(*DeleteIssuerRequest)(nil),      // 31: flotilla.v1.DeleteIssuerRequest
-	(*DeleteIssuerResponse)(nil),     // 32: flotilla.v1.DeleteIssuerResponse
-	(*SetOriginsRequest)(nil),        // 33: flotilla.v1.SetOriginsRequest
-	(*SetOriginsResponse)(nil),       // 34: flotilla.v1.SetOriginsResponse
-	(*ListOriginsRequest)(nil),       // 35: flotilla.v1.ListOriginsRequest
-	(*ListOriginsResponse)(nil),      // 36: flotilla.v1.ListOriginsResponse
-	nil,                              // 37: flotilla.v1.IssuerRule.ClaimsEntry
-	(*timestamppb.Timestamp)(nil),    // 38: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 39: google.protobuf.Duration
+	(*AWSPair)(nil),                  // 21: flotilla.v1.AWSPair
+	(*ListAPIKeysRequest)(nil),       // 22: flotilla.v1.ListAPIKeysRequest
+	(*ListAPIKeysResponse)(nil),      // 23: flotilla.v1.ListAPIKeysResponse
+	(*RotateAPIKeyRequest)(nil),      // 24: flotilla.v1.RotateAPIKeyRequest
+	(*RotateAPIKeyResponse)(nil),     // 25: flotilla.v1.RotateAPIKeyResponse
+	(*RevokeAPIKeyRequest)(nil),      // 26: flotilla.v1.RevokeAPIKeyRequest
+	(*RevokeAPIKeyResponse)(nil),     // 27: flotilla.v1.RevokeAPIKeyResponse
+	(*SetIssuerRequest)(nil),         // 28: flotilla.v1.SetIssuerRequest
+	(*SetIssuerResponse)(nil),        // 29: flotilla.v1.SetIssuerResponse
+	(*ListIssuersRequest)(nil),       // 30: flotilla.v1.ListIssuersRequest
+	(*ListIssuersResponse)(nil),      // 31: flotilla.v1.ListIssuersResponse
+	(*DeleteIssuerRequest)(nil),      // 32: flotilla.v1.DeleteIssuerRequest
+	(*DeleteIssuerResponse)(nil),     // 33: flotilla.v1.DeleteIssuerResponse
+	(*SetOriginsRequest)(nil),        // 34: flotilla.v1.SetOriginsRequest
+	(*SetOriginsResponse)(nil),       // 35: flotilla.v1.SetOriginsResponse
+	(*ListOriginsRequest)(nil),       // 36: flotilla.v1.ListOriginsRequest
+	(*ListOriginsResponse)(nil),      // 37: flotilla.v1.ListOriginsResponse
+	nil,                              // 38: flotilla.v1.IssuerRule.ClaimsEntry
+	(*timestamppb.Timestamp)(nil),    // 39: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 40: google.protobuf.Duration
 }
 var file_flotilla_v1_tenant_proto_depIdxs = []int32{
 	0,  // 0: flotilla.v1.Permission.actions:type_name -> flotilla.v1.Action
-	38, // 1: flotilla.v1.Namespace.create_time:type_name -> google.protobuf.Timestamp
-	38, // 2: flotilla.v1.APIKey.create_time:type_name -> google.protobuf.Timestamp
-	38, // 3: flotilla.v1.APIKey.expire_time:type_name -> google.protobuf.Timestamp
+	39, // 1: flotilla.v1.Namespace.create_time:type_name -> google.protobuf.Timestamp
+	39, // 2: flotilla.v1.APIKey.create_time:type_name -> google.protobuf.Timestamp
+	39, // 3: flotilla.v1.APIKey.expire_time:type_name -> google.protobuf.Timestamp
 	1,  // 4: flotilla.v1.APIKey.permissions:type_name -> flotilla.v1.Permission
-	38, // 5: flotilla.v1.APIKey.last_use_time:type_name -> google.protobuf.Timestamp
+	39, // 5: flotilla.v1.APIKey.last_use_time:type_name -> google.protobuf.Timestamp
 	7,  // 6: flotilla.v1.Issuer.rules:type_name -> flotilla.v1.IssuerRule
-	37, // 7: flotilla.v1.IssuerRule.claims:type_name -> flotilla.v1.IssuerRule.ClaimsEntry
+	38, // 7: flotilla.v1.IssuerRule.claims:type_name -> flotilla.v1.IssuerRule.ClaimsEntry
 	1,  // 8: flotilla.v1.IssuerRule.permissions:type_name -> flotilla.v1.Permission
 	2,  // 9: flotilla.v1.GetLimitsResponse.limits:type_name -> flotilla.v1.Limits
-	38, // 10: flotilla.v1.GetUsageRequest.start_time:type_name -> google.protobuf.Timestamp
-	38, // 11: flotilla.v1.GetUsageRequest.end_time:type_name -> google.protobuf.Timestamp
+	39, // 10: flotilla.v1.GetUsageRequest.start_time:type_name -> google.protobuf.Timestamp
+	39, // 11: flotilla.v1.GetUsageRequest.end_time:type_name -> google.protobuf.Timestamp
 	12, // 12: flotilla.v1.GetUsageResponse.hours:type_name -> flotilla.v1.UsageHour
 	3,  // 13: flotilla.v1.GetUsageResponse.total:type_name -> flotilla.v1.Usage
-	38, // 14: flotilla.v1.UsageHour.start_time:type_name -> google.protobuf.Timestamp
+	39, // 14: flotilla.v1.UsageHour.start_time:type_name -> google.protobuf.Timestamp
 	3,  // 15: flotilla.v1.UsageHour.usage:type_name -> flotilla.v1.Usage
 	4,  // 16: flotilla.v1.CreateNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
 	4,  // 17: flotilla.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
-	38, // 18: flotilla.v1.CreateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
+	39, // 18: flotilla.v1.CreateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
 	1,  // 19: flotilla.v1.CreateAPIKeyRequest.permissions:type_name -> flotilla.v1.Permission
 	5,  // 20: flotilla.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	5,  // 21: flotilla.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
-	39, // 22: flotilla.v1.RotateAPIKeyRequest.overlap:type_name -> google.protobuf.Duration
-	38, // 23: flotilla.v1.RotateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
-	5,  // 24: flotilla.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	5,  // 25: flotilla.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
-	6,  // 26: flotilla.v1.SetIssuerRequest.issuer:type_name -> flotilla.v1.Issuer
-	6,  // 27: flotilla.v1.SetIssuerResponse.issuer:type_name -> flotilla.v1.Issuer
-	6,  // 28: flotilla.v1.ListIssuersResponse.issuers:type_name -> flotilla.v1.Issuer
-	8,  // 29: flotilla.v1.TenantService.GetLimits:input_type -> flotilla.v1.GetLimitsRequest
-	10, // 30: flotilla.v1.TenantService.GetUsage:input_type -> flotilla.v1.GetUsageRequest
-	13, // 31: flotilla.v1.TenantService.CreateNamespaces:input_type -> flotilla.v1.CreateNamespacesRequest
-	15, // 32: flotilla.v1.TenantService.ListNamespaces:input_type -> flotilla.v1.ListNamespacesRequest
-	17, // 33: flotilla.v1.TenantService.DeleteNamespaces:input_type -> flotilla.v1.DeleteNamespacesRequest
-	19, // 34: flotilla.v1.TenantService.CreateAPIKey:input_type -> flotilla.v1.CreateAPIKeyRequest
-	21, // 35: flotilla.v1.TenantService.ListAPIKeys:input_type -> flotilla.v1.ListAPIKeysRequest
-	23, // 36: flotilla.v1.TenantService.RotateAPIKey:input_type -> flotilla.v1.RotateAPIKeyRequest
-	25, // 37: flotilla.v1.TenantService.RevokeAPIKey:input_type -> flotilla.v1.RevokeAPIKeyRequest
-	27, // 38: flotilla.v1.TenantService.SetIssuer:input_type -> flotilla.v1.SetIssuerRequest
-	29, // 39: flotilla.v1.TenantService.ListIssuers:input_type -> flotilla.v1.ListIssuersRequest
-	31, // 40: flotilla.v1.TenantService.DeleteIssuer:input_type -> flotilla.v1.DeleteIssuerRequest
-	33, // 41: flotilla.v1.TenantService.SetOrigins:input_type -> flotilla.v1.SetOriginsRequest
-	35, // 42: flotilla.v1.TenantService.ListOrigins:input_type -> flotilla.v1.ListOriginsRequest
-	9,  // 43: flotilla.v1.TenantService.GetLimits:output_type -> flotilla.v1.GetLimitsResponse
-	11, // 44: flotilla.v1.TenantService.GetUsage:output_type -> flotilla.v1.GetUsageResponse
-	14, // 45: flotilla.v1.TenantService.CreateNamespaces:output_type -> flotilla.v1.CreateNamespacesResponse
-	16, // 46: flotilla.v1.TenantService.ListNamespaces:output_type -> flotilla.v1.ListNamespacesResponse
-	18, // 47: flotilla.v1.TenantService.DeleteNamespaces:output_type -> flotilla.v1.DeleteNamespacesResponse
-	20, // 48: flotilla.v1.TenantService.CreateAPIKey:output_type -> flotilla.v1.CreateAPIKeyResponse
-	22, // 49: flotilla.v1.TenantService.ListAPIKeys:output_type -> flotilla.v1.ListAPIKeysResponse
-	24, // 50: flotilla.v1.TenantService.RotateAPIKey:output_type -> flotilla.v1.RotateAPIKeyResponse
-	26, // 51: flotilla.v1.TenantService.RevokeAPIKey:output_type -> flotilla.v1.RevokeAPIKeyResponse
-	28, // 52: flotilla.v1.TenantService.SetIssuer:output_type -> flotilla.v1.SetIssuerResponse
-	30, // 53: flotilla.v1.TenantService.ListIssuers:output_type -> flotilla.v1.ListIssuersResponse
-	32, // 54: flotilla.v1.TenantService.DeleteIssuer:output_type -> flotilla.v1.DeleteIssuerResponse
-	34, // 55: flotilla.v1.TenantService.SetOrigins:output_type -> flotilla.v1.SetOriginsResponse
-	36, // 56: flotilla.v1.TenantService.ListOrigins:output_type -> flotilla.v1.ListOriginsResponse
-	43, // [43:57] is the sub-list for method output_type
-	29, // [29:43] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	21, // 21: flotilla.v1.CreateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	5,  // 22: flotilla.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
+	40, // 23: flotilla.v1.RotateAPIKeyRequest.overlap:type_name -> google.protobuf.Duration
+	39, // 24: flotilla.v1.RotateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
+	5,  // 25: flotilla.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	5,  // 26: flotilla.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
+	21, // 27: flotilla.v1.RotateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	6,  // 28: flotilla.v1.SetIssuerRequest.issuer:type_name -> flotilla.v1.Issuer
+	6,  // 29: flotilla.v1.SetIssuerResponse.issuer:type_name -> flotilla.v1.Issuer
+	6,  // 30: flotilla.v1.ListIssuersResponse.issuers:type_name -> flotilla.v1.Issuer
+	8,  // 31: flotilla.v1.TenantService.GetLimits:input_type -> flotilla.v1.GetLimitsRequest
+	10, // 32: flotilla.v1.TenantService.GetUsage:input_type -> flotilla.v1.GetUsageRequest
+	13, // 33: flotilla.v1.TenantService.CreateNamespaces:input_type -> flotilla.v1.CreateNamespacesRequest
+	15, // 34: flotilla.v1.TenantService.ListNamespaces:input_type -> flotilla.v1.ListNamespacesRequest
+	17, // 35: flotilla.v1.TenantService.DeleteNamespaces:input_type -> flotilla.v1.DeleteNamespacesRequest
+	19, // 36: flotilla.v1.TenantService.CreateAPIKey:input_type -> flotilla.v1.CreateAPIKeyRequest
+	22, // 37: flotilla.v1.TenantService.ListAPIKeys:input_type -> flotilla.v1.ListAPIKeysRequest
+	24, // 38: flotilla.v1.TenantService.RotateAPIKey:input_type -> flotilla.v1.RotateAPIKeyRequest
+	26, // 39: flotilla.v1.TenantService.RevokeAPIKey:input_type -> flotilla.v1.RevokeAPIKeyRequest
+	28, // 40: flotilla.v1.TenantService.SetIssuer:input_type -> flotilla.v1.SetIssuerRequest
+	30, // 41: flotilla.v1.TenantService.ListIssuers:input_type -> flotilla.v1.ListIssuersRequest
+	32, // 42: flotilla.v1.TenantService.DeleteIssuer:input_type -> flotilla.v1.DeleteIssuerRequest
+	34, // 43: flotilla.v1.TenantService.SetOrigins:input_type -> flotilla.v1.SetOriginsRequest
+	36, // 44: flotilla.v1.TenantService.ListOrigins:input_type -> flotilla.v1.ListOriginsRequest
+	9,  // 45: flotilla.v1.TenantService.GetLimits:output_type -> flotilla.v1.GetLimitsResponse
+	11, // 46: flotilla.v1.TenantService.GetUsage:output_type -> flotilla.v1.GetUsageResponse
+	14, // 47: flotilla.v1.TenantService.CreateNamespaces:output_type -> flotilla.v1.CreateNamespacesResponse
+	16, // 48: flotilla.v1.TenantService.ListNamespaces:output_type -> flotilla.v1.ListNamespacesResponse
+	18, // 49: flotilla.v1.TenantService.DeleteNamespaces:output_type -> flotilla.v1.DeleteNamespacesResponse
+	20, // 50: flotilla.v1.TenantService.CreateAPIKey:output_type -> flotilla.v1.CreateAPIKeyResponse
+	23, // 51: flotilla.v1.TenantService.ListAPIKeys:output_type -> flotilla.v1.ListAPIKeysResponse
+	25, // 52: flotilla.v1.TenantService.RotateAPIKey:output_type -> flotilla.v1.RotateAPIKeyResponse
+	27, // 53: flotilla.v1.TenantService.RevokeAPIKey:output_type -> flotilla.v1.RevokeAPIKeyResponse
+	29, // 54: flotilla.v1.TenantService.SetIssuer:output_type -> flotilla.v1.SetIssuerResponse
+	31, // 55: flotilla.v1.TenantService.ListIssuers:output_type -> flotilla.v1.ListIssuersResponse
+	33, // 56: flotilla.v1.TenantService.DeleteIssuer:output_type -> flotilla.v1.DeleteIssuerResponse
+	35, // 57: flotilla.v1.TenantService.SetOrigins:output_type -> flotilla.v1.SetOriginsResponse
+	37, // 58: flotilla.v1.TenantService.ListOrigins:output_type -> flotilla.v1.ListOriginsResponse
+	45, // [45:59] is the sub-list for method output_type
+	31, // [31:45] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_tenant_proto_init() }
@@ -2547,7 +2648,7 @@ func file_flotilla_v1_tenant_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_tenant_proto_rawDesc), len(file_flotilla_v1_tenant_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1539,7 +1539,9 @@ type CreateAPIKeyResponse struct {
 	// The key's description.
 	ApiKey *v1.APIKey `protobuf:"bytes,1,opt,name=api_key,json=apiKey,proto3" json:"api_key,omitempty"`
 	// The whole key, flk_<id>_<secret>; shown only here.
-	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	// Set if it was asked for.
+	Aws           *v1.AWSPair `protobuf:"bytes,3,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1586,6 +1588,13 @@ func (x *CreateAPIKeyResponse) GetSecret() string {
 		return x.Secret
 	}
 	return ""
+}
+
+func (x *CreateAPIKeyResponse) GetAws() *v1.AWSPair {
+	if x != nil {
+		return x.Aws
+	}
+	return nil
 }
 
 // ListAPIKeysRequest asks for a tenant's keys.
@@ -1743,7 +1752,9 @@ type RotateAPIKeyResponse struct {
 	// The whole key, flk_<id>_<secret>; shown only here.
 	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	// The key that was replaced, with the time at which it ends.
-	Replaced      *v1.APIKey `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	Replaced *v1.APIKey `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	// Set if it was asked for.
+	Aws           *v1.AWSPair `protobuf:"bytes,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1795,6 +1806,13 @@ func (x *RotateAPIKeyResponse) GetSecret() string {
 func (x *RotateAPIKeyResponse) GetReplaced() *v1.APIKey {
 	if x != nil {
 		return x.Replaced
+	}
+	return nil
+}
+
+func (x *RotateAPIKeyResponse) GetAws() *v1.AWSPair {
+	if x != nil {
+		return x.Aws
 	}
 	return nil
 }
@@ -2912,21 +2930,23 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x18DeleteNamespacesResponse\"a\n" +
 	"\x13CreateAPIKeyRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x122\n" +
-	"\x03key\x18\x02 \x01(\v2 .flotilla.v1.CreateAPIKeyRequestR\x03key\"\\\n" +
+	"\x03key\x18\x02 \x01(\v2 .flotilla.v1.CreateAPIKeyRequestR\x03key\"\x84\x01\n" +
 	"\x14CreateAPIKeyResponse\x12,\n" +
 	"\aapi_key\x18\x01 \x01(\v2\x13.flotilla.v1.APIKeyR\x06apiKey\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\",\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12&\n" +
+	"\x03aws\x18\x03 \x01(\v2\x14.flotilla.v1.AWSPairR\x03aws\",\n" +
 	"\x12ListAPIKeysRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"E\n" +
 	"\x13ListAPIKeysResponse\x12.\n" +
 	"\bapi_keys\x18\x01 \x03(\v2\x13.flotilla.v1.APIKeyR\aapiKeys\"a\n" +
 	"\x13RotateAPIKeyRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x122\n" +
-	"\x03key\x18\x02 \x01(\v2 .flotilla.v1.RotateAPIKeyRequestR\x03key\"\x8d\x01\n" +
+	"\x03key\x18\x02 \x01(\v2 .flotilla.v1.RotateAPIKeyRequestR\x03key\"\xb5\x01\n" +
 	"\x14RotateAPIKeyResponse\x12,\n" +
 	"\aapi_key\x18\x01 \x01(\v2\x13.flotilla.v1.APIKeyR\x06apiKey\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\x12/\n" +
-	"\breplaced\x18\x03 \x01(\v2\x13.flotilla.v1.APIKeyR\breplaced\"=\n" +
+	"\breplaced\x18\x03 \x01(\v2\x13.flotilla.v1.APIKeyR\breplaced\x12&\n" +
+	"\x03aws\x18\x04 \x01(\v2\x14.flotilla.v1.AWSPairR\x03aws\"=\n" +
 	"\x13RevokeAPIKeyRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"\x16\n" +
@@ -3132,74 +3152,75 @@ var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(*v1.Namespace)(nil),                // 53: flotilla.v1.Namespace
 	(*v1.CreateAPIKeyRequest)(nil),      // 54: flotilla.v1.CreateAPIKeyRequest
 	(*v1.APIKey)(nil),                   // 55: flotilla.v1.APIKey
-	(*v1.RotateAPIKeyRequest)(nil),      // 56: flotilla.v1.RotateAPIKeyRequest
-	(*v1.GetUsageRequest)(nil),          // 57: flotilla.v1.GetUsageRequest
-	(*v1.GetUsageResponse)(nil),         // 58: flotilla.v1.GetUsageResponse
-	(*RemovedTenant)(nil),               // 59: flotilla.admin.v1.RemovedTenant
-	(*ListRemovedTenantsRequest)(nil),   // 60: flotilla.admin.v1.ListRemovedTenantsRequest
-	(*GetPlacementRequest)(nil),         // 61: flotilla.admin.v1.GetPlacementRequest
-	(*PlanPlacementRequest)(nil),        // 62: flotilla.admin.v1.PlanPlacementRequest
-	(*ListPlacementStepsRequest)(nil),   // 63: flotilla.admin.v1.ListPlacementStepsRequest
-	(*PausePlacementRequest)(nil),       // 64: flotilla.admin.v1.PausePlacementRequest
-	(*ApplyPlacementRequest)(nil),       // 65: flotilla.admin.v1.ApplyPlacementRequest
-	(*ResumePlacementRequest)(nil),      // 66: flotilla.admin.v1.ResumePlacementRequest
-	(*DrainNodeRequest)(nil),            // 67: flotilla.admin.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 68: flotilla.admin.v1.UndrainNodeRequest
-	(*MoveReplicaRequest)(nil),          // 69: flotilla.admin.v1.MoveReplicaRequest
-	(*SetShardReplicasRequest)(nil),     // 70: flotilla.admin.v1.SetShardReplicasRequest
-	(*TransferLeaderRequest)(nil),       // 71: flotilla.admin.v1.TransferLeaderRequest
-	(*MoveNamespaceRequest)(nil),        // 72: flotilla.admin.v1.MoveNamespaceRequest
-	(*AddShardsRequest)(nil),            // 73: flotilla.admin.v1.AddShardsRequest
-	(*RemoveShardRequest)(nil),          // 74: flotilla.admin.v1.RemoveShardRequest
-	(*KeepShardRequest)(nil),            // 75: flotilla.admin.v1.KeepShardRequest
-	(*CancelNamespaceMoveRequest)(nil),  // 76: flotilla.admin.v1.CancelNamespaceMoveRequest
-	(*SnapshotShardRequest)(nil),        // 77: flotilla.admin.v1.SnapshotShardRequest
-	(*InspectNodeRequest)(nil),          // 78: flotilla.admin.v1.InspectNodeRequest
-	(*BeginBackupRequest)(nil),          // 79: flotilla.admin.v1.BeginBackupRequest
-	(*ReadBackupRequest)(nil),           // 80: flotilla.admin.v1.ReadBackupRequest
-	(*EndBackupRequest)(nil),            // 81: flotilla.admin.v1.EndBackupRequest
-	(*BeginRestoreRequest)(nil),         // 82: flotilla.admin.v1.BeginRestoreRequest
-	(*WriteRestoreRequest)(nil),         // 83: flotilla.admin.v1.WriteRestoreRequest
-	(*CompleteRestoreRequest)(nil),      // 84: flotilla.admin.v1.CompleteRestoreRequest
-	(*AlignRestoreRequest)(nil),         // 85: flotilla.admin.v1.AlignRestoreRequest
-	(*EndRestoreRequest)(nil),           // 86: flotilla.admin.v1.EndRestoreRequest
-	(*ExportTenantRequest)(nil),         // 87: flotilla.admin.v1.ExportTenantRequest
-	(*BeginTenantRestoreRequest)(nil),   // 88: flotilla.admin.v1.BeginTenantRestoreRequest
-	(*EndTenantRestoreRequest)(nil),     // 89: flotilla.admin.v1.EndTenantRestoreRequest
-	(*ExportOperatorsRequest)(nil),      // 90: flotilla.admin.v1.ExportOperatorsRequest
-	(*RestoreOperatorsRequest)(nil),     // 91: flotilla.admin.v1.RestoreOperatorsRequest
-	(*ListRemovedTenantsResponse)(nil),  // 92: flotilla.admin.v1.ListRemovedTenantsResponse
-	(*GetPlacementResponse)(nil),        // 93: flotilla.admin.v1.GetPlacementResponse
-	(*PlanPlacementResponse)(nil),       // 94: flotilla.admin.v1.PlanPlacementResponse
-	(*ListPlacementStepsResponse)(nil),  // 95: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementResponse)(nil),      // 96: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementResponse)(nil),      // 97: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementResponse)(nil),     // 98: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeResponse)(nil),           // 99: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),         // 100: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaResponse)(nil),         // 101: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasResponse)(nil),    // 102: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderResponse)(nil),      // 103: flotilla.admin.v1.TransferLeaderResponse
-	(*MoveNamespaceResponse)(nil),       // 104: flotilla.admin.v1.MoveNamespaceResponse
-	(*AddShardsResponse)(nil),           // 105: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardResponse)(nil),         // 106: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardResponse)(nil),           // 107: flotilla.admin.v1.KeepShardResponse
-	(*CancelNamespaceMoveResponse)(nil), // 108: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*SnapshotShardResponse)(nil),       // 109: flotilla.admin.v1.SnapshotShardResponse
-	(*InspectNodeResponse)(nil),         // 110: flotilla.admin.v1.InspectNodeResponse
-	(*BeginBackupResponse)(nil),         // 111: flotilla.admin.v1.BeginBackupResponse
-	(*ReadBackupResponse)(nil),          // 112: flotilla.admin.v1.ReadBackupResponse
-	(*EndBackupResponse)(nil),           // 113: flotilla.admin.v1.EndBackupResponse
-	(*BeginRestoreResponse)(nil),        // 114: flotilla.admin.v1.BeginRestoreResponse
-	(*WriteRestoreResponse)(nil),        // 115: flotilla.admin.v1.WriteRestoreResponse
-	(*CompleteRestoreResponse)(nil),     // 116: flotilla.admin.v1.CompleteRestoreResponse
-	(*AlignRestoreResponse)(nil),        // 117: flotilla.admin.v1.AlignRestoreResponse
-	(*EndRestoreResponse)(nil),          // 118: flotilla.admin.v1.EndRestoreResponse
-	(*ExportTenantResponse)(nil),        // 119: flotilla.admin.v1.ExportTenantResponse
-	(*BeginTenantRestoreResponse)(nil),  // 120: flotilla.admin.v1.BeginTenantRestoreResponse
-	(*EndTenantRestoreResponse)(nil),    // 121: flotilla.admin.v1.EndTenantRestoreResponse
-	(*ExportOperatorsResponse)(nil),     // 122: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsResponse)(nil),    // 123: flotilla.admin.v1.RestoreOperatorsResponse
+	(*v1.AWSPair)(nil),                  // 56: flotilla.v1.AWSPair
+	(*v1.RotateAPIKeyRequest)(nil),      // 57: flotilla.v1.RotateAPIKeyRequest
+	(*v1.GetUsageRequest)(nil),          // 58: flotilla.v1.GetUsageRequest
+	(*v1.GetUsageResponse)(nil),         // 59: flotilla.v1.GetUsageResponse
+	(*RemovedTenant)(nil),               // 60: flotilla.admin.v1.RemovedTenant
+	(*ListRemovedTenantsRequest)(nil),   // 61: flotilla.admin.v1.ListRemovedTenantsRequest
+	(*GetPlacementRequest)(nil),         // 62: flotilla.admin.v1.GetPlacementRequest
+	(*PlanPlacementRequest)(nil),        // 63: flotilla.admin.v1.PlanPlacementRequest
+	(*ListPlacementStepsRequest)(nil),   // 64: flotilla.admin.v1.ListPlacementStepsRequest
+	(*PausePlacementRequest)(nil),       // 65: flotilla.admin.v1.PausePlacementRequest
+	(*ApplyPlacementRequest)(nil),       // 66: flotilla.admin.v1.ApplyPlacementRequest
+	(*ResumePlacementRequest)(nil),      // 67: flotilla.admin.v1.ResumePlacementRequest
+	(*DrainNodeRequest)(nil),            // 68: flotilla.admin.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 69: flotilla.admin.v1.UndrainNodeRequest
+	(*MoveReplicaRequest)(nil),          // 70: flotilla.admin.v1.MoveReplicaRequest
+	(*SetShardReplicasRequest)(nil),     // 71: flotilla.admin.v1.SetShardReplicasRequest
+	(*TransferLeaderRequest)(nil),       // 72: flotilla.admin.v1.TransferLeaderRequest
+	(*MoveNamespaceRequest)(nil),        // 73: flotilla.admin.v1.MoveNamespaceRequest
+	(*AddShardsRequest)(nil),            // 74: flotilla.admin.v1.AddShardsRequest
+	(*RemoveShardRequest)(nil),          // 75: flotilla.admin.v1.RemoveShardRequest
+	(*KeepShardRequest)(nil),            // 76: flotilla.admin.v1.KeepShardRequest
+	(*CancelNamespaceMoveRequest)(nil),  // 77: flotilla.admin.v1.CancelNamespaceMoveRequest
+	(*SnapshotShardRequest)(nil),        // 78: flotilla.admin.v1.SnapshotShardRequest
+	(*InspectNodeRequest)(nil),          // 79: flotilla.admin.v1.InspectNodeRequest
+	(*BeginBackupRequest)(nil),          // 80: flotilla.admin.v1.BeginBackupRequest
+	(*ReadBackupRequest)(nil),           // 81: flotilla.admin.v1.ReadBackupRequest
+	(*EndBackupRequest)(nil),            // 82: flotilla.admin.v1.EndBackupRequest
+	(*BeginRestoreRequest)(nil),         // 83: flotilla.admin.v1.BeginRestoreRequest
+	(*WriteRestoreRequest)(nil),         // 84: flotilla.admin.v1.WriteRestoreRequest
+	(*CompleteRestoreRequest)(nil),      // 85: flotilla.admin.v1.CompleteRestoreRequest
+	(*AlignRestoreRequest)(nil),         // 86: flotilla.admin.v1.AlignRestoreRequest
+	(*EndRestoreRequest)(nil),           // 87: flotilla.admin.v1.EndRestoreRequest
+	(*ExportTenantRequest)(nil),         // 88: flotilla.admin.v1.ExportTenantRequest
+	(*BeginTenantRestoreRequest)(nil),   // 89: flotilla.admin.v1.BeginTenantRestoreRequest
+	(*EndTenantRestoreRequest)(nil),     // 90: flotilla.admin.v1.EndTenantRestoreRequest
+	(*ExportOperatorsRequest)(nil),      // 91: flotilla.admin.v1.ExportOperatorsRequest
+	(*RestoreOperatorsRequest)(nil),     // 92: flotilla.admin.v1.RestoreOperatorsRequest
+	(*ListRemovedTenantsResponse)(nil),  // 93: flotilla.admin.v1.ListRemovedTenantsResponse
+	(*GetPlacementResponse)(nil),        // 94: flotilla.admin.v1.GetPlacementResponse
+	(*PlanPlacementResponse)(nil),       // 95: flotilla.admin.v1.PlanPlacementResponse
+	(*ListPlacementStepsResponse)(nil),  // 96: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementResponse)(nil),      // 97: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementResponse)(nil),      // 98: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementResponse)(nil),     // 99: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeResponse)(nil),           // 100: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),         // 101: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaResponse)(nil),         // 102: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasResponse)(nil),    // 103: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderResponse)(nil),      // 104: flotilla.admin.v1.TransferLeaderResponse
+	(*MoveNamespaceResponse)(nil),       // 105: flotilla.admin.v1.MoveNamespaceResponse
+	(*AddShardsResponse)(nil),           // 106: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardResponse)(nil),         // 107: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardResponse)(nil),           // 108: flotilla.admin.v1.KeepShardResponse
+	(*CancelNamespaceMoveResponse)(nil), // 109: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*SnapshotShardResponse)(nil),       // 110: flotilla.admin.v1.SnapshotShardResponse
+	(*InspectNodeResponse)(nil),         // 111: flotilla.admin.v1.InspectNodeResponse
+	(*BeginBackupResponse)(nil),         // 112: flotilla.admin.v1.BeginBackupResponse
+	(*ReadBackupResponse)(nil),          // 113: flotilla.admin.v1.ReadBackupResponse
+	(*EndBackupResponse)(nil),           // 114: flotilla.admin.v1.EndBackupResponse
+	(*BeginRestoreResponse)(nil),        // 115: flotilla.admin.v1.BeginRestoreResponse
+	(*WriteRestoreResponse)(nil),        // 116: flotilla.admin.v1.WriteRestoreResponse
+	(*CompleteRestoreResponse)(nil),     // 117: flotilla.admin.v1.CompleteRestoreResponse
+	(*AlignRestoreResponse)(nil),        // 118: flotilla.admin.v1.AlignRestoreResponse
+	(*EndRestoreResponse)(nil),          // 119: flotilla.admin.v1.EndRestoreResponse
+	(*ExportTenantResponse)(nil),        // 120: flotilla.admin.v1.ExportTenantResponse
+	(*BeginTenantRestoreResponse)(nil),  // 121: flotilla.admin.v1.BeginTenantRestoreResponse
+	(*EndTenantRestoreResponse)(nil),    // 122: flotilla.admin.v1.EndTenantRestoreResponse
+	(*ExportOperatorsResponse)(nil),     // 123: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsResponse)(nil),    // 124: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	49,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
@@ -3224,134 +3245,136 @@ var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	53,  // 19: flotilla.admin.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
 	54,  // 20: flotilla.admin.v1.CreateAPIKeyRequest.key:type_name -> flotilla.v1.CreateAPIKeyRequest
 	55,  // 21: flotilla.admin.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	55,  // 22: flotilla.admin.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
-	56,  // 23: flotilla.admin.v1.RotateAPIKeyRequest.key:type_name -> flotilla.v1.RotateAPIKeyRequest
-	55,  // 24: flotilla.admin.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	55,  // 25: flotilla.admin.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
-	57,  // 26: flotilla.admin.v1.GetUsageRequest.usage:type_name -> flotilla.v1.GetUsageRequest
-	58,  // 27: flotilla.admin.v1.GetUsageResponse.usage:type_name -> flotilla.v1.GetUsageResponse
-	59,  // 28: flotilla.admin.v1.GetUsageResponse.removed:type_name -> flotilla.admin.v1.RemovedTenant
-	49,  // 29: flotilla.admin.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	49,  // 30: flotilla.admin.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
-	35,  // 31: flotilla.admin.v1.ListAuditResponse.entries:type_name -> flotilla.admin.v1.AuditEntry
-	1,   // 32: flotilla.admin.v1.Operator.role:type_name -> flotilla.admin.v1.OperatorRole
-	49,  // 33: flotilla.admin.v1.Operator.create_time:type_name -> google.protobuf.Timestamp
-	49,  // 34: flotilla.admin.v1.Operator.expire_time:type_name -> google.protobuf.Timestamp
-	38,  // 35: flotilla.admin.v1.CreateOperatorRequest.operator:type_name -> flotilla.admin.v1.Operator
-	38,  // 36: flotilla.admin.v1.CreateOperatorResponse.operator:type_name -> flotilla.admin.v1.Operator
-	38,  // 37: flotilla.admin.v1.ListOperatorsResponse.operators:type_name -> flotilla.admin.v1.Operator
-	49,  // 38: flotilla.admin.v1.ExchangeTokenResponse.expire_time:type_name -> google.protobuf.Timestamp
-	3,   // 39: flotilla.admin.v1.AdminService.CreateTenants:input_type -> flotilla.admin.v1.CreateTenantsRequest
-	7,   // 40: flotilla.admin.v1.AdminService.ListTenants:input_type -> flotilla.admin.v1.ListTenantsRequest
-	9,   // 41: flotilla.admin.v1.AdminService.GetTenant:input_type -> flotilla.admin.v1.GetTenantRequest
-	11,  // 42: flotilla.admin.v1.AdminService.SetTenantLimits:input_type -> flotilla.admin.v1.SetTenantLimitsRequest
-	13,  // 43: flotilla.admin.v1.AdminService.SuspendTenant:input_type -> flotilla.admin.v1.SuspendTenantRequest
-	15,  // 44: flotilla.admin.v1.AdminService.ResumeTenant:input_type -> flotilla.admin.v1.ResumeTenantRequest
-	17,  // 45: flotilla.admin.v1.AdminService.DeleteTenant:input_type -> flotilla.admin.v1.DeleteTenantRequest
-	19,  // 46: flotilla.admin.v1.AdminService.CreateNamespaces:input_type -> flotilla.admin.v1.CreateNamespacesRequest
-	21,  // 47: flotilla.admin.v1.AdminService.ListNamespaces:input_type -> flotilla.admin.v1.ListNamespacesRequest
-	23,  // 48: flotilla.admin.v1.AdminService.DeleteNamespaces:input_type -> flotilla.admin.v1.DeleteNamespacesRequest
-	25,  // 49: flotilla.admin.v1.AdminService.CreateAPIKey:input_type -> flotilla.admin.v1.CreateAPIKeyRequest
-	27,  // 50: flotilla.admin.v1.AdminService.ListAPIKeys:input_type -> flotilla.admin.v1.ListAPIKeysRequest
-	29,  // 51: flotilla.admin.v1.AdminService.RotateAPIKey:input_type -> flotilla.admin.v1.RotateAPIKeyRequest
-	31,  // 52: flotilla.admin.v1.AdminService.RevokeAPIKey:input_type -> flotilla.admin.v1.RevokeAPIKeyRequest
-	33,  // 53: flotilla.admin.v1.AdminService.GetUsage:input_type -> flotilla.admin.v1.GetUsageRequest
-	60,  // 54: flotilla.admin.v1.AdminService.ListRemovedTenants:input_type -> flotilla.admin.v1.ListRemovedTenantsRequest
-	36,  // 55: flotilla.admin.v1.AdminService.ListAudit:input_type -> flotilla.admin.v1.ListAuditRequest
-	39,  // 56: flotilla.admin.v1.AdminService.CreateOperator:input_type -> flotilla.admin.v1.CreateOperatorRequest
-	41,  // 57: flotilla.admin.v1.AdminService.ListOperators:input_type -> flotilla.admin.v1.ListOperatorsRequest
-	43,  // 58: flotilla.admin.v1.AdminService.DeleteOperator:input_type -> flotilla.admin.v1.DeleteOperatorRequest
-	45,  // 59: flotilla.admin.v1.AdminService.ExchangeToken:input_type -> flotilla.admin.v1.ExchangeTokenRequest
-	47,  // 60: flotilla.admin.v1.AdminService.RemoveNode:input_type -> flotilla.admin.v1.RemoveNodeRequest
-	61,  // 61: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
-	62,  // 62: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
-	63,  // 63: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
-	64,  // 64: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
-	65,  // 65: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
-	66,  // 66: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
-	67,  // 67: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
-	68,  // 68: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
-	69,  // 69: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
-	70,  // 70: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
-	71,  // 71: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
-	72,  // 72: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
-	73,  // 73: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
-	74,  // 74: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
-	75,  // 75: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
-	76,  // 76: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
-	77,  // 77: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
-	78,  // 78: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
-	79,  // 79: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
-	80,  // 80: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
-	81,  // 81: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
-	82,  // 82: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
-	83,  // 83: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
-	84,  // 84: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
-	85,  // 85: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
-	86,  // 86: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
-	87,  // 87: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
-	88,  // 88: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
-	89,  // 89: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
-	90,  // 90: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
-	91,  // 91: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
-	5,   // 92: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
-	8,   // 93: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
-	10,  // 94: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
-	12,  // 95: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
-	14,  // 96: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
-	16,  // 97: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
-	18,  // 98: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
-	20,  // 99: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
-	22,  // 100: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
-	24,  // 101: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
-	26,  // 102: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
-	28,  // 103: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
-	30,  // 104: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
-	32,  // 105: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
-	34,  // 106: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
-	92,  // 107: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
-	37,  // 108: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
-	40,  // 109: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
-	42,  // 110: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
-	44,  // 111: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
-	46,  // 112: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
-	48,  // 113: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
-	93,  // 114: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
-	94,  // 115: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
-	95,  // 116: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
-	96,  // 117: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
-	97,  // 118: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
-	98,  // 119: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
-	99,  // 120: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
-	100, // 121: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
-	101, // 122: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
-	102, // 123: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
-	103, // 124: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
-	104, // 125: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
-	105, // 126: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
-	106, // 127: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
-	107, // 128: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
-	108, // 129: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
-	109, // 130: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
-	110, // 131: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
-	111, // 132: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
-	112, // 133: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
-	113, // 134: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
-	114, // 135: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
-	115, // 136: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
-	116, // 137: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
-	117, // 138: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
-	118, // 139: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
-	119, // 140: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
-	120, // 141: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
-	121, // 142: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
-	122, // 143: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
-	123, // 144: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
-	92,  // [92:145] is the sub-list for method output_type
-	39,  // [39:92] is the sub-list for method input_type
-	39,  // [39:39] is the sub-list for extension type_name
-	39,  // [39:39] is the sub-list for extension extendee
-	0,   // [0:39] is the sub-list for field type_name
+	56,  // 22: flotilla.admin.v1.CreateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	55,  // 23: flotilla.admin.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
+	57,  // 24: flotilla.admin.v1.RotateAPIKeyRequest.key:type_name -> flotilla.v1.RotateAPIKeyRequest
+	55,  // 25: flotilla.admin.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	55,  // 26: flotilla.admin.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
+	56,  // 27: flotilla.admin.v1.RotateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	58,  // 28: flotilla.admin.v1.GetUsageRequest.usage:type_name -> flotilla.v1.GetUsageRequest
+	59,  // 29: flotilla.admin.v1.GetUsageResponse.usage:type_name -> flotilla.v1.GetUsageResponse
+	60,  // 30: flotilla.admin.v1.GetUsageResponse.removed:type_name -> flotilla.admin.v1.RemovedTenant
+	49,  // 31: flotilla.admin.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	49,  // 32: flotilla.admin.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
+	35,  // 33: flotilla.admin.v1.ListAuditResponse.entries:type_name -> flotilla.admin.v1.AuditEntry
+	1,   // 34: flotilla.admin.v1.Operator.role:type_name -> flotilla.admin.v1.OperatorRole
+	49,  // 35: flotilla.admin.v1.Operator.create_time:type_name -> google.protobuf.Timestamp
+	49,  // 36: flotilla.admin.v1.Operator.expire_time:type_name -> google.protobuf.Timestamp
+	38,  // 37: flotilla.admin.v1.CreateOperatorRequest.operator:type_name -> flotilla.admin.v1.Operator
+	38,  // 38: flotilla.admin.v1.CreateOperatorResponse.operator:type_name -> flotilla.admin.v1.Operator
+	38,  // 39: flotilla.admin.v1.ListOperatorsResponse.operators:type_name -> flotilla.admin.v1.Operator
+	49,  // 40: flotilla.admin.v1.ExchangeTokenResponse.expire_time:type_name -> google.protobuf.Timestamp
+	3,   // 41: flotilla.admin.v1.AdminService.CreateTenants:input_type -> flotilla.admin.v1.CreateTenantsRequest
+	7,   // 42: flotilla.admin.v1.AdminService.ListTenants:input_type -> flotilla.admin.v1.ListTenantsRequest
+	9,   // 43: flotilla.admin.v1.AdminService.GetTenant:input_type -> flotilla.admin.v1.GetTenantRequest
+	11,  // 44: flotilla.admin.v1.AdminService.SetTenantLimits:input_type -> flotilla.admin.v1.SetTenantLimitsRequest
+	13,  // 45: flotilla.admin.v1.AdminService.SuspendTenant:input_type -> flotilla.admin.v1.SuspendTenantRequest
+	15,  // 46: flotilla.admin.v1.AdminService.ResumeTenant:input_type -> flotilla.admin.v1.ResumeTenantRequest
+	17,  // 47: flotilla.admin.v1.AdminService.DeleteTenant:input_type -> flotilla.admin.v1.DeleteTenantRequest
+	19,  // 48: flotilla.admin.v1.AdminService.CreateNamespaces:input_type -> flotilla.admin.v1.CreateNamespacesRequest
+	21,  // 49: flotilla.admin.v1.AdminService.ListNamespaces:input_type -> flotilla.admin.v1.ListNamespacesRequest
+	23,  // 50: flotilla.admin.v1.AdminService.DeleteNamespaces:input_type -> flotilla.admin.v1.DeleteNamespacesRequest
+	25,  // 51: flotilla.admin.v1.AdminService.CreateAPIKey:input_type -> flotilla.admin.v1.CreateAPIKeyRequest
+	27,  // 52: flotilla.admin.v1.AdminService.ListAPIKeys:input_type -> flotilla.admin.v1.ListAPIKeysRequest
+	29,  // 53: flotilla.admin.v1.AdminService.RotateAPIKey:input_type -> flotilla.admin.v1.RotateAPIKeyRequest
+	31,  // 54: flotilla.admin.v1.AdminService.RevokeAPIKey:input_type -> flotilla.admin.v1.RevokeAPIKeyRequest
+	33,  // 55: flotilla.admin.v1.AdminService.GetUsage:input_type -> flotilla.admin.v1.GetUsageRequest
+	61,  // 56: flotilla.admin.v1.AdminService.ListRemovedTenants:input_type -> flotilla.admin.v1.ListRemovedTenantsRequest
+	36,  // 57: flotilla.admin.v1.AdminService.ListAudit:input_type -> flotilla.admin.v1.ListAuditRequest
+	39,  // 58: flotilla.admin.v1.AdminService.CreateOperator:input_type -> flotilla.admin.v1.CreateOperatorRequest
+	41,  // 59: flotilla.admin.v1.AdminService.ListOperators:input_type -> flotilla.admin.v1.ListOperatorsRequest
+	43,  // 60: flotilla.admin.v1.AdminService.DeleteOperator:input_type -> flotilla.admin.v1.DeleteOperatorRequest
+	45,  // 61: flotilla.admin.v1.AdminService.ExchangeToken:input_type -> flotilla.admin.v1.ExchangeTokenRequest
+	47,  // 62: flotilla.admin.v1.AdminService.RemoveNode:input_type -> flotilla.admin.v1.RemoveNodeRequest
+	62,  // 63: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
+	63,  // 64: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
+	64,  // 65: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
+	65,  // 66: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
+	66,  // 67: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
+	67,  // 68: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
+	68,  // 69: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
+	69,  // 70: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
+	70,  // 71: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
+	71,  // 72: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
+	72,  // 73: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
+	73,  // 74: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
+	74,  // 75: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
+	75,  // 76: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
+	76,  // 77: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
+	77,  // 78: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
+	78,  // 79: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
+	79,  // 80: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
+	80,  // 81: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
+	81,  // 82: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
+	82,  // 83: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
+	83,  // 84: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
+	84,  // 85: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
+	85,  // 86: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
+	86,  // 87: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
+	87,  // 88: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
+	88,  // 89: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
+	89,  // 90: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
+	90,  // 91: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
+	91,  // 92: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
+	92,  // 93: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
+	5,   // 94: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
+	8,   // 95: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
+	10,  // 96: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
+	12,  // 97: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
+	14,  // 98: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
+	16,  // 99: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
+	18,  // 100: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
+	20,  // 101: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
+	22,  // 102: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
+	24,  // 103: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
+	26,  // 104: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
+	28,  // 105: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
+	30,  // 106: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
+	32,  // 107: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
+	34,  // 108: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
+	93,  // 109: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
+	37,  // 110: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
+	40,  // 111: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
+	42,  // 112: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
+	44,  // 113: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
+	46,  // 114: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
+	48,  // 115: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
+	94,  // 116: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
+	95,  // 117: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
+	96,  // 118: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
+	97,  // 119: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
+	98,  // 120: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
+	99,  // 121: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
+	100, // 122: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
+	101, // 123: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
+	102, // 124: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
+	103, // 125: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
+	104, // 126: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
+	105, // 127: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
+	106, // 128: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
+	107, // 129: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
+	108, // 130: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
+	109, // 131: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
+	110, // 132: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
+	111, // 133: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
+	112, // 134: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
+	113, // 135: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
+	114, // 136: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
+	115, // 137: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
+	116, // 138: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
+	117, // 139: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
+	118, // 140: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
+	119, // 141: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
+	120, // 142: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
+	121, // 143: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
+	122, // 144: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
+	123, // 145: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
+	124, // 146: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
+	94,  // [94:147] is the sub-list for method output_type
+	41,  // [41:94] is the sub-list for method input_type
+	41,  // [41:41] is the sub-list for extension type_name
+	41,  // [41:41] is the sub-list for extension extendee
+	0,   // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_admin_proto_init() }

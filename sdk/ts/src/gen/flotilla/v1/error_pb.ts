@@ -446,7 +446,7 @@ export enum Reason {
   CONFIG_NOT_FOUND = 48,
 
   /**
-   * The document's newest version is not the expected one. Metadata: version.
+   * The document's newest version, or the queue's version, is not the expected one. Metadata: version.
    *
    * @generated from enum value: REASON_VERSION_MISMATCH = 49;
    */

@@ -16,7 +16,7 @@ import type { Message as Message$1 } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/queue.proto.
  */
 export const file_flotilla_v1_queue: GenFile = /*@__PURE__*/
-  fileDesc("ChdmbG90aWxsYS92MS9xdWV1ZS5wcm90bxILZmxvdGlsbGEudjEipQMKDVF1ZXVlU2V0dGluZ3MSLQoKdmlzaWJpbGl0eRgBIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIWCg5kZWxpdmVyaWVzX21heBgCIAEoDRIZChFkZWFkX2xldHRlcl9xdWV1ZRgDIAEoCRIsCglyZXRlbnRpb24YBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKAoFZGVsYXkYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMbWVzc2FnZXNfbWF4GAYgASgEEi8KDGRlZHVwX3dpbmRvdxgHIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIMCgRmaWZvGAggASgIEg0KBXN0b3BzGAkgASgIEhUKDWluX2ZsaWdodF9tYXgYCiABKA0SHQoVZGVsaXZlcmllc19wZXJfc2Vjb25kGAsgASgBEhsKE2dyb3VwX2luX2ZsaWdodF9tYXgYDCABKA0SIwobZ3JvdXBfZGVsaXZlcmllc19wZXJfc2Vjb25kGA0gASgBIugCCgpOZXdNZXNzYWdlEgwKBGJvZHkYASABKAwSOwoKYXR0cmlidXRlcxgCIAMoCzInLmZsb3RpbGxhLnYxLk5ld01lc3NhZ2UuQXR0cmlidXRlc0VudHJ5EigKBWRlbGF5GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiYKAmF0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIQCghwcmlvcml0eRgFIAEoDRINCgVncm91cBgGIAEoCRIQCghkZWR1cF9pZBgHIAEoCRITCgthZnRlcl9sZWFzZRgIIAEoAxISCgp1bmlxdWVfa2V5GAkgASgJEi4KDHVuaXF1ZV91bnRpbBgKIAEoDjIYLmZsb3RpbGxhLnYxLlVuaXF1ZVVudGlsGjEKD0F0dHJpYnV0ZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIpkBChNTZW5kTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEikKCG1lc3NhZ2VzGAQgAygLMhcuZmxvdGlsbGEudjEuTmV3TWVzc2FnZRIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIkAKFFNlbmRNZXNzYWdlc1Jlc3BvbnNlEigKB3Jlc3VsdHMYASADKAsyFy5mbG90aWxsYS52MS5TZW5kUmVzdWx0Il8KClNlbmRSZXN1bHQSCgoCaWQYASABKAQSEQoJZHVwbGljYXRlGAIgASgIEiEKBWVycm9yGAMgASgLMhIuZmxvdGlsbGEudjEuRXJyb3ISDwoHcmVjZWlwdBgEIAEoCSK/AgoHTWVzc2FnZRIKCgJpZBgBIAEoBBIMCgRib2R5GAIgASgMEjgKCmF0dHJpYnV0ZXMYAyADKAsyJC5mbG90aWxsYS52MS5NZXNzYWdlLkF0dHJpYnV0ZXNFbnRyeRIQCghwcmlvcml0eRgEIAEoDRINCgVncm91cBgFIAEoCRIPCgdyZWNlaXB0GAYgASgJEhIKCmRlbGl2ZXJpZXMYByABKA0SKwoHc2VudF9hdBgIIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEQoJZGVhZF9mcm9tGAkgASgJEg4KBnJlYXNvbhgKIAEoCRIXCg9kZWFkX2RlbGl2ZXJpZXMYCyABKA0aMQoPQXR0cmlidXRlc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEi5wEKFlJlY2VpdmVNZXNzYWdlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSDQoFbGltaXQYBCABKA0SJwoEd2FpdBgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhItCgp2aXNpYmlsaXR5GAYgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg0KBWxlYXNlGAcgASgDEiEKBWZlbmNlGAggASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiTwoXUmVjZWl2ZU1lc3NhZ2VzUmVzcG9uc2USJgoIbWVzc2FnZXMYASADKAsyFC5mbG90aWxsYS52MS5NZXNzYWdlEgwKBG92ZXIYAiABKAgiYQoUQXdhaXRNZXNzYWdlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg0KBXF1ZXVlGAIgASgJEicKBHdhaXQYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24iJgoVQXdhaXRNZXNzYWdlc1Jlc3BvbnNlEg0KBXJlYWR5GAEgASgIIn8KEkFja01lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIQCghyZWNlaXB0cxgEIAMoCRIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIkIKE0Fja01lc3NhZ2VzUmVzcG9uc2USKwoHcmVzdWx0cxgBIAMoCzIaLmZsb3RpbGxhLnYxLlJlY2VpcHRSZXN1bHQiMgoNUmVjZWlwdFJlc3VsdBIhCgVlcnJvchgBIAEoCzISLmZsb3RpbGxhLnYxLkVycm9yIuABChNOYWNrTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEhAKCHJlY2VpcHRzGAQgAygJEigKBWRlbGF5GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg8KB3VudHJpZWQYBiABKAgSIQoFZmVuY2UYByABKAsyEi5mbG90aWxsYS52MS5GZW5jZRIOCgZyZWFzb24YCCABKAkSEwoLZGVhZF9sZXR0ZXIYCSABKAgiQwoUTmFja01lc3NhZ2VzUmVzcG9uc2USKwoHcmVzdWx0cxgBIAMoCzIaLmZsb3RpbGxhLnYxLlJlY2VpcHRSZXN1bHQisQEKFUV4dGVuZE1lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIQCghyZWNlaXB0cxgEIAMoCRItCgp2aXNpYmlsaXR5GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiEKBWZlbmNlGAYgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiRQoWRXh0ZW5kTWVzc2FnZXNSZXNwb25zZRIrCgdyZXN1bHRzGAEgAygLMhouZmxvdGlsbGEudjEuUmVjZWlwdFJlc3VsdCKYAQoPU2V0UXVldWVSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEiwKCHNldHRpbmdzGAQgASgLMhouZmxvdGlsbGEudjEuUXVldWVTZXR0aW5ncxIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIhIKEFNldFF1ZXVlUmVzcG9uc2UigAIKBVF1ZXVlEgwKBG5hbWUYASABKAkSLAoIc2V0dGluZ3MYAiABKAsyGi5mbG90aWxsYS52MS5RdWV1ZVNldHRpbmdzEg0KBXJlYWR5GAMgASgEEhEKCWluX2ZsaWdodBgEIAEoBBIPCgdkZWxheWVkGAUgASgEEgwKBGRlYWQYBiABKAQSLQoJb2xkZXN0X2F0GAcgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIPCgdzdG9wcGVkGAggASgEEigKBmNvdW50cxgJIAEoCzIYLmZsb3RpbGxhLnYxLlF1ZXVlQ291bnRzEhAKCGF0X2xpbWl0GAogASgIIoABCgtRdWV1ZUNvdW50cxIMCgRzZW50GAEgASgEEhEKCWRlbGl2ZXJlZBgCIAEoBBINCgVhY2tlZBgDIAEoBBIQCghyZXR1cm5lZBgEIAEoBBIMCgRkZWFkGAUgASgEEg8KB2V4cGlyZWQYBiABKAQSEAoIY2FuY2VsZWQYByABKAQiMwoPR2V0UXVldWVSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCSI1ChBHZXRRdWV1ZVJlc3BvbnNlEiEKBXF1ZXVlGAEgASgLMhIuZmxvdGlsbGEudjEuUXVldWUiVAoRTGlzdFF1ZXVlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg4KBnByZWZpeBgCIAEoCRINCgVhZnRlchgDIAEoCRINCgVsaW1pdBgEIAEoDSJGChJMaXN0UXVldWVzUmVzcG9uc2USIgoGcXVldWVzGAEgAygLMhIuZmxvdGlsbGEudjEuUXVldWUSDAoEbW9yZRgCIAEoCCJsChNQZWVrTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCRINCgVsaW1pdBgDIAEoDRIMCgRza2lwGAQgASgNEhYKDmJvZHlfYnl0ZXNfbWF4GAUgASgNIlIKFFBlZWtNZXNzYWdlc1Jlc3BvbnNlEiYKCG1lc3NhZ2VzGAEgAygLMhQuZmxvdGlsbGEudjEuTWVzc2FnZRISCgpib2R5X3NpemVzGAIgAygNInwKEVB1cmdlUXVldWVSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEg4KBnJlbW92ZRgEIAEoCBIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIiYKElB1cmdlUXVldWVSZXNwb25zZRIQCghtZXNzYWdlcxgBIAEoBCKMAQoWUmVkcml2ZU1lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIKCgJ0bxgEIAEoCRINCgVsaW1pdBgFIAEoDRIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIjYKF1JlZHJpdmVNZXNzYWdlc1Jlc3BvbnNlEg0KBW1vdmVkGAEgASgNEgwKBG1vcmUYAiABKAgiigEKElJlc3VtZUdyb3VwUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRINCgVncm91cBgEIAEoCRIMCgRza2lwGAUgASgIEiEKBWZlbmNlGAYgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiJgoTUmVzdW1lR3JvdXBSZXNwb25zZRIPCgdyZXN1bWVkGAEgASgIIkEKEUdldE1lc3NhZ2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCRIKCgJpZBgDIAEoBCKjAQoSR2V0TWVzc2FnZVJlc3BvbnNlEiUKB21lc3NhZ2UYASABKAsyFC5mbG90aWxsYS52MS5NZXNzYWdlEigKBXN0YXRlGAIgASgOMhkuZmxvdGlsbGEudjEuTWVzc2FnZVN0YXRlEioKBmR1ZV9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEAoIZm91bmRfYXQYBCABKAwijQEKFENhbmNlbE1lc3NhZ2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEgoKAmlkGAQgASgEEiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USEAoIZm91bmRfYXQYBiABKAwiFwoVQ2FuY2VsTWVzc2FnZVJlc3BvbnNlIuMBChhSZXNjaGVkdWxlTWVzc2FnZVJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSCgoCaWQYBCABKAQSKAoFZGVsYXkYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SJgoCYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiEKBWZlbmNlGAcgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USEAoIZm91bmRfYXQYCCABKAwiGwoZUmVzY2hlZHVsZU1lc3NhZ2VSZXNwb25zZSKaAQoVUmVkcml2ZU1lc3NhZ2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEgoKAmlkGAQgASgEEgoKAnRvGAUgASgJEiEKBWZlbmNlGAYgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USEAoIZm91bmRfYXQYByABKAwiGAoWUmVkcml2ZU1lc3NhZ2VSZXNwb25zZSpaCgtVbmlxdWVVbnRpbBIcChhVTklRVUVfVU5USUxfVU5TUEVDSUZJRUQQABIWChJVTklRVUVfVU5USUxfQkVHVU4QARIVChFVTklRVUVfVU5USUxfRE9ORRACKn4KDE1lc3NhZ2VTdGF0ZRIdChlNRVNTQUdFX1NUQVRFX1VOU1BFQ0lGSUVEEAASFwoTTUVTU0FHRV9TVEFURV9SRUFEWRABEhkKFU1FU1NBR0VfU1RBVEVfREVMQVlFRBACEhsKF01FU1NBR0VfU1RBVEVfSU5fRkxJR0hUEAMyzwsKDFF1ZXVlU2VydmljZRJTCgxTZW5kTWVzc2FnZXMSIC5mbG90aWxsYS52MS5TZW5kTWVzc2FnZXNSZXF1ZXN0GiEuZmxvdGlsbGEudjEuU2VuZE1lc3NhZ2VzUmVzcG9uc2USXAoPUmVjZWl2ZU1lc3NhZ2VzEiMuZmxvdGlsbGEudjEuUmVjZWl2ZU1lc3NhZ2VzUmVxdWVzdBokLmZsb3RpbGxhLnYxLlJlY2VpdmVNZXNzYWdlc1Jlc3BvbnNlElsKDUF3YWl0TWVzc2FnZXMSIS5mbG90aWxsYS52MS5Bd2FpdE1lc3NhZ2VzUmVxdWVzdBoiLmZsb3RpbGxhLnYxLkF3YWl0TWVzc2FnZXNSZXNwb25zZSIDkAIBElAKC0Fja01lc3NhZ2VzEh8uZmxvdGlsbGEudjEuQWNrTWVzc2FnZXNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuQWNrTWVzc2FnZXNSZXNwb25zZRJTCgxOYWNrTWVzc2FnZXMSIC5mbG90aWxsYS52MS5OYWNrTWVzc2FnZXNSZXF1ZXN0GiEuZmxvdGlsbGEudjEuTmFja01lc3NhZ2VzUmVzcG9uc2USWQoORXh0ZW5kTWVzc2FnZXMSIi5mbG90aWxsYS52MS5FeHRlbmRNZXNzYWdlc1JlcXVlc3QaIy5mbG90aWxsYS52MS5FeHRlbmRNZXNzYWdlc1Jlc3BvbnNlEkcKCFNldFF1ZXVlEhwuZmxvdGlsbGEudjEuU2V0UXVldWVSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuU2V0UXVldWVSZXNwb25zZRJMCghHZXRRdWV1ZRIcLmZsb3RpbGxhLnYxLkdldFF1ZXVlUmVxdWVzdBodLmZsb3RpbGxhLnYxLkdldFF1ZXVlUmVzcG9uc2UiA5ACARJSCgpMaXN0UXVldWVzEh4uZmxvdGlsbGEudjEuTGlzdFF1ZXVlc1JlcXVlc3QaHy5mbG90aWxsYS52MS5MaXN0UXVldWVzUmVzcG9uc2UiA5ACARJYCgxQZWVrTWVzc2FnZXMSIC5mbG90aWxsYS52MS5QZWVrTWVzc2FnZXNSZXF1ZXN0GiEuZmxvdGlsbGEudjEuUGVla01lc3NhZ2VzUmVzcG9uc2UiA5ACARJNCgpQdXJnZVF1ZXVlEh4uZmxvdGlsbGEudjEuUHVyZ2VRdWV1ZVJlcXVlc3QaHy5mbG90aWxsYS52MS5QdXJnZVF1ZXVlUmVzcG9uc2USXAoPUmVkcml2ZU1lc3NhZ2VzEiMuZmxvdGlsbGEudjEuUmVkcml2ZU1lc3NhZ2VzUmVxdWVzdBokLmZsb3RpbGxhLnYxLlJlZHJpdmVNZXNzYWdlc1Jlc3BvbnNlElAKC1Jlc3VtZUdyb3VwEh8uZmxvdGlsbGEudjEuUmVzdW1lR3JvdXBSZXF1ZXN0GiAuZmxvdGlsbGEudjEuUmVzdW1lR3JvdXBSZXNwb25zZRJSCgpHZXRNZXNzYWdlEh4uZmxvdGlsbGEudjEuR2V0TWVzc2FnZVJlcXVlc3QaHy5mbG90aWxsYS52MS5HZXRNZXNzYWdlUmVzcG9uc2UiA5ACARJWCg1DYW5jZWxNZXNzYWdlEiEuZmxvdGlsbGEudjEuQ2FuY2VsTWVzc2FnZVJlcXVlc3QaIi5mbG90aWxsYS52MS5DYW5jZWxNZXNzYWdlUmVzcG9uc2USYgoRUmVzY2hlZHVsZU1lc3NhZ2USJS5mbG90aWxsYS52MS5SZXNjaGVkdWxlTWVzc2FnZVJlcXVlc3QaJi5mbG90aWxsYS52MS5SZXNjaGVkdWxlTWVzc2FnZVJlc3BvbnNlElkKDlJlZHJpdmVNZXNzYWdlEiIuZmxvdGlsbGEudjEuUmVkcml2ZU1lc3NhZ2VSZXF1ZXN0GiMuZmxvdGlsbGEudjEuUmVkcml2ZU1lc3NhZ2VSZXNwb25zZWIGcHJvdG8z", [file_flotilla_v1_error, file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChdmbG90aWxsYS92MS9xdWV1ZS5wcm90bxILZmxvdGlsbGEudjEipQMKDVF1ZXVlU2V0dGluZ3MSLQoKdmlzaWJpbGl0eRgBIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIWCg5kZWxpdmVyaWVzX21heBgCIAEoDRIZChFkZWFkX2xldHRlcl9xdWV1ZRgDIAEoCRIsCglyZXRlbnRpb24YBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKAoFZGVsYXkYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMbWVzc2FnZXNfbWF4GAYgASgEEi8KDGRlZHVwX3dpbmRvdxgHIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIMCgRmaWZvGAggASgIEg0KBXN0b3BzGAkgASgIEhUKDWluX2ZsaWdodF9tYXgYCiABKA0SHQoVZGVsaXZlcmllc19wZXJfc2Vjb25kGAsgASgBEhsKE2dyb3VwX2luX2ZsaWdodF9tYXgYDCABKA0SIwobZ3JvdXBfZGVsaXZlcmllc19wZXJfc2Vjb25kGA0gASgBIugCCgpOZXdNZXNzYWdlEgwKBGJvZHkYASABKAwSOwoKYXR0cmlidXRlcxgCIAMoCzInLmZsb3RpbGxhLnYxLk5ld01lc3NhZ2UuQXR0cmlidXRlc0VudHJ5EigKBWRlbGF5GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiYKAmF0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIQCghwcmlvcml0eRgFIAEoDRINCgVncm91cBgGIAEoCRIQCghkZWR1cF9pZBgHIAEoCRITCgthZnRlcl9sZWFzZRgIIAEoAxISCgp1bmlxdWVfa2V5GAkgASgJEi4KDHVuaXF1ZV91bnRpbBgKIAEoDjIYLmZsb3RpbGxhLnYxLlVuaXF1ZVVudGlsGjEKD0F0dHJpYnV0ZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIrwBChNTZW5kTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEikKCG1lc3NhZ2VzGAQgAygLMhcuZmxvdGlsbGEudjEuTmV3TWVzc2FnZRIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEhIKCmlmX3ZlcnNpb24YBiABKAQSDQoFbGFyZ2UYByABKAgiQAoUU2VuZE1lc3NhZ2VzUmVzcG9uc2USKAoHcmVzdWx0cxgBIAMoCzIXLmZsb3RpbGxhLnYxLlNlbmRSZXN1bHQiXwoKU2VuZFJlc3VsdBIKCgJpZBgBIAEoBBIRCglkdXBsaWNhdGUYAiABKAgSIQoFZXJyb3IYAyABKAsyEi5mbG90aWxsYS52MS5FcnJvchIPCgdyZWNlaXB0GAQgASgJIvcCCgdNZXNzYWdlEgoKAmlkGAEgASgEEgwKBGJvZHkYAiABKAwSOAoKYXR0cmlidXRlcxgDIAMoCzIkLmZsb3RpbGxhLnYxLk1lc3NhZ2UuQXR0cmlidXRlc0VudHJ5EhAKCHByaW9yaXR5GAQgASgNEg0KBWdyb3VwGAUgASgJEg8KB3JlY2VpcHQYBiABKAkSEgoKZGVsaXZlcmllcxgHIAEoDRIrCgdzZW50X2F0GAggASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIRCglkZWFkX2Zyb20YCSABKAkSDgoGcmVhc29uGAogASgJEhcKD2RlYWRfZGVsaXZlcmllcxgLIAEoDRI2ChJmaXJzdF9kZWxpdmVyZWRfYXQYDCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wGjEKD0F0dHJpYnV0ZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIpgCChZSZWNlaXZlTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEg0KBWxpbWl0GAQgASgNEicKBHdhaXQYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLQoKdmlzaWJpbGl0eRgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhINCgVsZWFzZRgHIAEoAxIhCgVmZW5jZRgIIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEhIKCmlmX3ZlcnNpb24YCSABKAQSDAoEcnVucxgKIAEoCBINCgVkYXRlZBgLIAEoCCJPChdSZWNlaXZlTWVzc2FnZXNSZXNwb25zZRImCghtZXNzYWdlcxgBIAMoCzIULmZsb3RpbGxhLnYxLk1lc3NhZ2USDAoEb3ZlchgCIAEoCCJhChRBd2FpdE1lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDQoFcXVldWUYAiABKAkSJwoEd2FpdBgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiImChVBd2FpdE1lc3NhZ2VzUmVzcG9uc2USDQoFcmVhZHkYASABKAgifwoSQWNrTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEhAKCHJlY2VpcHRzGAQgAygJEiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiQgoTQWNrTWVzc2FnZXNSZXNwb25zZRIrCgdyZXN1bHRzGAEgAygLMhouZmxvdGlsbGEudjEuUmVjZWlwdFJlc3VsdCIyCg1SZWNlaXB0UmVzdWx0EiEKBWVycm9yGAEgASgLMhIuZmxvdGlsbGEudjEuRXJyb3Ii4AEKE05hY2tNZXNzYWdlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSEAoIcmVjZWlwdHMYBCADKAkSKAoFZGVsYXkYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDwoHdW50cmllZBgGIAEoCBIhCgVmZW5jZRgHIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEg4KBnJlYXNvbhgIIAEoCRITCgtkZWFkX2xldHRlchgJIAEoCCJDChROYWNrTWVzc2FnZXNSZXNwb25zZRIrCgdyZXN1bHRzGAEgAygLMhouZmxvdGlsbGEudjEuUmVjZWlwdFJlc3VsdCKxAQoVRXh0ZW5kTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEhAKCHJlY2VpcHRzGAQgAygJEi0KCnZpc2liaWxpdHkYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZSJFChZFeHRlbmRNZXNzYWdlc1Jlc3BvbnNlEisKB3Jlc3VsdHMYASADKAsyGi5mbG90aWxsYS52MS5SZWNlaXB0UmVzdWx0IugBCg9TZXRRdWV1ZVJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSLAoIc2V0dGluZ3MYBCABKAsyGi5mbG90aWxsYS52MS5RdWV1ZVNldHRpbmdzEiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USFwoKaWZfdmVyc2lvbhgGIAEoBEgAiAEBEiYKBW5vdGVzGAcgASgLMhcuZmxvdGlsbGEudjEuUXVldWVOb3Rlc0INCgtfaWZfdmVyc2lvbiJtCgpRdWV1ZU5vdGVzEjEKBW5vdGVzGAEgAygLMiIuZmxvdGlsbGEudjEuUXVldWVOb3Rlcy5Ob3Rlc0VudHJ5GiwKCk5vdGVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASISChBTZXRRdWV1ZVJlc3BvbnNlIoACCgVRdWV1ZRIMCgRuYW1lGAEgASgJEiwKCHNldHRpbmdzGAIgASgLMhouZmxvdGlsbGEudjEuUXVldWVTZXR0aW5ncxINCgVyZWFkeRgDIAEoBBIRCglpbl9mbGlnaHQYBCABKAQSDwoHZGVsYXllZBgFIAEoBBIMCgRkZWFkGAYgASgEEi0KCW9sZGVzdF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHc3RvcHBlZBgIIAEoBBIoCgZjb3VudHMYCSABKAsyGC5mbG90aWxsYS52MS5RdWV1ZUNvdW50cxIQCghhdF9saW1pdBgKIAEoCCKAAQoLUXVldWVDb3VudHMSDAoEc2VudBgBIAEoBBIRCglkZWxpdmVyZWQYAiABKAQSDQoFYWNrZWQYAyABKAQSEAoIcmV0dXJuZWQYBCABKAQSDAoEZGVhZBgFIAEoBBIPCgdleHBpcmVkGAYgASgEEhAKCGNhbmNlbGVkGAcgASgEIjMKD0dldFF1ZXVlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDQoFcXVldWUYAiABKAkibgoQR2V0UXVldWVSZXNwb25zZRIhCgVxdWV1ZRgBIAEoCzISLmZsb3RpbGxhLnYxLlF1ZXVlEg8KB3ZlcnNpb24YAiABKAQSJgoFbm90ZXMYAyABKAsyFy5mbG90aWxsYS52MS5RdWV1ZU5vdGVzIlQKEUxpc3RRdWV1ZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIOCgZwcmVmaXgYAiABKAkSDQoFYWZ0ZXIYAyABKAkSDQoFbGltaXQYBCABKA0iRgoSTGlzdFF1ZXVlc1Jlc3BvbnNlEiIKBnF1ZXVlcxgBIAMoCzISLmZsb3RpbGxhLnYxLlF1ZXVlEgwKBG1vcmUYAiABKAgibAoTUGVla01lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDQoFcXVldWUYAiABKAkSDQoFbGltaXQYAyABKA0SDAoEc2tpcBgEIAEoDRIWCg5ib2R5X2J5dGVzX21heBgFIAEoDSJSChRQZWVrTWVzc2FnZXNSZXNwb25zZRImCghtZXNzYWdlcxgBIAMoCzIULmZsb3RpbGxhLnYxLk1lc3NhZ2USEgoKYm9keV9zaXplcxgCIAMoDSJ8ChFQdXJnZVF1ZXVlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIOCgZyZW1vdmUYBCABKAgSIQoFZmVuY2UYBSABKAsyEi5mbG90aWxsYS52MS5GZW5jZSImChJQdXJnZVF1ZXVlUmVzcG9uc2USEAoIbWVzc2FnZXMYASABKAQijAEKFlJlZHJpdmVNZXNzYWdlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSCgoCdG8YBCABKAkSDQoFbGltaXQYBSABKA0SIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZSI2ChdSZWRyaXZlTWVzc2FnZXNSZXNwb25zZRINCgVtb3ZlZBgBIAEoDRIMCgRtb3JlGAIgASgIIooBChJSZXN1bWVHcm91cFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSDQoFZ3JvdXAYBCABKAkSDAoEc2tpcBgFIAEoCBIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIiYKE1Jlc3VtZUdyb3VwUmVzcG9uc2USDwoHcmVzdW1lZBgBIAEoCCJrChFHZXRNZXNzYWdlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDQoFcXVldWUYAiABKAkSCgoCaWQYAyABKAQSKAoJY2FtZV9iYWNrGAQgASgLMhUuZmxvdGlsbGEudjEuQ2FtZUJhY2siKwoIQ2FtZUJhY2sSDQoFZ3JvdXAYASABKAkSEAoIcHJpb3JpdHkYAiABKA0iowEKEkdldE1lc3NhZ2VSZXNwb25zZRIlCgdtZXNzYWdlGAEgASgLMhQuZmxvdGlsbGEudjEuTWVzc2FnZRIoCgVzdGF0ZRgCIAEoDjIZLmZsb3RpbGxhLnYxLk1lc3NhZ2VTdGF0ZRIqCgZkdWVfYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCGZvdW5kX2F0GAQgASgMIrcBChRDYW5jZWxNZXNzYWdlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIKCgJpZBgEIAEoBBIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEhAKCGZvdW5kX2F0GAYgASgMEigKCWNhbWVfYmFjaxgHIAEoCzIVLmZsb3RpbGxhLnYxLkNhbWVCYWNrIhcKFUNhbmNlbE1lc3NhZ2VSZXNwb25zZSKNAgoYUmVzY2hlZHVsZU1lc3NhZ2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEgoKAmlkGAQgASgEEigKBWRlbGF5GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiYKAmF0GAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIhCgVmZW5jZRgHIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEhAKCGZvdW5kX2F0GAggASgMEigKCWNhbWVfYmFjaxgJIAEoCzIVLmZsb3RpbGxhLnYxLkNhbWVCYWNrIhsKGVJlc2NoZWR1bGVNZXNzYWdlUmVzcG9uc2UimgEKFVJlZHJpdmVNZXNzYWdlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIKCgJpZBgEIAEoBBIKCgJ0bxgFIAEoCRIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEhAKCGZvdW5kX2F0GAcgASgMIhgKFlJlZHJpdmVNZXNzYWdlUmVzcG9uc2UqWgoLVW5pcXVlVW50aWwSHAoYVU5JUVVFX1VOVElMX1VOU1BFQ0lGSUVEEAASFgoSVU5JUVVFX1VOVElMX0JFR1VOEAESFQoRVU5JUVVFX1VOVElMX0RPTkUQAip+CgxNZXNzYWdlU3RhdGUSHQoZTUVTU0FHRV9TVEFURV9VTlNQRUNJRklFRBAAEhcKE01FU1NBR0VfU1RBVEVfUkVBRFkQARIZChVNRVNTQUdFX1NUQVRFX0RFTEFZRUQQAhIbChdNRVNTQUdFX1NUQVRFX0lOX0ZMSUdIVBADMs8LCgxRdWV1ZVNlcnZpY2USUwoMU2VuZE1lc3NhZ2VzEiAuZmxvdGlsbGEudjEuU2VuZE1lc3NhZ2VzUmVxdWVzdBohLmZsb3RpbGxhLnYxLlNlbmRNZXNzYWdlc1Jlc3BvbnNlElwKD1JlY2VpdmVNZXNzYWdlcxIjLmZsb3RpbGxhLnYxLlJlY2VpdmVNZXNzYWdlc1JlcXVlc3QaJC5mbG90aWxsYS52MS5SZWNlaXZlTWVzc2FnZXNSZXNwb25zZRJbCg1Bd2FpdE1lc3NhZ2VzEiEuZmxvdGlsbGEudjEuQXdhaXRNZXNzYWdlc1JlcXVlc3QaIi5mbG90aWxsYS52MS5Bd2FpdE1lc3NhZ2VzUmVzcG9uc2UiA5ACARJQCgtBY2tNZXNzYWdlcxIfLmZsb3RpbGxhLnYxLkFja01lc3NhZ2VzUmVxdWVzdBogLmZsb3RpbGxhLnYxLkFja01lc3NhZ2VzUmVzcG9uc2USUwoMTmFja01lc3NhZ2VzEiAuZmxvdGlsbGEudjEuTmFja01lc3NhZ2VzUmVxdWVzdBohLmZsb3RpbGxhLnYxLk5hY2tNZXNzYWdlc1Jlc3BvbnNlElkKDkV4dGVuZE1lc3NhZ2VzEiIuZmxvdGlsbGEudjEuRXh0ZW5kTWVzc2FnZXNSZXF1ZXN0GiMuZmxvdGlsbGEudjEuRXh0ZW5kTWVzc2FnZXNSZXNwb25zZRJHCghTZXRRdWV1ZRIcLmZsb3RpbGxhLnYxLlNldFF1ZXVlUmVxdWVzdBodLmZsb3RpbGxhLnYxLlNldFF1ZXVlUmVzcG9uc2USTAoIR2V0UXVldWUSHC5mbG90aWxsYS52MS5HZXRRdWV1ZVJlcXVlc3QaHS5mbG90aWxsYS52MS5HZXRRdWV1ZVJlc3BvbnNlIgOQAgESUgoKTGlzdFF1ZXVlcxIeLmZsb3RpbGxhLnYxLkxpc3RRdWV1ZXNSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuTGlzdFF1ZXVlc1Jlc3BvbnNlIgOQAgESWAoMUGVla01lc3NhZ2VzEiAuZmxvdGlsbGEudjEuUGVla01lc3NhZ2VzUmVxdWVzdBohLmZsb3RpbGxhLnYxLlBlZWtNZXNzYWdlc1Jlc3BvbnNlIgOQAgESTQoKUHVyZ2VRdWV1ZRIeLmZsb3RpbGxhLnYxLlB1cmdlUXVldWVSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuUHVyZ2VRdWV1ZVJlc3BvbnNlElwKD1JlZHJpdmVNZXNzYWdlcxIjLmZsb3RpbGxhLnYxLlJlZHJpdmVNZXNzYWdlc1JlcXVlc3QaJC5mbG90aWxsYS52MS5SZWRyaXZlTWVzc2FnZXNSZXNwb25zZRJQCgtSZXN1bWVHcm91cBIfLmZsb3RpbGxhLnYxLlJlc3VtZUdyb3VwUmVxdWVzdBogLmZsb3RpbGxhLnYxLlJlc3VtZUdyb3VwUmVzcG9uc2USUgoKR2V0TWVzc2FnZRIeLmZsb3RpbGxhLnYxLkdldE1lc3NhZ2VSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuR2V0TWVzc2FnZVJlc3BvbnNlIgOQAgESVgoNQ2FuY2VsTWVzc2FnZRIhLmZsb3RpbGxhLnYxLkNhbmNlbE1lc3NhZ2VSZXF1ZXN0GiIuZmxvdGlsbGEudjEuQ2FuY2VsTWVzc2FnZVJlc3BvbnNlEmIKEVJlc2NoZWR1bGVNZXNzYWdlEiUuZmxvdGlsbGEudjEuUmVzY2hlZHVsZU1lc3NhZ2VSZXF1ZXN0GiYuZmxvdGlsbGEudjEuUmVzY2hlZHVsZU1lc3NhZ2VSZXNwb25zZRJZCg5SZWRyaXZlTWVzc2FnZRIiLmZsb3RpbGxhLnYxLlJlZHJpdmVNZXNzYWdlUmVxdWVzdBojLmZsb3RpbGxhLnYxLlJlZHJpdmVNZXNzYWdlUmVzcG9uc2ViBnByb3RvMw", [file_flotilla_v1_error, file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * QueueSettings is how a queue goes about its messages.
@@ -266,6 +266,21 @@ export type SendMessagesRequest = Message$1<"flotilla.v1.SendMessagesRequest"> &
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
   fence?: Fence | undefined;
+
+  /**
+   * Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+   *
+   * @generated from field: uint64 if_version = 6;
+   */
+  ifVersion: bigint;
+
+  /**
+   * Each message may have 1.5 MiB in its body and attributes together, and names of attributes 256 bytes.
+   * Everybody who receives from the queue has to be ready for that.
+   *
+   * @generated from field: bool large = 7;
+   */
+  large: boolean;
 };
 
 /**
@@ -424,6 +439,13 @@ export type Message = Message$1<"flotilla.v1.Message"> & {
    * @generated from field: uint32 dead_deliveries = 11;
    */
   deadDeliveries: number;
+
+  /**
+   * When it was first delivered in this queue, if a receiver has asked for that: see ReceiveMessagesRequest.dated.
+   *
+   * @generated from field: google.protobuf.Timestamp first_delivered_at = 12;
+   */
+  firstDeliveredAt?: Timestamp | undefined;
 };
 
 /**
@@ -495,6 +517,28 @@ export type ReceiveMessagesRequest = Message$1<"flotilla.v1.ReceiveMessagesReque
    * @generated from field: flotilla.v1.Fence fence = 8;
    */
   fence?: Fence | undefined;
+
+  /**
+   * Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+   *
+   * @generated from field: uint64 if_version = 9;
+   */
+  ifVersion: bigint;
+
+  /**
+   * Of a queue that is first in, first out: take up to ten messages of a group at once, in their order. The group
+   * goes on when all of them are settled, and those that come back keep their order. A queue with `stops` gives one.
+   *
+   * @generated from field: bool runs = 10;
+   */
+  runs: boolean;
+
+  /**
+   * Have Message.first_delivered_at set, for this and later deliveries.
+   *
+   * @generated from field: bool dated = 11;
+   */
+  dated: boolean;
 };
 
 /**
@@ -897,6 +941,20 @@ export type SetQueueRequest = Message$1<"flotilla.v1.SetQueueRequest"> & {
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
   fence?: Fence | undefined;
+
+  /**
+   * Refuse it with VERSION_MISMATCH unless this is the queue's version. 0 is that there is no such queue; absent is any.
+   *
+   * @generated from field: optional uint64 if_version = 6;
+   */
+  ifVersion?: bigint | undefined;
+
+  /**
+   * All of its notes; absent leaves them as they are.
+   *
+   * @generated from field: flotilla.v1.QueueNotes notes = 7;
+   */
+  notes?: QueueNotes | undefined;
 };
 
 /**
@@ -905,6 +963,27 @@ export type SetQueueRequest = Message$1<"flotilla.v1.SetQueueRequest"> & {
  */
 export const SetQueueRequestSchema: GenMessage<SetQueueRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 17);
+
+/**
+ * QueueNotes is what programs note about a queue. They change nothing of how it works.
+ *
+ * @generated from message flotilla.v1.QueueNotes
+ */
+export type QueueNotes = Message$1<"flotilla.v1.QueueNotes"> & {
+  /**
+   * Up to 100 notes of 32 KiB in all. SQS's protocol keeps attributes and tags under names that begin with "sqs.".
+   *
+   * @generated from field: map<string, string> notes = 1;
+   */
+  notes: { [key: string]: string };
+};
+
+/**
+ * Describes the message flotilla.v1.QueueNotes.
+ * Use `create(QueueNotesSchema)` to create a new message.
+ */
+export const QueueNotesSchema: GenMessage<QueueNotes> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_queue, 18);
 
 /**
  * SetQueueResponse says that they are set.
@@ -919,7 +998,7 @@ export type SetQueueResponse = Message$1<"flotilla.v1.SetQueueResponse"> & {
  * Use `create(SetQueueResponseSchema)` to create a new message.
  */
 export const SetQueueResponseSchema: GenMessage<SetQueueResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 18);
+  messageDesc(file_flotilla_v1_queue, 19);
 
 /**
  * Queue is a queue, and what is in it.
@@ -1005,7 +1084,7 @@ export type Queue = Message$1<"flotilla.v1.Queue"> & {
  * Use `create(QueueSchema)` to create a new message.
  */
 export const QueueSchema: GenMessage<Queue> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 19);
+  messageDesc(file_flotilla_v1_queue, 20);
 
 /**
  * QueueCounts is counts of messages.
@@ -1068,7 +1147,7 @@ export type QueueCounts = Message$1<"flotilla.v1.QueueCounts"> & {
  * Use `create(QueueCountsSchema)` to create a new message.
  */
 export const QueueCountsSchema: GenMessage<QueueCounts> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 20);
+  messageDesc(file_flotilla_v1_queue, 21);
 
 /**
  * GetQueueRequest asks about one queue.
@@ -1096,7 +1175,7 @@ export type GetQueueRequest = Message$1<"flotilla.v1.GetQueueRequest"> & {
  * Use `create(GetQueueRequestSchema)` to create a new message.
  */
 export const GetQueueRequestSchema: GenMessage<GetQueueRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 21);
+  messageDesc(file_flotilla_v1_queue, 22);
 
 /**
  * GetQueueResponse is one queue.
@@ -1110,6 +1189,20 @@ export type GetQueueResponse = Message$1<"flotilla.v1.GetQueueResponse"> & {
    * @generated from field: flotilla.v1.Queue queue = 1;
    */
   queue?: Queue | undefined;
+
+  /**
+   * A number that changes whenever its settings or notes do, and never comes back. 0 if there is no such queue.
+   *
+   * @generated from field: uint64 version = 2;
+   */
+  version: bigint;
+
+  /**
+   * Absent if there are none.
+   *
+   * @generated from field: flotilla.v1.QueueNotes notes = 3;
+   */
+  notes?: QueueNotes | undefined;
 };
 
 /**
@@ -1117,7 +1210,7 @@ export type GetQueueResponse = Message$1<"flotilla.v1.GetQueueResponse"> & {
  * Use `create(GetQueueResponseSchema)` to create a new message.
  */
 export const GetQueueResponseSchema: GenMessage<GetQueueResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 22);
+  messageDesc(file_flotilla_v1_queue, 23);
 
 /**
  * ListQueuesRequest lists queues.
@@ -1159,7 +1252,7 @@ export type ListQueuesRequest = Message$1<"flotilla.v1.ListQueuesRequest"> & {
  * Use `create(ListQueuesRequestSchema)` to create a new message.
  */
 export const ListQueuesRequestSchema: GenMessage<ListQueuesRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 23);
+  messageDesc(file_flotilla_v1_queue, 24);
 
 /**
  * ListQueuesResponse is a page of queues.
@@ -1187,7 +1280,7 @@ export type ListQueuesResponse = Message$1<"flotilla.v1.ListQueuesResponse"> & {
  * Use `create(ListQueuesResponseSchema)` to create a new message.
  */
 export const ListQueuesResponseSchema: GenMessage<ListQueuesResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 24);
+  messageDesc(file_flotilla_v1_queue, 25);
 
 /**
  * PeekMessagesRequest asks for messages without receiving them.
@@ -1236,7 +1329,7 @@ export type PeekMessagesRequest = Message$1<"flotilla.v1.PeekMessagesRequest"> &
  * Use `create(PeekMessagesRequestSchema)` to create a new message.
  */
 export const PeekMessagesRequestSchema: GenMessage<PeekMessagesRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 25);
+  messageDesc(file_flotilla_v1_queue, 26);
 
 /**
  * PeekMessagesResponse is messages.
@@ -1264,7 +1357,7 @@ export type PeekMessagesResponse = Message$1<"flotilla.v1.PeekMessagesResponse">
  * Use `create(PeekMessagesResponseSchema)` to create a new message.
  */
 export const PeekMessagesResponseSchema: GenMessage<PeekMessagesResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 26);
+  messageDesc(file_flotilla_v1_queue, 27);
 
 /**
  * PurgeQueueRequest removes all messages of a queue.
@@ -1313,7 +1406,7 @@ export type PurgeQueueRequest = Message$1<"flotilla.v1.PurgeQueueRequest"> & {
  * Use `create(PurgeQueueRequestSchema)` to create a new message.
  */
 export const PurgeQueueRequestSchema: GenMessage<PurgeQueueRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 27);
+  messageDesc(file_flotilla_v1_queue, 28);
 
 /**
  * PurgeQueueResponse says what was removed.
@@ -1334,7 +1427,7 @@ export type PurgeQueueResponse = Message$1<"flotilla.v1.PurgeQueueResponse"> & {
  * Use `create(PurgeQueueResponseSchema)` to create a new message.
  */
 export const PurgeQueueResponseSchema: GenMessage<PurgeQueueResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 28);
+  messageDesc(file_flotilla_v1_queue, 29);
 
 /**
  * RedriveMessagesRequest sends dead letters back.
@@ -1391,7 +1484,7 @@ export type RedriveMessagesRequest = Message$1<"flotilla.v1.RedriveMessagesReque
  * Use `create(RedriveMessagesRequestSchema)` to create a new message.
  */
 export const RedriveMessagesRequestSchema: GenMessage<RedriveMessagesRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 29);
+  messageDesc(file_flotilla_v1_queue, 30);
 
 /**
  * RedriveMessagesResponse says how many were sent back.
@@ -1419,7 +1512,7 @@ export type RedriveMessagesResponse = Message$1<"flotilla.v1.RedriveMessagesResp
  * Use `create(RedriveMessagesResponseSchema)` to create a new message.
  */
 export const RedriveMessagesResponseSchema: GenMessage<RedriveMessagesResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 30);
+  messageDesc(file_flotilla_v1_queue, 31);
 
 /**
  * ResumeGroupRequest has a group go on.
@@ -1476,7 +1569,7 @@ export type ResumeGroupRequest = Message$1<"flotilla.v1.ResumeGroupRequest"> & {
  * Use `create(ResumeGroupRequestSchema)` to create a new message.
  */
 export const ResumeGroupRequestSchema: GenMessage<ResumeGroupRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 31);
+  messageDesc(file_flotilla_v1_queue, 32);
 
 /**
  * ResumeGroupResponse says whether it had stopped.
@@ -1497,7 +1590,7 @@ export type ResumeGroupResponse = Message$1<"flotilla.v1.ResumeGroupResponse"> &
  * Use `create(ResumeGroupResponseSchema)` to create a new message.
  */
 export const ResumeGroupResponseSchema: GenMessage<ResumeGroupResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 32);
+  messageDesc(file_flotilla_v1_queue, 33);
 
 /**
  * GetMessageRequest asks for one message.
@@ -1525,6 +1618,13 @@ export type GetMessageRequest = Message$1<"flotilla.v1.GetMessageRequest"> & {
    * @generated from field: uint64 id = 3;
    */
   id: bigint;
+
+  /**
+   * Where to look for it; absent is everywhere.
+   *
+   * @generated from field: flotilla.v1.CameBack came_back = 4;
+   */
+  cameBack?: CameBack | undefined;
 };
 
 /**
@@ -1532,7 +1632,36 @@ export type GetMessageRequest = Message$1<"flotilla.v1.GetMessageRequest"> & {
  * Use `create(GetMessageRequestSchema)` to create a new message.
  */
 export const GetMessageRequestSchema: GenMessage<GetMessageRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 33);
+  messageDesc(file_flotilla_v1_queue, 34);
+
+/**
+ * CameBack has a message looked for only among those of one group and priority that came back from a receiver, and among
+ * the delayed ones. That is quick however many others wait.
+ *
+ * @generated from message flotilla.v1.CameBack
+ */
+export type CameBack = Message$1<"flotilla.v1.CameBack"> & {
+  /**
+   * The message's group.
+   *
+   * @generated from field: string group = 1;
+   */
+  group: string;
+
+  /**
+   * Its priority.
+   *
+   * @generated from field: uint32 priority = 2;
+   */
+  priority: number;
+};
+
+/**
+ * Describes the message flotilla.v1.CameBack.
+ * Use `create(CameBackSchema)` to create a new message.
+ */
+export const CameBackSchema: GenMessage<CameBack> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_queue, 35);
 
 /**
  * GetMessageResponse is one message.
@@ -1574,7 +1703,7 @@ export type GetMessageResponse = Message$1<"flotilla.v1.GetMessageResponse"> & {
  * Use `create(GetMessageResponseSchema)` to create a new message.
  */
 export const GetMessageResponseSchema: GenMessage<GetMessageResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 34);
+  messageDesc(file_flotilla_v1_queue, 36);
 
 /**
  * CancelMessageRequest removes one message.
@@ -1623,6 +1752,13 @@ export type CancelMessageRequest = Message$1<"flotilla.v1.CancelMessageRequest">
    * @generated from field: bytes found_at = 6;
    */
   foundAt: Uint8Array;
+
+  /**
+   * Where to look for it; absent is everywhere.
+   *
+   * @generated from field: flotilla.v1.CameBack came_back = 7;
+   */
+  cameBack?: CameBack | undefined;
 };
 
 /**
@@ -1630,7 +1766,7 @@ export type CancelMessageRequest = Message$1<"flotilla.v1.CancelMessageRequest">
  * Use `create(CancelMessageRequestSchema)` to create a new message.
  */
 export const CancelMessageRequestSchema: GenMessage<CancelMessageRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 35);
+  messageDesc(file_flotilla_v1_queue, 37);
 
 /**
  * CancelMessageResponse says that it is removed.
@@ -1645,7 +1781,7 @@ export type CancelMessageResponse = Message$1<"flotilla.v1.CancelMessageResponse
  * Use `create(CancelMessageResponseSchema)` to create a new message.
  */
 export const CancelMessageResponseSchema: GenMessage<CancelMessageResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 36);
+  messageDesc(file_flotilla_v1_queue, 38);
 
 /**
  * RescheduleMessageRequest changes when one message is received. Without a time that is now.
@@ -1708,6 +1844,13 @@ export type RescheduleMessageRequest = Message$1<"flotilla.v1.RescheduleMessageR
    * @generated from field: bytes found_at = 8;
    */
   foundAt: Uint8Array;
+
+  /**
+   * Where to look for it; absent is everywhere.
+   *
+   * @generated from field: flotilla.v1.CameBack came_back = 9;
+   */
+  cameBack?: CameBack | undefined;
 };
 
 /**
@@ -1715,7 +1858,7 @@ export type RescheduleMessageRequest = Message$1<"flotilla.v1.RescheduleMessageR
  * Use `create(RescheduleMessageRequestSchema)` to create a new message.
  */
 export const RescheduleMessageRequestSchema: GenMessage<RescheduleMessageRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 37);
+  messageDesc(file_flotilla_v1_queue, 39);
 
 /**
  * RescheduleMessageResponse says that it is done.
@@ -1730,7 +1873,7 @@ export type RescheduleMessageResponse = Message$1<"flotilla.v1.RescheduleMessage
  * Use `create(RescheduleMessageResponseSchema)` to create a new message.
  */
 export const RescheduleMessageResponseSchema: GenMessage<RescheduleMessageResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 38);
+  messageDesc(file_flotilla_v1_queue, 40);
 
 /**
  * RedriveMessageRequest sends one dead letter back.
@@ -1793,7 +1936,7 @@ export type RedriveMessageRequest = Message$1<"flotilla.v1.RedriveMessageRequest
  * Use `create(RedriveMessageRequestSchema)` to create a new message.
  */
 export const RedriveMessageRequestSchema: GenMessage<RedriveMessageRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 39);
+  messageDesc(file_flotilla_v1_queue, 41);
 
 /**
  * RedriveMessageResponse says that it was sent back.
@@ -1808,7 +1951,7 @@ export type RedriveMessageResponse = Message$1<"flotilla.v1.RedriveMessageRespon
  * Use `create(RedriveMessageResponseSchema)` to create a new message.
  */
 export const RedriveMessageResponseSchema: GenMessage<RedriveMessageResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_queue, 40);
+  messageDesc(file_flotilla_v1_queue, 42);
 
 /**
  * UniqueUntil is for how long a message keeps others with its unique_key out.

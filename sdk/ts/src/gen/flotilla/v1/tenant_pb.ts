@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/tenant.proto.
  */
 export const file_flotilla_v1_tenant: GenFile = /*@__PURE__*/
-  fileDesc("ChhmbG90aWxsYS92MS90ZW5hbnQucHJvdG8SC2Zsb3RpbGxhLnYxIlUKClBlcm1pc3Npb24SJAoHYWN0aW9ucxgBIAMoDjITLmZsb3RpbGxhLnYxLkFjdGlvbhIRCgluYW1lc3BhY2UYAiABKAkSDgoGcHJlZml4GAMgASgMItkDCgZMaW1pdHMSFQoNa2V5X2J5dGVzX21heBgBIAEoBBIXCg92YWx1ZV9ieXRlc19tYXgYAiABKAQSGQoRcmVxdWVzdF9ieXRlc19tYXgYAyABKAQSGgoSdHhuX29wZXJhdGlvbnNfbWF4GAQgASgEEhwKFGJhdGNoX29wZXJhdGlvbnNfbWF4GAUgASgEEhYKDm5hbWVzcGFjZXNfbWF4GAYgASgEEhYKDnJhbmdlX2tleXNfbWF4GAcgASgEEhIKCmxlYXNlc19tYXgYCCABKAQSEwoLd2F0Y2hlc19tYXgYCSABKAQSGQoRd2F0Y2hfc3RyZWFtc19tYXgYCiABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgLIAEoBBIWCg5yZXF1ZXN0c19idXJzdBgMIAEoBBIYChBieXRlc19wZXJfc2Vjb25kGA0gASgEEhMKC2J5dGVzX2J1cnN0GA4gASgEEhgKEHN0b3JlZF9ieXRlc19tYXgYDyABKAQSEAoIa2V5c19tYXgYECABKAQSFwoPY29ubmVjdGlvbnNfbWF4GBEgASgEEhQKDG1lc3NhZ2VzX21heBgSIAEoBBIXCg9oaXN0b3J5X3NlY29uZHMYEyABKAQirQEKBVVzYWdlEhAKCHJlcXVlc3RzGAEgASgEEhIKCnJlYWRfdW5pdHMYAiABKAQSEwoLd3JpdGVfdW5pdHMYAyABKAQSEAoIYnl0ZXNfaW4YBCABKAQSEQoJYnl0ZXNfb3V0GAUgASgEEhUKDXdhdGNoX3NlY29uZHMYBiABKAQSEAoIbWVzc2FnZXMYByABKAQSGwoTc3RvcmVkX2J5dGVfc2Vjb25kcxgIIAEoBCJKCglOYW1lc3BhY2USDAoEbmFtZRgBIAEoCRIvCgtjcmVhdGVfdGltZRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAimwIKBkFQSUtleRIKCgJpZBgBIAEoCRITCgtkZXNjcmlwdGlvbhgCIAEoCRIvCgtjcmVhdGVfdGltZRgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLZXhwaXJlX3RpbWUYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiwKC3Blcm1pc3Npb25zGAUgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhIxCg1sYXN0X3VzZV90aW1lGAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBITCgtyZXBsYWNlZF9ieRgHIAEoCRIYChBrZWVwc19uYW1lc3BhY2VzGAggASgIIm4KBklzc3VlchIMCgRuYW1lGAEgASgJEg4KBmlzc3VlchgCIAEoCRIQCghhdWRpZW5jZRgDIAEoCRIMCgRqd2tzGAQgASgJEiYKBXJ1bGVzGAUgAygLMhcuZmxvdGlsbGEudjEuSXNzdWVyUnVsZSKeAQoKSXNzdWVyUnVsZRIzCgZjbGFpbXMYASADKAsyIy5mbG90aWxsYS52MS5Jc3N1ZXJSdWxlLkNsYWltc0VudHJ5EiwKC3Blcm1pc3Npb25zGAIgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhotCgtDbGFpbXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIhIKEEdldExpbWl0c1JlcXVlc3QiRgoRR2V0TGltaXRzUmVzcG9uc2USIwoGbGltaXRzGAEgASgLMhMuZmxvdGlsbGEudjEuTGltaXRzEgwKBHBsYW4YAiABKAkibwoPR2V0VXNhZ2VSZXF1ZXN0Ei4KCnN0YXJ0X3RpbWUYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiwKCGVuZF90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCJcChBHZXRVc2FnZVJlc3BvbnNlEiUKBWhvdXJzGAEgAygLMhYuZmxvdGlsbGEudjEuVXNhZ2VIb3VyEiEKBXRvdGFsGAIgASgLMhIuZmxvdGlsbGEudjEuVXNhZ2UiXgoJVXNhZ2VIb3VyEi4KCnN0YXJ0X3RpbWUYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiEKBXVzYWdlGAIgASgLMhIuZmxvdGlsbGEudjEuVXNhZ2UiKAoXQ3JlYXRlTmFtZXNwYWNlc1JlcXVlc3QSDQoFbmFtZXMYASADKAkiRgoYQ3JlYXRlTmFtZXNwYWNlc1Jlc3BvbnNlEioKCm5hbWVzcGFjZXMYASADKAsyFi5mbG90aWxsYS52MS5OYW1lc3BhY2UiPgoVTGlzdE5hbWVzcGFjZXNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIl0KFkxpc3ROYW1lc3BhY2VzUmVzcG9uc2USKgoKbmFtZXNwYWNlcxgBIAMoCzIWLmZsb3RpbGxhLnYxLk5hbWVzcGFjZRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiKAoXRGVsZXRlTmFtZXNwYWNlc1JlcXVlc3QSDQoFbmFtZXMYASADKAkiGgoYRGVsZXRlTmFtZXNwYWNlc1Jlc3BvbnNlIokBChNDcmVhdGVBUElLZXlSZXF1ZXN0EhMKC2Rlc2NyaXB0aW9uGAEgASgJEi8KC2V4cGlyZV90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIsCgtwZXJtaXNzaW9ucxgDIAMoCzIXLmZsb3RpbGxhLnYxLlBlcm1pc3Npb24iTAoUQ3JlYXRlQVBJS2V5UmVzcG9uc2USJAoHYXBpX2tleRgBIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleRIOCgZzZWNyZXQYAiABKAkiFAoSTGlzdEFQSUtleXNSZXF1ZXN0IjwKE0xpc3RBUElLZXlzUmVzcG9uc2USJQoIYXBpX2tleXMYASADKAsyEy5mbG90aWxsYS52MS5BUElLZXkifgoTUm90YXRlQVBJS2V5UmVxdWVzdBIKCgJpZBgBIAEoCRIqCgdvdmVybGFwGAIgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEi8KC2V4cGlyZV90aW1lGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCJzChRSb3RhdGVBUElLZXlSZXNwb25zZRIkCgdhcGlfa2V5GAEgASgLMhMuZmxvdGlsbGEudjEuQVBJS2V5Eg4KBnNlY3JldBgCIAEoCRIlCghyZXBsYWNlZBgDIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleSIhChNSZXZva2VBUElLZXlSZXF1ZXN0EgoKAmlkGAEgASgJIhYKFFJldm9rZUFQSUtleVJlc3BvbnNlIjcKEFNldElzc3VlclJlcXVlc3QSIwoGaXNzdWVyGAEgASgLMhMuZmxvdGlsbGEudjEuSXNzdWVyIjgKEVNldElzc3VlclJlc3BvbnNlEiMKBmlzc3VlchgBIAEoCzITLmZsb3RpbGxhLnYxLklzc3VlciIUChJMaXN0SXNzdWVyc1JlcXVlc3QiUAoTTGlzdElzc3VlcnNSZXNwb25zZRIkCgdpc3N1ZXJzGAEgAygLMhMuZmxvdGlsbGEudjEuSXNzdWVyEhMKC3VucmVhY2hhYmxlGAIgAygJIiMKE0RlbGV0ZUlzc3VlclJlcXVlc3QSDAoEbmFtZRgBIAEoCSIWChREZWxldGVJc3N1ZXJSZXNwb25zZSIkChFTZXRPcmlnaW5zUmVxdWVzdBIPCgdvcmlnaW5zGAEgAygJIiUKElNldE9yaWdpbnNSZXNwb25zZRIPCgdvcmlnaW5zGAEgAygJIhQKEkxpc3RPcmlnaW5zUmVxdWVzdCImChNMaXN0T3JpZ2luc1Jlc3BvbnNlEg8KB29yaWdpbnMYASADKAkq0gIKBkFjdGlvbhIWChJBQ1RJT05fVU5TUEVDSUZJRUQQABIPCgtBQ1RJT05fUkVBRBABEhAKDEFDVElPTl9XUklURRACEhAKDEFDVElPTl9XQVRDSBADEhAKDEFDVElPTl9MRUFTRRAEEg8KC0FDVElPTl9MT0NLEAUSFQoRQUNUSU9OX1FVRVVFX1NFTkQQBhIYChRBQ1RJT05fUVVFVUVfUkVDRUlWRRAHEhAKDEFDVElPTl9BRE1JThAIEhsKF0FDVElPTl9TRVJWSUNFX1JFR0lTVEVSEAkSGgoWQUNUSU9OX1NFUlZJQ0VfUkVTT0xWRRAKEhkKFUFDVElPTl9DT05GSUdfUFVCTElTSBALEhYKEkFDVElPTl9DT05GSUdfUkVBRBAMEhUKEUFDVElPTl9XT1JLX0dST1VQEA0SEgoOQUNUSU9OX0lOU1BFQ1QQDjLECQoNVGVuYW50U2VydmljZRJPCglHZXRMaW1pdHMSHS5mbG90aWxsYS52MS5HZXRMaW1pdHNSZXF1ZXN0Gh4uZmxvdGlsbGEudjEuR2V0TGltaXRzUmVzcG9uc2UiA5ACARJMCghHZXRVc2FnZRIcLmZsb3RpbGxhLnYxLkdldFVzYWdlUmVxdWVzdBodLmZsb3RpbGxhLnYxLkdldFVzYWdlUmVzcG9uc2UiA5ACARJfChBDcmVhdGVOYW1lc3BhY2VzEiQuZmxvdGlsbGEudjEuQ3JlYXRlTmFtZXNwYWNlc1JlcXVlc3QaJS5mbG90aWxsYS52MS5DcmVhdGVOYW1lc3BhY2VzUmVzcG9uc2USXgoOTGlzdE5hbWVzcGFjZXMSIi5mbG90aWxsYS52MS5MaXN0TmFtZXNwYWNlc1JlcXVlc3QaIy5mbG90aWxsYS52MS5MaXN0TmFtZXNwYWNlc1Jlc3BvbnNlIgOQAgESXwoQRGVsZXRlTmFtZXNwYWNlcxIkLmZsb3RpbGxhLnYxLkRlbGV0ZU5hbWVzcGFjZXNSZXF1ZXN0GiUuZmxvdGlsbGEudjEuRGVsZXRlTmFtZXNwYWNlc1Jlc3BvbnNlElMKDENyZWF0ZUFQSUtleRIgLmZsb3RpbGxhLnYxLkNyZWF0ZUFQSUtleVJlcXVlc3QaIS5mbG90aWxsYS52MS5DcmVhdGVBUElLZXlSZXNwb25zZRJVCgtMaXN0QVBJS2V5cxIfLmZsb3RpbGxhLnYxLkxpc3RBUElLZXlzUmVxdWVzdBogLmZsb3RpbGxhLnYxLkxpc3RBUElLZXlzUmVzcG9uc2UiA5ACARJTCgxSb3RhdGVBUElLZXkSIC5mbG90aWxsYS52MS5Sb3RhdGVBUElLZXlSZXF1ZXN0GiEuZmxvdGlsbGEudjEuUm90YXRlQVBJS2V5UmVzcG9uc2USUwoMUmV2b2tlQVBJS2V5EiAuZmxvdGlsbGEudjEuUmV2b2tlQVBJS2V5UmVxdWVzdBohLmZsb3RpbGxhLnYxLlJldm9rZUFQSUtleVJlc3BvbnNlEkoKCVNldElzc3VlchIdLmZsb3RpbGxhLnYxLlNldElzc3VlclJlcXVlc3QaHi5mbG90aWxsYS52MS5TZXRJc3N1ZXJSZXNwb25zZRJVCgtMaXN0SXNzdWVycxIfLmZsb3RpbGxhLnYxLkxpc3RJc3N1ZXJzUmVxdWVzdBogLmZsb3RpbGxhLnYxLkxpc3RJc3N1ZXJzUmVzcG9uc2UiA5ACARJTCgxEZWxldGVJc3N1ZXISIC5mbG90aWxsYS52MS5EZWxldGVJc3N1ZXJSZXF1ZXN0GiEuZmxvdGlsbGEudjEuRGVsZXRlSXNzdWVyUmVzcG9uc2USTQoKU2V0T3JpZ2lucxIeLmZsb3RpbGxhLnYxLlNldE9yaWdpbnNSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuU2V0T3JpZ2luc1Jlc3BvbnNlElUKC0xpc3RPcmlnaW5zEh8uZmxvdGlsbGEudjEuTGlzdE9yaWdpbnNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuTGlzdE9yaWdpbnNSZXNwb25zZSIDkAIBYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChhmbG90aWxsYS92MS90ZW5hbnQucHJvdG8SC2Zsb3RpbGxhLnYxIlUKClBlcm1pc3Npb24SJAoHYWN0aW9ucxgBIAMoDjITLmZsb3RpbGxhLnYxLkFjdGlvbhIRCgluYW1lc3BhY2UYAiABKAkSDgoGcHJlZml4GAMgASgMItkDCgZMaW1pdHMSFQoNa2V5X2J5dGVzX21heBgBIAEoBBIXCg92YWx1ZV9ieXRlc19tYXgYAiABKAQSGQoRcmVxdWVzdF9ieXRlc19tYXgYAyABKAQSGgoSdHhuX29wZXJhdGlvbnNfbWF4GAQgASgEEhwKFGJhdGNoX29wZXJhdGlvbnNfbWF4GAUgASgEEhYKDm5hbWVzcGFjZXNfbWF4GAYgASgEEhYKDnJhbmdlX2tleXNfbWF4GAcgASgEEhIKCmxlYXNlc19tYXgYCCABKAQSEwoLd2F0Y2hlc19tYXgYCSABKAQSGQoRd2F0Y2hfc3RyZWFtc19tYXgYCiABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgLIAEoBBIWCg5yZXF1ZXN0c19idXJzdBgMIAEoBBIYChBieXRlc19wZXJfc2Vjb25kGA0gASgEEhMKC2J5dGVzX2J1cnN0GA4gASgEEhgKEHN0b3JlZF9ieXRlc19tYXgYDyABKAQSEAoIa2V5c19tYXgYECABKAQSFwoPY29ubmVjdGlvbnNfbWF4GBEgASgEEhQKDG1lc3NhZ2VzX21heBgSIAEoBBIXCg9oaXN0b3J5X3NlY29uZHMYEyABKAQirQEKBVVzYWdlEhAKCHJlcXVlc3RzGAEgASgEEhIKCnJlYWRfdW5pdHMYAiABKAQSEwoLd3JpdGVfdW5pdHMYAyABKAQSEAoIYnl0ZXNfaW4YBCABKAQSEQoJYnl0ZXNfb3V0GAUgASgEEhUKDXdhdGNoX3NlY29uZHMYBiABKAQSEAoIbWVzc2FnZXMYByABKAQSGwoTc3RvcmVkX2J5dGVfc2Vjb25kcxgIIAEoBCJKCglOYW1lc3BhY2USDAoEbmFtZRgBIAEoCRIvCgtjcmVhdGVfdGltZRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAimwIKBkFQSUtleRIKCgJpZBgBIAEoCRITCgtkZXNjcmlwdGlvbhgCIAEoCRIvCgtjcmVhdGVfdGltZRgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLZXhwaXJlX3RpbWUYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiwKC3Blcm1pc3Npb25zGAUgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhIxCg1sYXN0X3VzZV90aW1lGAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBITCgtyZXBsYWNlZF9ieRgHIAEoCRIYChBrZWVwc19uYW1lc3BhY2VzGAggASgIIm4KBklzc3VlchIMCgRuYW1lGAEgASgJEg4KBmlzc3VlchgCIAEoCRIQCghhdWRpZW5jZRgDIAEoCRIMCgRqd2tzGAQgASgJEiYKBXJ1bGVzGAUgAygLMhcuZmxvdGlsbGEudjEuSXNzdWVyUnVsZSKeAQoKSXNzdWVyUnVsZRIzCgZjbGFpbXMYASADKAsyIy5mbG90aWxsYS52MS5Jc3N1ZXJSdWxlLkNsYWltc0VudHJ5EiwKC3Blcm1pc3Npb25zGAIgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhotCgtDbGFpbXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIhIKEEdldExpbWl0c1JlcXVlc3QiRgoRR2V0TGltaXRzUmVzcG9uc2USIwoGbGltaXRzGAEgASgLMhMuZmxvdGlsbGEudjEuTGltaXRzEgwKBHBsYW4YAiABKAkibwoPR2V0VXNhZ2VSZXF1ZXN0Ei4KCnN0YXJ0X3RpbWUYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiwKCGVuZF90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCJcChBHZXRVc2FnZVJlc3BvbnNlEiUKBWhvdXJzGAEgAygLMhYuZmxvdGlsbGEudjEuVXNhZ2VIb3VyEiEKBXRvdGFsGAIgASgLMhIuZmxvdGlsbGEudjEuVXNhZ2UiXgoJVXNhZ2VIb3VyEi4KCnN0YXJ0X3RpbWUYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiEKBXVzYWdlGAIgASgLMhIuZmxvdGlsbGEudjEuVXNhZ2UiKAoXQ3JlYXRlTmFtZXNwYWNlc1JlcXVlc3QSDQoFbmFtZXMYASADKAkiRgoYQ3JlYXRlTmFtZXNwYWNlc1Jlc3BvbnNlEioKCm5hbWVzcGFjZXMYASADKAsyFi5mbG90aWxsYS52MS5OYW1lc3BhY2UiPgoVTGlzdE5hbWVzcGFjZXNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIl0KFkxpc3ROYW1lc3BhY2VzUmVzcG9uc2USKgoKbmFtZXNwYWNlcxgBIAMoCzIWLmZsb3RpbGxhLnYxLk5hbWVzcGFjZRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiKAoXRGVsZXRlTmFtZXNwYWNlc1JlcXVlc3QSDQoFbmFtZXMYASADKAkiGgoYRGVsZXRlTmFtZXNwYWNlc1Jlc3BvbnNlIpYBChNDcmVhdGVBUElLZXlSZXF1ZXN0EhMKC2Rlc2NyaXB0aW9uGAEgASgJEi8KC2V4cGlyZV90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIsCgtwZXJtaXNzaW9ucxgDIAMoCzIXLmZsb3RpbGxhLnYxLlBlcm1pc3Npb24SCwoDYXdzGAQgASgIIm8KFENyZWF0ZUFQSUtleVJlc3BvbnNlEiQKB2FwaV9rZXkYASABKAsyEy5mbG90aWxsYS52MS5BUElLZXkSDgoGc2VjcmV0GAIgASgJEiEKA2F3cxgDIAEoCzIULmZsb3RpbGxhLnYxLkFXU1BhaXIiOwoHQVdTUGFpchIVCg1hY2Nlc3Nfa2V5X2lkGAEgASgJEhkKEXNlY3JldF9hY2Nlc3Nfa2V5GAIgASgJIhQKEkxpc3RBUElLZXlzUmVxdWVzdCI8ChNMaXN0QVBJS2V5c1Jlc3BvbnNlEiUKCGFwaV9rZXlzGAEgAygLMhMuZmxvdGlsbGEudjEuQVBJS2V5IosBChNSb3RhdGVBUElLZXlSZXF1ZXN0EgoKAmlkGAEgASgJEioKB292ZXJsYXAYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLwoLZXhwaXJlX3RpbWUYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgsKA2F3cxgEIAEoCCKWAQoUUm90YXRlQVBJS2V5UmVzcG9uc2USJAoHYXBpX2tleRgBIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleRIOCgZzZWNyZXQYAiABKAkSJQoIcmVwbGFjZWQYAyABKAsyEy5mbG90aWxsYS52MS5BUElLZXkSIQoDYXdzGAQgASgLMhQuZmxvdGlsbGEudjEuQVdTUGFpciIhChNSZXZva2VBUElLZXlSZXF1ZXN0EgoKAmlkGAEgASgJIhYKFFJldm9rZUFQSUtleVJlc3BvbnNlIjcKEFNldElzc3VlclJlcXVlc3QSIwoGaXNzdWVyGAEgASgLMhMuZmxvdGlsbGEudjEuSXNzdWVyIjgKEVNldElzc3VlclJlc3BvbnNlEiMKBmlzc3VlchgBIAEoCzITLmZsb3RpbGxhLnYxLklzc3VlciIUChJMaXN0SXNzdWVyc1JlcXVlc3QiUAoTTGlzdElzc3VlcnNSZXNwb25zZRIkCgdpc3N1ZXJzGAEgAygLMhMuZmxvdGlsbGEudjEuSXNzdWVyEhMKC3VucmVhY2hhYmxlGAIgAygJIiMKE0RlbGV0ZUlzc3VlclJlcXVlc3QSDAoEbmFtZRgBIAEoCSIWChREZWxldGVJc3N1ZXJSZXNwb25zZSIkChFTZXRPcmlnaW5zUmVxdWVzdBIPCgdvcmlnaW5zGAEgAygJIiUKElNldE9yaWdpbnNSZXNwb25zZRIPCgdvcmlnaW5zGAEgAygJIhQKEkxpc3RPcmlnaW5zUmVxdWVzdCImChNMaXN0T3JpZ2luc1Jlc3BvbnNlEg8KB29yaWdpbnMYASADKAkq0gIKBkFjdGlvbhIWChJBQ1RJT05fVU5TUEVDSUZJRUQQABIPCgtBQ1RJT05fUkVBRBABEhAKDEFDVElPTl9XUklURRACEhAKDEFDVElPTl9XQVRDSBADEhAKDEFDVElPTl9MRUFTRRAEEg8KC0FDVElPTl9MT0NLEAUSFQoRQUNUSU9OX1FVRVVFX1NFTkQQBhIYChRBQ1RJT05fUVVFVUVfUkVDRUlWRRAHEhAKDEFDVElPTl9BRE1JThAIEhsKF0FDVElPTl9TRVJWSUNFX1JFR0lTVEVSEAkSGgoWQUNUSU9OX1NFUlZJQ0VfUkVTT0xWRRAKEhkKFUFDVElPTl9DT05GSUdfUFVCTElTSBALEhYKEkFDVElPTl9DT05GSUdfUkVBRBAMEhUKEUFDVElPTl9XT1JLX0dST1VQEA0SEgoOQUNUSU9OX0lOU1BFQ1QQDjLECQoNVGVuYW50U2VydmljZRJPCglHZXRMaW1pdHMSHS5mbG90aWxsYS52MS5HZXRMaW1pdHNSZXF1ZXN0Gh4uZmxvdGlsbGEudjEuR2V0TGltaXRzUmVzcG9uc2UiA5ACARJMCghHZXRVc2FnZRIcLmZsb3RpbGxhLnYxLkdldFVzYWdlUmVxdWVzdBodLmZsb3RpbGxhLnYxLkdldFVzYWdlUmVzcG9uc2UiA5ACARJfChBDcmVhdGVOYW1lc3BhY2VzEiQuZmxvdGlsbGEudjEuQ3JlYXRlTmFtZXNwYWNlc1JlcXVlc3QaJS5mbG90aWxsYS52MS5DcmVhdGVOYW1lc3BhY2VzUmVzcG9uc2USXgoOTGlzdE5hbWVzcGFjZXMSIi5mbG90aWxsYS52MS5MaXN0TmFtZXNwYWNlc1JlcXVlc3QaIy5mbG90aWxsYS52MS5MaXN0TmFtZXNwYWNlc1Jlc3BvbnNlIgOQAgESXwoQRGVsZXRlTmFtZXNwYWNlcxIkLmZsb3RpbGxhLnYxLkRlbGV0ZU5hbWVzcGFjZXNSZXF1ZXN0GiUuZmxvdGlsbGEudjEuRGVsZXRlTmFtZXNwYWNlc1Jlc3BvbnNlElMKDENyZWF0ZUFQSUtleRIgLmZsb3RpbGxhLnYxLkNyZWF0ZUFQSUtleVJlcXVlc3QaIS5mbG90aWxsYS52MS5DcmVhdGVBUElLZXlSZXNwb25zZRJVCgtMaXN0QVBJS2V5cxIfLmZsb3RpbGxhLnYxLkxpc3RBUElLZXlzUmVxdWVzdBogLmZsb3RpbGxhLnYxLkxpc3RBUElLZXlzUmVzcG9uc2UiA5ACARJTCgxSb3RhdGVBUElLZXkSIC5mbG90aWxsYS52MS5Sb3RhdGVBUElLZXlSZXF1ZXN0GiEuZmxvdGlsbGEudjEuUm90YXRlQVBJS2V5UmVzcG9uc2USUwoMUmV2b2tlQVBJS2V5EiAuZmxvdGlsbGEudjEuUmV2b2tlQVBJS2V5UmVxdWVzdBohLmZsb3RpbGxhLnYxLlJldm9rZUFQSUtleVJlc3BvbnNlEkoKCVNldElzc3VlchIdLmZsb3RpbGxhLnYxLlNldElzc3VlclJlcXVlc3QaHi5mbG90aWxsYS52MS5TZXRJc3N1ZXJSZXNwb25zZRJVCgtMaXN0SXNzdWVycxIfLmZsb3RpbGxhLnYxLkxpc3RJc3N1ZXJzUmVxdWVzdBogLmZsb3RpbGxhLnYxLkxpc3RJc3N1ZXJzUmVzcG9uc2UiA5ACARJTCgxEZWxldGVJc3N1ZXISIC5mbG90aWxsYS52MS5EZWxldGVJc3N1ZXJSZXF1ZXN0GiEuZmxvdGlsbGEudjEuRGVsZXRlSXNzdWVyUmVzcG9uc2USTQoKU2V0T3JpZ2lucxIeLmZsb3RpbGxhLnYxLlNldE9yaWdpbnNSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuU2V0T3JpZ2luc1Jlc3BvbnNlElUKC0xpc3RPcmlnaW5zEh8uZmxvdGlsbGEudjEuTGlzdE9yaWdpbnNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuTGlzdE9yaWdpbnNSZXNwb25zZSIDkAIBYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * Permission allows actions on the keys and names of a namespace that begin with a
@@ -750,6 +750,13 @@ export type CreateAPIKeyRequest = Message<"flotilla.v1.CreateAPIKeyRequest"> & {
    * @generated from field: repeated flotilla.v1.Permission permissions = 3;
    */
   permissions: Permission[];
+
+  /**
+   * Also give a pair with which clients of SQS sign as this key.
+   *
+   * @generated from field: bool aws = 4;
+   */
+  aws: boolean;
 };
 
 /**
@@ -778,6 +785,13 @@ export type CreateAPIKeyResponse = Message<"flotilla.v1.CreateAPIKeyResponse"> &
    * @generated from field: string secret = 2;
    */
   secret: string;
+
+  /**
+   * Set if it was asked for.
+   *
+   * @generated from field: flotilla.v1.AWSPair aws = 3;
+   */
+  aws?: AWSPair | undefined;
 };
 
 /**
@@ -786,6 +800,34 @@ export type CreateAPIKeyResponse = Message<"flotilla.v1.CreateAPIKeyResponse"> &
  */
 export const CreateAPIKeyResponseSchema: GenMessage<CreateAPIKeyResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 19);
+
+/**
+ * AWSPair is an API key as AWS's SDKs take it, for SQS's protocol. It is shown only when the key is made.
+ *
+ * @generated from message flotilla.v1.AWSPair
+ */
+export type AWSPair = Message<"flotilla.v1.AWSPair"> & {
+  /**
+   * For AWS_ACCESS_KEY_ID.
+   *
+   * @generated from field: string access_key_id = 1;
+   */
+  accessKeyId: string;
+
+  /**
+   * For AWS_SECRET_ACCESS_KEY.
+   *
+   * @generated from field: string secret_access_key = 2;
+   */
+  secretAccessKey: string;
+};
+
+/**
+ * Describes the message flotilla.v1.AWSPair.
+ * Use `create(AWSPairSchema)` to create a new message.
+ */
+export const AWSPairSchema: GenMessage<AWSPair> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_tenant, 20);
 
 /**
  * ListAPIKeysRequest asks for the tenant's keys.
@@ -800,7 +842,7 @@ export type ListAPIKeysRequest = Message<"flotilla.v1.ListAPIKeysRequest"> & {
  * Use `create(ListAPIKeysRequestSchema)` to create a new message.
  */
 export const ListAPIKeysRequestSchema: GenMessage<ListAPIKeysRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 20);
+  messageDesc(file_flotilla_v1_tenant, 21);
 
 /**
  * ListAPIKeysResponse is the tenant's keys.
@@ -821,7 +863,7 @@ export type ListAPIKeysResponse = Message<"flotilla.v1.ListAPIKeysResponse"> & {
  * Use `create(ListAPIKeysResponseSchema)` to create a new message.
  */
 export const ListAPIKeysResponseSchema: GenMessage<ListAPIKeysResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 21);
+  messageDesc(file_flotilla_v1_tenant, 22);
 
 /**
  * RotateAPIKeyRequest names the key to replace.
@@ -851,6 +893,13 @@ export type RotateAPIKeyRequest = Message<"flotilla.v1.RotateAPIKeyRequest"> & {
    * @generated from field: google.protobuf.Timestamp expire_time = 3;
    */
   expireTime?: Timestamp | undefined;
+
+  /**
+   * Also give a pair with which clients of SQS sign as the new key.
+   *
+   * @generated from field: bool aws = 4;
+   */
+  aws: boolean;
 };
 
 /**
@@ -858,7 +907,7 @@ export type RotateAPIKeyRequest = Message<"flotilla.v1.RotateAPIKeyRequest"> & {
  * Use `create(RotateAPIKeyRequestSchema)` to create a new message.
  */
 export const RotateAPIKeyRequestSchema: GenMessage<RotateAPIKeyRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 22);
+  messageDesc(file_flotilla_v1_tenant, 23);
 
 /**
  * RotateAPIKeyResponse is the new key.
@@ -886,6 +935,13 @@ export type RotateAPIKeyResponse = Message<"flotilla.v1.RotateAPIKeyResponse"> &
    * @generated from field: flotilla.v1.APIKey replaced = 3;
    */
   replaced?: APIKey | undefined;
+
+  /**
+   * Set if it was asked for.
+   *
+   * @generated from field: flotilla.v1.AWSPair aws = 4;
+   */
+  aws?: AWSPair | undefined;
 };
 
 /**
@@ -893,7 +949,7 @@ export type RotateAPIKeyResponse = Message<"flotilla.v1.RotateAPIKeyResponse"> &
  * Use `create(RotateAPIKeyResponseSchema)` to create a new message.
  */
 export const RotateAPIKeyResponseSchema: GenMessage<RotateAPIKeyResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 23);
+  messageDesc(file_flotilla_v1_tenant, 24);
 
 /**
  * RevokeAPIKeyRequest names the key to end.
@@ -914,7 +970,7 @@ export type RevokeAPIKeyRequest = Message<"flotilla.v1.RevokeAPIKeyRequest"> & {
  * Use `create(RevokeAPIKeyRequestSchema)` to create a new message.
  */
 export const RevokeAPIKeyRequestSchema: GenMessage<RevokeAPIKeyRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 24);
+  messageDesc(file_flotilla_v1_tenant, 25);
 
 /**
  * RevokeAPIKeyResponse is empty.
@@ -929,7 +985,7 @@ export type RevokeAPIKeyResponse = Message<"flotilla.v1.RevokeAPIKeyResponse"> &
  * Use `create(RevokeAPIKeyResponseSchema)` to create a new message.
  */
 export const RevokeAPIKeyResponseSchema: GenMessage<RevokeAPIKeyResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 25);
+  messageDesc(file_flotilla_v1_tenant, 26);
 
 /**
  * SetIssuerRequest is the issuer to set.
@@ -951,7 +1007,7 @@ export type SetIssuerRequest = Message<"flotilla.v1.SetIssuerRequest"> & {
  * Use `create(SetIssuerRequestSchema)` to create a new message.
  */
 export const SetIssuerRequestSchema: GenMessage<SetIssuerRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 26);
+  messageDesc(file_flotilla_v1_tenant, 27);
 
 /**
  * SetIssuerResponse is the issuer as it is set.
@@ -972,7 +1028,7 @@ export type SetIssuerResponse = Message<"flotilla.v1.SetIssuerResponse"> & {
  * Use `create(SetIssuerResponseSchema)` to create a new message.
  */
 export const SetIssuerResponseSchema: GenMessage<SetIssuerResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 27);
+  messageDesc(file_flotilla_v1_tenant, 28);
 
 /**
  * ListIssuersRequest asks for the tenant's issuers.
@@ -987,7 +1043,7 @@ export type ListIssuersRequest = Message<"flotilla.v1.ListIssuersRequest"> & {
  * Use `create(ListIssuersRequestSchema)` to create a new message.
  */
 export const ListIssuersRequestSchema: GenMessage<ListIssuersRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 28);
+  messageDesc(file_flotilla_v1_tenant, 29);
 
 /**
  * ListIssuersResponse is the tenant's issuers.
@@ -1016,7 +1072,7 @@ export type ListIssuersResponse = Message<"flotilla.v1.ListIssuersResponse"> & {
  * Use `create(ListIssuersResponseSchema)` to create a new message.
  */
 export const ListIssuersResponseSchema: GenMessage<ListIssuersResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 29);
+  messageDesc(file_flotilla_v1_tenant, 30);
 
 /**
  * DeleteIssuerRequest names the issuer to delete.
@@ -1037,7 +1093,7 @@ export type DeleteIssuerRequest = Message<"flotilla.v1.DeleteIssuerRequest"> & {
  * Use `create(DeleteIssuerRequestSchema)` to create a new message.
  */
 export const DeleteIssuerRequestSchema: GenMessage<DeleteIssuerRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 30);
+  messageDesc(file_flotilla_v1_tenant, 31);
 
 /**
  * DeleteIssuerResponse is empty.
@@ -1052,7 +1108,7 @@ export type DeleteIssuerResponse = Message<"flotilla.v1.DeleteIssuerResponse"> &
  * Use `create(DeleteIssuerResponseSchema)` to create a new message.
  */
 export const DeleteIssuerResponseSchema: GenMessage<DeleteIssuerResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 31);
+  messageDesc(file_flotilla_v1_tenant, 32);
 
 /**
  * SetOriginsRequest is all origins of the tenant.
@@ -1074,7 +1130,7 @@ export type SetOriginsRequest = Message<"flotilla.v1.SetOriginsRequest"> & {
  * Use `create(SetOriginsRequestSchema)` to create a new message.
  */
 export const SetOriginsRequestSchema: GenMessage<SetOriginsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 32);
+  messageDesc(file_flotilla_v1_tenant, 33);
 
 /**
  * SetOriginsResponse is the origins as they are set.
@@ -1095,7 +1151,7 @@ export type SetOriginsResponse = Message<"flotilla.v1.SetOriginsResponse"> & {
  * Use `create(SetOriginsResponseSchema)` to create a new message.
  */
 export const SetOriginsResponseSchema: GenMessage<SetOriginsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 33);
+  messageDesc(file_flotilla_v1_tenant, 34);
 
 /**
  * ListOriginsRequest asks for the tenant's origins.
@@ -1110,7 +1166,7 @@ export type ListOriginsRequest = Message<"flotilla.v1.ListOriginsRequest"> & {
  * Use `create(ListOriginsRequestSchema)` to create a new message.
  */
 export const ListOriginsRequestSchema: GenMessage<ListOriginsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 34);
+  messageDesc(file_flotilla_v1_tenant, 35);
 
 /**
  * ListOriginsResponse is the tenant's origins.
@@ -1131,7 +1187,7 @@ export type ListOriginsResponse = Message<"flotilla.v1.ListOriginsResponse"> & {
  * Use `create(ListOriginsResponseSchema)` to create a new message.
  */
 export const ListOriginsResponseSchema: GenMessage<ListOriginsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 35);
+  messageDesc(file_flotilla_v1_tenant, 36);
 
 /**
  * Action is what a credential may do.

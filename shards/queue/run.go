@@ -1,0 +1,35 @@
+package queue
+
+import (
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/procedure"
+)
+
+// A run is several messages of a group that one receiver has at once, of a queue that is first in, first out. They may come back in
+// any order, so each remembers its turn. Those that came back are served first, and nobody is served while a run is under way. So at most
+// one run waits among those that came back, and sorting them is cheap (Q2).
+
+// runMax is how many messages a run has at most.
+const runMax = 10
+
+// runsOn reports whether a run of so many messages of a lane can have one more.
+func (q *queue) runsOn(l *lane, run int) bool {
+	return run > 0 && run < runMax && l.waiting() > 0 && q.leftFor(l) > 0
+}
+
+// placeBack finds the place of a message that came back: the last one, or where its turn is.
+func (q *queue) placeBack(l *lane, m *internalv1.QueueMessage) uint64 {
+	place := l.GetBackEnd()
+	l.BackEnd++
+	if !q.GetSettings().GetFifo() || q.tx.Level() < levelVersions {
+		return backPlaces | place
+	}
+	for moved := 0; place > l.GetBackFirst() && moved < 2*runMax; place, moved = place-1, moved+1 {
+		before := q.readMessage(q.messageKey(l.id, backPlaces|(place-1)))
+		if !before.GetTakenOut() && before.GetTurn() <= m.GetTurn() {
+			break
+		}
+		procedure.WriteRow(q.tx, q.messageKey(l.id, backPlaces|place), before)
+	}
+	return backPlaces | place
+}

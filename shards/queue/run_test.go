@@ -1,0 +1,93 @@
+package queue_test
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+	"pgregory.net/rapid"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+// However runs are settled, a receiver gets the oldest messages of a group in their order, and none while others have some.
+func TestRunsKeepTheOrderOfGroups(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
+		left := map[string][]uint64{} // what each group has, in order
+		underWay := map[uint64]*flotillav1.Message{}
+		pick := func(t *rapid.T) *flotillav1.Message {
+			if len(underWay) == 0 {
+				t.Skip()
+			}
+			m := underWay[rapid.SampledFrom(slices.Sorted(maps.Keys(underWay))).Draw(t, "message")]
+			delete(underWay, m.GetId())
+			return m
+		}
+		gone := func(group string, id uint64) {
+			left[group] = slices.DeleteFunc(left[group], func(other uint64) bool { return other == id })
+		}
+		groups := rapid.SampledFrom([]string{"a", "b"})
+		t.Repeat(map[string]func(*rapid.T){
+			"send": func(t *rapid.T) {
+				group := groups.Draw(t, "group")
+				for _, sent := range n.send(of(group, make([]string, rapid.IntRange(1, 12).Draw(t, "count"))...)...) {
+					left[group] = append(left[group], sent.GetId())
+				}
+			},
+			"receive": func(t *rapid.T) {
+				req := &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: rapid.Uint32Range(1, 25).Draw(t, "limit"), Runs: rapid.IntRange(0, 3).Draw(t, "runs") > 0}
+				most, free, got := 1, maps.Clone(left), map[string][]uint64{}
+				if req.GetRuns() {
+					most = 10
+				}
+				for _, m := range underWay {
+					delete(free, m.GetGroup())
+				}
+				all := do[*flotillav1.ReceiveMessagesResponse](n, req).GetMessages()
+				for _, m := range all {
+					got[m.GetGroup()], underWay[m.GetId()] = append(got[m.GetGroup()], m.GetId()), m
+				}
+				for group, ids := range got {
+					require.Equal(t, free[group][:min(len(ids), most, len(free[group]))], ids)
+				}
+				require.Len(t, all, min(int(req.GetLimit()), min(most, len(free["a"]))+min(most, len(free["b"]))))
+			},
+			"ack": func(t *rapid.T) {
+				m := pick(t)
+				do[proto.Message](n, &flotillav1.AckMessagesRequest{Queue: "q", Receipts: []string{m.GetReceipt()}})
+				gone(m.GetGroup(), m.GetId())
+			},
+			"nack": func(t *rapid.T) {
+				do[proto.Message](n, &flotillav1.NackMessagesRequest{Queue: "q", Receipts: []string{pick(t).GetReceipt()}})
+			},
+			"cancel": func(t *rapid.T) {
+				group := groups.Draw(t, "group")
+				if len(left[group]) == 0 {
+					t.Skip()
+				}
+				id := rapid.SampledFrom(left[group]).Draw(t, "message")
+				if underWay[id] != nil {
+					t.Skip()
+				}
+				found := do[*flotillav1.GetMessageResponse](n, &flotillav1.GetMessageRequest{Queue: "q", Id: id})
+				do[proto.Message](n, &flotillav1.CancelMessageRequest{Queue: "q", Id: id, FoundAt: found.GetFoundAt()})
+				gone(group, id)
+			},
+			"time is over": func(*rapid.T) {
+				n.Pass(n.t, 30_000)
+				clear(underWay)
+			},
+		})
+	})
+}
+
+func TestQueueThatStopsGivesNoRuns(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
+	n.send(text("a", "b")...)
+	require.Equal(t, "a", bodies(do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 10, Runs: true}).GetMessages()))
+}
