@@ -21,6 +21,7 @@ const (
 	operatorsPrefix  = "operators/"
 	auditPrefix      = "audit/"
 	purgesPrefix     = "purges/"
+	pairKeyKey       = "pair-key"
 	tokenKeysPrefix  = "token-keys/"
 	duePrefix        = "due/"
 	endedKeysPrefix  = "ended-keys/"

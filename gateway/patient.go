@@ -2,13 +2,10 @@ package gateway
 
 import (
 	"context"
-	"sync"
-	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/shards"
 )
 
 // patient looks after calls whose callers wait for something: they end with the caller's
@@ -37,31 +34,7 @@ func (p patient) intercept(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// whileServed returns a context that ends, with the reason as its cause, when the caller's
-// credential does or the node begins to stop. It takes no goroutine: there are many callers.
+// whileServed is Authenticator.WhileServed for this server.
 func (p patient) whileServed(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	stop := p.whenStopping(func() { cancel(shards.ErrStopping) })
-	var mu sync.Mutex // guards look, which looks again by itself
-	var look *time.Timer
-	mu.Lock()
-	defer mu.Unlock()
-	look = time.AfterFunc(stillValidEvery, func() {
-		if err := p.auth.StillValid(ctx); err != nil {
-			cancel(err)
-			return
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		if ctx.Err() == nil {
-			look.Reset(stillValidEvery)
-		}
-	})
-	return ctx, func() {
-		stop()
-		mu.Lock()
-		defer mu.Unlock()
-		cancel(nil)
-		look.Stop()
-	}
+	return p.auth.WhileServed(ctx, p.whenStopping)
 }

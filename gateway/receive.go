@@ -10,9 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// stillValidEvery is how often a stream asks whether its caller's credential holds.
-const stillValidEvery = time.Second
-
 // receiveEach handles the messages of a stream one by one, until the caller
 // closes its side, one cannot be handled, the caller's credential ends, the RPC
 // does, or the node begins to stop.
@@ -23,7 +20,7 @@ func receiveEach[M any](
 	messages, failed := make(chan *M), make(chan error, 1)
 	// It ends when the RPC does, which ends receive.
 	go func() { failed <- passOn(ctx, receive, messages) }()
-	ticker := time.NewTicker(stillValidEvery)
+	ticker := time.NewTicker(intercept.StillValidEvery)
 	defer ticker.Stop()
 	for {
 		select {

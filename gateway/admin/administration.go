@@ -135,11 +135,27 @@ func (a *administration) createAPIKey(ctx context.Context, tenant tenancy.Tenant
 		return nil, err
 	}
 	key.Description, key.Expire, key.Permissions = req.GetDescription(), expire, permissions
+	pair, err := a.pairOf(ctx, key, req.GetAws())
+	if err != nil {
+		return nil, err
+	}
 	created, err := a.catalog.CreateAPIKey(ctx, *key)
 	if err != nil {
 		return nil, err
 	}
-	return &flotillav1.CreateAPIKeyResponse{ApiKey: apiKeyOf(&created, time.Time{}), Secret: secret}, nil
+	return &flotillav1.CreateAPIKeyResponse{ApiKey: apiKeyOf(&created, time.Time{}), Secret: secret, Aws: pair}, nil
+}
+
+// pairOf returns the pair of a new key; nil if it is not wanted.
+func (a *administration) pairOf(ctx context.Context, key *catalog.APIKey, wanted bool) (*flotillav1.AWSPair, error) {
+	if !wanted {
+		return nil, nil //nolint:nilnil // none
+	}
+	from, err := a.catalog.MakePairKey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &flotillav1.AWSPair{AccessKeyId: auth.AccessKeyID(key.ID), SecretAccessKey: from.Secret(key.ID, key.SecretHash)}, nil
 }
 
 // newAPIKey makes a key that is not stored yet, and its text with the secret.
@@ -226,11 +242,15 @@ func (a *administration) rotateAPIKey(ctx context.Context, tenant tenancy.Tenant
 		return nil, err
 	}
 	next.Expire = expire
+	pair, err := a.pairOf(ctx, next, req.GetAws())
+	if err != nil {
+		return nil, err
+	}
 	made, replaced, err := a.catalog.RotateAPIKey(ctx, req.GetId(), *next, overlap)
 	if err != nil {
 		return nil, err
 	}
-	return &flotillav1.RotateAPIKeyResponse{ApiKey: apiKeyOf(&made, time.Time{}), Secret: secret, Replaced: apiKeyOf(&replaced, time.Time{})}, nil
+	return &flotillav1.RotateAPIKeyResponse{ApiKey: apiKeyOf(&made, time.Time{}), Secret: secret, Aws: pair, Replaced: apiKeyOf(&replaced, time.Time{})}, nil
 }
 
 func (a *administration) revokeAPIKey(ctx context.Context, tenant tenancy.TenantID, id string) error {

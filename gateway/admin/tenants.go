@@ -282,7 +282,7 @@ func (h *operatorHandler) CreateAPIKey(ctx context.Context, req *adminv1.CreateA
 		return nil, err
 	}
 	made, err := h.createAPIKey(ctx, id, req.GetKey())
-	return &adminv1.CreateAPIKeyResponse{ApiKey: made.GetApiKey(), Secret: made.GetSecret()}, err
+	return &adminv1.CreateAPIKeyResponse{ApiKey: made.GetApiKey(), Secret: made.GetSecret(), Aws: made.GetAws()}, err
 }
 
 // ListAPIKeys implements AdminService.
@@ -302,7 +302,7 @@ func (h *operatorHandler) RotateAPIKey(ctx context.Context, req *adminv1.RotateA
 		return nil, err
 	}
 	made, err := h.rotateAPIKey(ctx, id, req.GetKey())
-	return &adminv1.RotateAPIKeyResponse{ApiKey: made.GetApiKey(), Secret: made.GetSecret(), Replaced: made.GetReplaced()}, err
+	return &adminv1.RotateAPIKeyResponse{ApiKey: made.GetApiKey(), Secret: made.GetSecret(), Aws: made.GetAws(), Replaced: made.GetReplaced()}, err
 }
 
 // RevokeAPIKey implements AdminService.

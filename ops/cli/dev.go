@@ -56,8 +56,8 @@ func newDevCommand(env *Env) *cobra.Command {
 "default" and an API key, and prints how to use it. A second start with the
 same data directory keeps the data. With --nodes 3 it runs three nodes, each
 with its own directory and ports, which replicate everything. --listen-api,
---listen-ops and --listen-etcd take an address for each of them, by comma; those
-that have none take free ports.
+--listen-ops, --listen-etcd and --listen-sqs take an address for each of them, by
+comma; those that have none take free ports.
 
 Every flag can also be set in the environment (FLOTILLA_LISTEN_API for
 --listen-api) or in the YAML file that --config names (listen_api).`,
@@ -130,7 +130,11 @@ func (o *devOptions) divideAddresses() error {
 		{"listen-api", func(a *node.Addresses) *string { return &a.ListenAPI }},
 		{"listen-ops", func(a *node.Addresses) *string { return &a.ListenOps }},
 		{listenEtcdFlag, func(a *node.Addresses) *string { return &a.ListenEtcd }},
+		{"listen-sqs", func(a *node.Addresses) *string { return &a.ListenSQS }},
 	} {
+		if port.flag == "listen-sqs" && o.config.ListenSQS == "" {
+			continue
+		}
 		given := strings.Split(*port.of(&o.config.Addresses), ",")
 		if len(given) > len(o.others)+1 {
 			return fmt.Errorf("--%s has %d addresses, and --nodes is %d", port.flag, len(given), o.nodes)
@@ -187,6 +191,11 @@ func devReady(ctx context.Context, env *Env, dataDir string, nodes ...*node.Node
 			info.APIURLs, info.EtcdURLs = append(info.APIURLs, n.APIURL()), append(info.EtcdURLs, n.EtcdURL())
 		}
 	}
+	for _, n := range nodes {
+		if n.SQSURL() != "" {
+			info.SQSURLs = append(info.SQSURLs, n.SQSURL())
+		}
+	}
 	if err := writeTenantFile(file, info); err != nil {
 		return err
 	}
@@ -212,12 +221,16 @@ func printDev(env *Env, info tenantInfo, dataDir, header string) error {
 	if len(info.APIURLs) > 0 {
 		apis, etcds = strings.Join(info.APIURLs, ","), strings.Join(info.EtcdURLs, ",")
 	}
+	var sqs string // a part of the format
+	if len(info.SQSURLs) > 0 {
+		sqs = "  SQS        %[11]s   ('key create --aws' gives a pair)\n"
+	}
 	err := sayf(env.Out, `flotilla is ready
 
   API        %[8]s
   console    %[1]s/console/
   etcd v3    %[7]s
-  operators  %[2]s   (/console/ /readyz /status /metrics /debug/pprof)
+`+sqs+`  operators  %[2]s   (/console/ /readyz /status /metrics /debug/pprof)
   tenant     %[3]s, namespace %[4]s
   data       %[6]s
 
@@ -231,7 +244,7 @@ In another terminal:
   etcdctl --endpoints=%[7]s get greeting
 
 Ctrl-C stops it.
-`, info.APIURL, info.OpsURL, info.Tenant, info.Namespace, key, dataDir, etcds, apis, shellWord(header), calledAs(os.Args[0]))
+`, info.APIURL, info.OpsURL, info.Tenant, info.Namespace, key, dataDir, etcds, apis, shellWord(header), calledAs(os.Args[0]), strings.Join(info.SQSURLs, ","))
 	return err
 }
 

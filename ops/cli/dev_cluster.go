@@ -99,6 +99,7 @@ func devConfigs(ctx context.Context, cfg node.Config, others []node.Addresses) (
 		if i > 0 {
 			c.Bootstrap = false
 			c.ListenAPI, c.ListenOps, c.ListenEtcd, c.AdvertiseEtcd = others[i-1].ListenAPI, others[i-1].ListenOps, others[i-1].ListenEtcd, ""
+			c.ListenSQS = others[i-1].ListenSQS
 			c.Join = []string{ports[0]}
 		}
 		configs[i] = c

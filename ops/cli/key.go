@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -92,11 +93,13 @@ func (a *allowFlag) permissions() (permissions tenancy.Permissions, err error) {
 func newKeyCreateCommand(env *Env) *cobra.Command {
 	opts, spec := &tenantOptions{}, &keySpecFlags{}
 	var req *flotillav1.CreateAPIKeyRequest
+	var aws bool
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Create an API key, and print it once",
 		Example: `  $ flotilla key create --description 'billing service'
   $ flotilla key create --allow read,watch:default:config/ --expires 720h
+  $ export $(flotilla key create --aws --allow queue-send,queue-receive)
   $ flotilla key create --tenant acme        # as an operator`,
 		Args: args(cobra.NoArgs),
 		PreRunE: func(*cobra.Command, []string) (err error) {
@@ -105,14 +108,41 @@ func newKeyCreateCommand(env *Env) *cobra.Command {
 		},
 	}
 	spec.bind(cmd.Flags())
+	cmd.Flags().BoolVar(&aws, "aws", false, awsUsage)
 	return tenantCommand(env, opts, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, _ []string) error {
+		req.Aws = aws
 		made, err := tenant.CreateAPIKey(ctx, req)
 		if err != nil {
 			return err
 		}
 		warnOfNamespaces(ctx, env, tenant, req.GetPermissions())
-		return printSecret(env, opts.output.json(), made, made.GetSecret())
+		return printKey(env, opts.output.json(), made, aws)
 	})
+}
+
+const awsUsage = "print the key as a pair for clients of SQS: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+
+// madeKey is the answer that has a new key.
+type madeKey interface {
+	proto.Message
+	GetApiKey() *flotillav1.APIKey
+	GetSecret() string
+	GetAws() *flotillav1.AWSPair
+}
+
+// printKey prints a new key, or its pair.
+func printKey(env *Env, asJSON bool, made madeKey, aws bool) error {
+	pair := made.GetAws()
+	switch {
+	case !aws:
+		return printSecret(env, asJSON, made, made.GetSecret())
+	case pair == nil:
+		return fmt.Errorf("the node is of a version that gives no pairs: upgrade it, and revoke the key %s that it has made", made.GetApiKey().GetId())
+	}
+	if err := printSecret(env, asJSON, made, "AWS_ACCESS_KEY_ID="+pair.GetAccessKeyId()); err != nil || asJSON {
+		return err
+	}
+	return say(env.Out, "AWS_SECRET_ACCESS_KEY="+pair.GetSecretAccessKey())
 }
 
 // warnOfNamespaces tells of permissions in namespaces that there are not: they may be misspelt. Who may not list
@@ -197,6 +227,7 @@ func permissionsText(list []*flotillav1.Permission) string {
 func newKeyRotateCommand(env *Env) *cobra.Command {
 	opts := &tenantOptions{}
 	var overlap, expires time.Duration
+	var aws bool
 	var expire *timestamppb.Timestamp
 	cmd := &cobra.Command{
 		Use:   "rotate ID",
@@ -214,13 +245,14 @@ ends in the place of one that does, create a key.`,
 	}
 	cmd.Flags().DurationVar(&overlap, "overlap", 24*time.Hour, "for how long the old key is still good, up to 30 days")
 	cmd.Flags().DurationVar(&expires, "expires", 0, "after how long the new key ends (default: the lifetime of the old one, which may be never)")
+	cmd.Flags().BoolVar(&aws, "aws", false, awsUsage)
 	return tenantCommand(env, opts, cmd, func(ctx context.Context, tenant flotillav1connect.TenantServiceClient, args []string) error {
-		made, err := tenant.RotateAPIKey(ctx, &flotillav1.RotateAPIKeyRequest{Id: args[0], Overlap: durationpb.New(overlap), ExpireTime: expire})
+		made, err := tenant.RotateAPIKey(ctx, &flotillav1.RotateAPIKeyRequest{Id: args[0], Overlap: durationpb.New(overlap), ExpireTime: expire, Aws: aws})
 		if err != nil {
 			return err
 		}
 		tellf(env.Err, "%s ends at %s.\n", args[0], timeText(made.GetReplaced().GetExpireTime()))
-		return printSecret(env, opts.output.json(), made, made.GetSecret())
+		return printKey(env, opts.output.json(), made, aws)
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/flotillakv/flotilla/gateway/sqs"
 	"github.com/flotillakv/flotilla/ops/config"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/ops/node"
@@ -164,6 +165,9 @@ func printServe(env *Env, n *node.Node, tenantFile string) error {
   peers      %[4]s
   consoles   %[1]s/console/ for tenants, %[3]s/console/ for operators
 `, n.APIURL(), n.EtcdURL(), n.OpsURL(), n.PeerAddress())
+	if err == nil && n.SQSURL() != "" {
+		err = sayf(env.Out, "  SQS        %s\n", n.SQSURL())
+	}
 	if err == nil && tenantFile != "" {
 		err = sayf(env.Out, "  API key    in %s\n", tenantFile)
 	}
@@ -188,6 +192,7 @@ func (o *nodeOptions) bind(f *pflag.FlagSet, c *node.Config, level slog.Level) {
 	}
 	f.StringSliceVar(&c.AllowOrigins, "allow-origins", c.AllowOrigins, origins)
 	f.DurationVar(&c.Etcd.ProgressInterval, "etcd-watch-progress-interval", 10*time.Minute, "how often an idle etcd watch that asks for it is told the revision")
+	f.StringVar(&c.SQSRegion, "sqs-region", sqs.RegionDefault, "region that clients of SQS sign for, the same on all nodes")
 	f.Int64Var(&c.Store.CacheBytes, "cache-bytes", 0, "memory for the cache of the store; 0 is a quarter of what the process may use")
 	f.Uint64Var(&o.reserve, "disk-reserve-bytes", 0, "free bytes of disk under which writes are refused; 0 is 512 MiB")
 	o.logLevel = level
@@ -258,6 +263,7 @@ func bindAddresses(f *pflag.FlagSet, a *node.Addresses) {
 	f.StringVar(&a.ListenAPI, "listen-api", "127.0.0.1:7700", "address of the API; port 0 takes a free one")
 	f.StringVar(&a.ListenOps, "listen-ops", "127.0.0.1:7703", "address of the operators' port")
 	f.StringVar(&a.ListenEtcd, listenEtcdFlag, "127.0.0.1:2379", "address of the etcd v3 API; port 0 takes a free one")
+	f.StringVar(&a.ListenSQS, "listen-sqs", "", "address of SQS's protocol, such as 127.0.0.1:9324, which has the API's certificate (default none)")
 	f.StringVar(&a.AdvertiseEtcd, "advertise-etcd", "", "host:port under which clients reach the etcd v3 API (default where it listens, by the host's name if that is every address)")
 }
 

@@ -24,6 +24,7 @@ type tenantInfo struct {
 	OpsURL    string   `json:"ops_url"`
 	EtcdURL   string   `json:"etcd_url"`
 	EtcdURLs  []string `json:"etcd_urls,omitempty"`
+	SQSURLs   []string `json:"sqs_urls,omitempty"`
 	Tenant    string   `json:"tenant"`
 	Namespace string   `json:"namespace"`
 	APIKey    string   `json:"api_key"`

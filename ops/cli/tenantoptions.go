@@ -82,7 +82,7 @@ func (o operatedTenant) DeleteNamespaces(ctx context.Context, req *flotillav1.De
 
 func (o operatedTenant) CreateAPIKey(ctx context.Context, req *flotillav1.CreateAPIKeyRequest) (*flotillav1.CreateAPIKeyResponse, error) {
 	answer, err := o.admin.CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: o.name, Key: req})
-	return &flotillav1.CreateAPIKeyResponse{ApiKey: answer.GetApiKey(), Secret: answer.GetSecret()}, err
+	return &flotillav1.CreateAPIKeyResponse{ApiKey: answer.GetApiKey(), Secret: answer.GetSecret(), Aws: answer.GetAws()}, err
 }
 
 func (o operatedTenant) ListAPIKeys(ctx context.Context, _ *flotillav1.ListAPIKeysRequest) (*flotillav1.ListAPIKeysResponse, error) {
@@ -92,7 +92,7 @@ func (o operatedTenant) ListAPIKeys(ctx context.Context, _ *flotillav1.ListAPIKe
 
 func (o operatedTenant) RotateAPIKey(ctx context.Context, req *flotillav1.RotateAPIKeyRequest) (*flotillav1.RotateAPIKeyResponse, error) {
 	answer, err := o.admin.RotateAPIKey(ctx, &adminv1.RotateAPIKeyRequest{Tenant: o.name, Key: req})
-	return &flotillav1.RotateAPIKeyResponse{ApiKey: answer.GetApiKey(), Secret: answer.GetSecret(), Replaced: answer.GetReplaced()}, err
+	return &flotillav1.RotateAPIKeyResponse{ApiKey: answer.GetApiKey(), Secret: answer.GetSecret(), Aws: answer.GetAws(), Replaced: answer.GetReplaced()}, err
 }
 
 func (o operatedTenant) RevokeAPIKey(ctx context.Context, req *flotillav1.RevokeAPIKeyRequest) (*flotillav1.RevokeAPIKeyResponse, error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/etcd"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/sqs"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -79,9 +80,11 @@ type Config struct {
 
 	Gateway gateway.Config
 	// Etcd is how the etcd v3 API is served; the node fills in who it is.
-	Etcd   etcd.Config
-	Shards host.Config
-	Store  store.Config
+	Etcd etcd.Config
+	// SQSRegion is the region that clients of SQS sign for. Default us-east-1.
+	SQSRegion string
+	Shards    host.Config
+	Store     store.Config
 	// Disk is when the node turns read-only for want of space.
 	Disk datadir.Watermark
 	// Backups has the whole cluster be backed up by itself.
@@ -108,6 +111,8 @@ type Addresses struct {
 	ListenEtcd string
 	// EtcdPortOptional takes a free port if the one of ListenEtcd is taken.
 	EtcdPortOptional bool
+	// ListenSQS is the address of SQS's protocol; "" does not serve it.
+	ListenSQS string
 	// ListenOps is the address of the operators' port. Default 127.0.0.1:7703.
 	ListenOps string
 	// ListenPeer is the address of the RPC between nodes. Without one the node
@@ -135,6 +140,7 @@ func (c Config) WithDefaults() Config {
 	c.ListenAPI = cmp.Or(c.ListenAPI, "127.0.0.1:7700")
 	c.ListenOps = cmp.Or(c.ListenOps, "127.0.0.1:7703")
 	c.ListenEtcd = cmp.Or(c.ListenEtcd, "127.0.0.1:2379")
+	c.SQSRegion = cmp.Or(c.SQSRegion, sqs.RegionDefault)
 	if c.Name == "" {
 		c.Name, _ = os.Hostname() // Validate tells if there is none
 	}
@@ -162,6 +168,9 @@ func (c Config) Validate() error {
 	}
 	if c.Zone != "" && !validName.MatchString(c.Zone) {
 		errs = append(errs, fmt.Errorf("--zone is %q, and takes up to 63 letters, digits, dots, dashes and underscores", c.Zone))
+	}
+	if !validName.MatchString(c.SQSRegion) {
+		errs = append(errs, fmt.Errorf("--sqs-region is %q, and takes a name such as eu-west-1", c.SQSRegion))
 	}
 	if c.DataShards < 0 || c.DataShards > DataShardsMax {
 		errs = append(errs, fmt.Errorf("--data-shards is %d, and takes 1 to %d", c.DataShards, DataShardsMax))
@@ -225,6 +234,7 @@ func (c Config) ports() []port {
 	return []port{
 		{"api", c.ListenAPI, c.AdvertiseAPI, c.TLS.encrypted(c.TLS.API)},
 		{"etcd", c.ListenEtcd, c.AdvertiseEtcd, c.TLS.encrypted(c.TLS.Etcd)},
+		{"sqs", c.ListenSQS, "", c.TLS.encrypted(c.TLS.API)},
 		{"ops", c.ListenOps, "", c.TLS.encrypted(c.TLS.Ops)},
 		{"peer", c.ListenPeer, c.AdvertisePeer, c.TLS.encrypted(c.TLS.Cluster)},
 		{"raft", c.ListenRaft, c.AdvertiseRaft, c.TLS.encrypted(c.TLS.Cluster)},
@@ -236,7 +246,7 @@ func (c Config) ports() []port {
 func (c Config) checkAddresses() error {
 	var errs []error
 	for _, p := range c.ports() {
-		if p.listen == "" && (p.name == "peer" || p.name == "raft") {
+		if p.listen == "" && (p.name == "peer" || p.name == "raft" || p.name == "sqs") {
 			continue
 		}
 		host, _, err := net.SplitHostPort(p.listen)

@@ -12,7 +12,7 @@ import (
 
 // listeners are the node's ports. Those that it does not have are nil.
 type listeners struct {
-	api, etcd, ops, peer, raft net.Listener
+	api, etcd, sqs, ops, peer, raft net.Listener
 	// advertised is where others reach each, as host:port.
 	advertised struct{ api, etcd, peer, raft string }
 }
@@ -27,6 +27,7 @@ func (n *Node) listen(ctx context.Context) (func() error, error) {
 		"api":  {&l.api, &l.advertised.api},
 		"etcd": {&l.etcd, &l.advertised.etcd},
 		"ops":  {&l.ops, new(string)}, // nobody is told of it
+		"sqs":  {&l.sqs, new(string)}, // its answers name the host that was asked
 		"peer": {&l.peer, &l.advertised.peer},
 		"raft": {&l.raft, &l.advertised.raft},
 	}
@@ -46,7 +47,7 @@ func (n *Node) listen(ctx context.Context) (func() error, error) {
 		if *target.advertised, err = advertised(p.advertise, listener.Addr(), os.Hostname); err != nil {
 			return nil, errors.Join(fmt.Errorf("find the name of this host, which --advertise-%s would give: %w", p.name, err), l.close())
 		}
-		if err := n.checkAdvertised(p.name, *target.advertised); err != nil && p.name != "ops" {
+		if err := n.checkAdvertised(p.name, *target.advertised); err != nil && p.name != "ops" && p.name != "sqs" {
 			return nil, errors.Join(err, l.close())
 		}
 	}
@@ -70,7 +71,7 @@ func (n *Node) bind(ctx context.Context, p port) (net.Listener, error) {
 // close gives the ports back. The servers have closed theirs, unless they never
 // served.
 func (l *listeners) close() error {
-	for _, listener := range []net.Listener{l.api, l.etcd, l.ops, l.peer, l.raft} {
+	for _, listener := range []net.Listener{l.api, l.etcd, l.sqs, l.ops, l.peer, l.raft} {
 		if listener != nil {
 			_ = listener.Close()
 		}

@@ -66,7 +66,7 @@ type Node struct {
 	tls        tlsConfigs
 	meter      *meter.Meter
 	kv         *route.KV
-	// authenticator finds out who makes a request, on both ports of tenants.
+	// authenticator finds out who makes a request, on all ports of tenants.
 	authenticator *intercept.Authenticator
 	keyUses       *intercept.KeyUses
 	guard         *intercept.Guard
@@ -83,7 +83,7 @@ type Node struct {
 	slow *shards.SlowLog
 	// tracing is nil if nobody wants traces.
 	tracing *traces.Tracer
-	// unread bounds the answers that callers do not take, on both ports of tenants.
+	// unread bounds the answers that callers do not take, on all ports of tenants.
 	unread *unread.Answers
 	// firstOperator is the credential of FirstOperatorFile; nil without one.
 	firstOperator *auth.OperatorKey
@@ -146,6 +146,7 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 		{"the operators' service", n.startAdmin},
 		{"the metering", n.startMeter},
 		{"the etcd port", n.serveEtcd},
+		{"the SQS port", n.serveSQS},
 		{"the API", n.serve},       // from then on the node is ready
 		{"the hand-over", n.drain}, // last: it is the first to be undone
 	}, func(ctx context.Context) error {

@@ -35,11 +35,12 @@ type Info struct {
 	APIURLs []string `json:"api_urls"`
 	OpsURL  string   `json:"ops_url"`
 	// OperatorFile is where the credential of the first operator is.
-	OperatorFile string `json:"operator_file"`
-	EtcdURL      string `json:"etcd_url"`
-	Tenant       string `json:"tenant"`
-	Namespace    string `json:"namespace"`
-	APIKey       string `json:"api_key"`
+	OperatorFile string   `json:"operator_file"`
+	EtcdURL      string   `json:"etcd_url"`
+	SQSURLs      []string `json:"sqs_urls"`
+	Tenant       string   `json:"tenant"`
+	Namespace    string   `json:"namespace"`
+	APIKey       string   `json:"api_key"`
 }
 
 // A Process is a node that a test runs. Its methods are for the test's own

@@ -40,7 +40,7 @@ func checkWords(t *Tree) ([]Finding, error) {
 		for _, id := range exportedNames(f.Syntax) {
 			for _, word := range splitName(id.Name) {
 				use, ok := forbiddenWords()[word]
-				if !ok {
+				if !ok || isOfAWS(f, id.Name, word) {
 					continue
 				}
 				findings = append(findings, Finding{
@@ -52,6 +52,11 @@ func checkWords(t *Tree) ([]Finding, error) {
 		}
 	}
 	return findings, nil
+}
+
+// isOfAWS reports whether a word means what it means to AWS, in a name of SQS's protocol.
+func isOfAWS(f *File, name, word string) bool {
+	return (word == "region" || word == "account") && (f.Dir() == "gateway/sqs" || strings.HasPrefix(name, "SQS"))
 }
 
 // exportedNames returns the exported names that a file declares: at the top

@@ -1,0 +1,242 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// The attributes of a queue.
+const (
+	delaySeconds       = "DelaySeconds"
+	visibilityTimeout  = "VisibilityTimeout"
+	retentionPeriod    = "MessageRetentionPeriod"
+	maximumSize        = "MaximumMessageSize"
+	receiveWait        = "ReceiveMessageWaitTimeSeconds"
+	redrivePolicy      = "RedrivePolicy"
+	redriveAllowPolicy = "RedriveAllowPolicy"
+	policy             = "Policy"
+	fifoQueue          = "FifoQueue"
+	contentDedup       = "ContentBasedDeduplication"
+	dedupScope         = "DeduplicationScope"
+	throughputLimit    = "FifoThroughputLimit"
+	managedEncryption  = "SqsManagedSseEnabled"
+	kmsKey             = "KmsMasterKeyId"
+	kmsReuse           = "KmsDataKeyReusePeriodSeconds"
+	createdTime        = "CreatedTimestamp"
+	modifiedTime       = "LastModifiedTimestamp"
+)
+
+// SQS's limits and defaults.
+const (
+	messageBytesMax   = 1 << 20
+	waitMax           = 20 * time.Second
+	delayMax          = 900        // seconds
+	visibilityMax     = 12 * 3600  // seconds
+	retentionDefault  = 4 * 86_400 // seconds
+	visibilityDefault = 30 * time.Second
+)
+
+// notePrefix is before the name of an attribute in that of its note.
+const notePrefix = "sqs."
+
+// A rule says which values an attribute takes.
+type rule struct {
+	// least and most bound a number, and words are the values of an attribute that has few. One with neither takes any text, and "" removes it.
+	least, most int
+	words       []string
+	// byDefault is the value of an attribute that is a note, if there is no such note.
+	byDefault string
+	fifoOnly  bool
+}
+
+// rules are the attributes that can be set.
+//
+//nolint:gochecknoglobals // a table that nothing changes
+var rules = map[string]rule{
+	delaySeconds:       {most: delayMax},
+	visibilityTimeout:  {most: visibilityMax},
+	retentionPeriod:    {least: 60, most: 14 * 86_400},
+	maximumSize:        {least: 1024, most: messageBytesMax, byDefault: strconv.Itoa(messageBytesMax)},
+	receiveWait:        {most: int(waitMax / time.Second), byDefault: "0"},
+	redrivePolicy:      {},
+	redriveAllowPolicy: {},
+	policy:             {},
+	fifoQueue:          {words: []string{"true"}, byDefault: "true", fifoOnly: true},
+	contentDedup:       {words: []string{"true", "false"}, byDefault: "false", fifoOnly: true},
+	dedupScope:         {words: []string{"queue", "messageGroup"}, byDefault: "queue", fifoOnly: true},
+	throughputLimit:    {words: []string{"perQueue", "perMessageGroupId"}, byDefault: "perQueue", fifoOnly: true},
+	managedEncryption:  {words: []string{"true", "false"}, byDefault: "true"},
+	kmsKey:             {},
+	kmsReuse:           {least: 60, most: 86_400, byDefault: "300"},
+}
+
+// spell returns a value as it is stored and shown; ok is false if the attribute does not take it.
+func (r rule) spell(value string) (spelled string, ok bool) {
+	switch {
+	case r.most > 0:
+		number, err := strconv.Atoi(value)
+		return strconv.Itoa(number), err == nil && r.least <= number && number <= r.most
+	case r.words != nil:
+		i := slices.IndexFunc(r.words, func(word string) bool { return strings.EqualFold(word, value) })
+		return r.words[max(i, 0)], i >= 0
+	default:
+		_, forbidden := forbiddenIn(value)
+		return value, !forbidden
+	}
+}
+
+// attribute returns one that is a note. Notes can be written through QueueService, so one that SQS would not take counts as absent.
+func (q *queue) attribute(name string) string {
+	if value, ok := rules[name].spell(q.notes[notePrefix+name]); ok && value != "" {
+		return value
+	}
+	return rules[name].byDefault
+}
+
+func (q *queue) number(name string) int {
+	number, _ := strconv.Atoi(q.attribute(name)) // spell has checked it
+	return number
+}
+
+func (q *queue) note(name, value string) {
+	if value == "" {
+		delete(q.notes, notePrefix+name)
+	} else {
+		q.notes[notePrefix+name] = value
+	}
+}
+
+func (q *queue) visibility() time.Duration {
+	if set := q.settings.GetVisibility(); set != nil {
+		return set.AsDuration()
+	}
+	return visibilityDefault
+}
+
+func (q *queue) setRetention(n int) { q.settings.Retention = durationpb.New(seconds(n)) }
+
+// attributesOf returns all attributes. Those that a queue does not have are "".
+func (c *call) attributesOf(q *queue) attributes {
+	count := func(n uint64) string { return strconv.FormatUint(n, 10) }
+	whole := func(d time.Duration) string { return count(uint64(d / time.Second)) }
+	all := attributes{
+		"QueueArn":                              c.arnOf(q.name),
+		"ApproximateNumberOfMessages":           count(q.state.GetReady()),
+		"ApproximateNumberOfMessagesNotVisible": count(q.state.GetInFlight()),
+		"ApproximateNumberOfMessagesDelayed":    count(q.state.GetDelayed()),
+		createdTime:                             cmp.Or(q.attribute(createdTime), "0"), // of a queue that was not made here
+		modifiedTime:                            cmp.Or(q.attribute(modifiedTime), "0"),
+	}
+	for name, r := range rules {
+		if all[name] = q.attribute(name); r.fifoOnly && !q.settings.GetFifo() {
+			all[name] = ""
+		}
+	}
+	all[delaySeconds], all[visibilityTimeout], all[redrivePolicy] = whole(q.settings.GetDelay().AsDuration()), whole(q.visibility()), c.redrivePolicyOf(q)
+	if kept := q.settings.GetRetention(); kept != nil {
+		all[retentionPeriod] = whole(kept.AsDuration())
+	}
+	if all[kmsKey] == "" {
+		all[kmsReuse] = ""
+	}
+	return all
+}
+
+func unknownAttribute(name string) error {
+	return invalidAttributeName.with("Unknown Attribute %s.", name)
+}
+
+func invalidAttribute(name string) error {
+	return invalidAttributeValue.with("Invalid value for the parameter %s.", name)
+}
+
+func (c *call) getAttributes(ctx context.Context, name string, req *request) (result, error) {
+	q, err := c.existing(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	all := c.attributesOf(q)
+	for _, name := range req.AttributeNames {
+		if _, ok := all[name]; name != "All" && (!ok || rules[name].fifoOnly && !q.settings.GetFifo()) {
+			return nil, unknownAttribute(name)
+		}
+	}
+	maps.DeleteFunc(all, func(name, value string) bool {
+		return value == "" || !slices.Contains(req.AttributeNames, "All") && !slices.Contains(req.AttributeNames, name)
+	})
+	return struct {
+		Attributes attributes `json:",omitempty" xml:"Attribute"`
+	}{all}, nil
+}
+
+func (c *call) setAttributes(ctx context.Context, name string, req *request) (result, error) {
+	if len(req.Attributes) == 0 {
+		return nil, missing("Attribute.Name")
+	}
+	return nil, c.change(ctx, name, func(q *queue) error {
+		q.note(modifiedTime, strconv.FormatInt(time.Now().Unix(), 10))
+		return c.apply(ctx, q, req.Attributes)
+	})
+}
+
+// apply gives a queue attributes.
+func (c *call) apply(ctx context.Context, q *queue, given map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		r, ok := rules[name]
+		misplaced := r.fifoOnly && !q.settings.GetFifo()
+		if misplaced && (name == dedupScope || name == throughputLimit) {
+			return invalidAttributeName.with("You can specify the %s only when FifoQueue is set to true.", name)
+		}
+		if !ok || misplaced {
+			return unknownAttribute(name)
+		}
+		value, ok := r.spell(given[name])
+		if !ok {
+			return invalidAttribute(name)
+		}
+		if err := c.applyOne(ctx, q, name, value); err != nil {
+			return err
+		}
+	}
+	if q.attribute(throughputLimit) == "perMessageGroupId" && q.attribute(dedupScope) != "messageGroup" {
+		return invalidAttributeValue.with("Invalid value for the parameter FifoThroughputLimit. Reason: To set FifoThroughputLimit to perMessageGroupId, the DeduplicationScope must be messageGroup.")
+	}
+	switch managed, key := strings.EqualFold(given[managedEncryption], "true"), given[kmsKey] != ""; {
+	case managed && key:
+		return invalidAttributeName.with("You can use one type of server-side encryption (SSE) at one time. You can either enable KMS SSE or SQS SSE.")
+	case managed:
+		q.note(kmsKey, "")
+	case key:
+		q.note(managedEncryption, "false")
+	}
+	return nil
+}
+
+func (c *call) applyOne(ctx context.Context, q *queue, name, value string) error {
+	number, _ := strconv.Atoi(value) // of those that are numbers
+	switch name {
+	case delaySeconds:
+		q.settings.Delay = durationpb.New(seconds(number))
+	case visibilityTimeout:
+		q.settings.Visibility = durationpb.New(seconds(number))
+	case retentionPeriod:
+		q.setRetention(number)
+	case redrivePolicy:
+		return c.setRedrivePolicy(ctx, q, value)
+	case redriveAllowPolicy:
+		return q.setAllowPolicy(value)
+	case policy:
+		return q.setPolicy(value)
+	case fifoQueue: // it is from its beginning
+	default:
+		q.note(name, value)
+	}
+	return nil
+}

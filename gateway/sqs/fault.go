@@ -1,0 +1,156 @@
+package sqs
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"unicode/utf8"
+
+	"connectrpc.com/connect"
+
+	"github.com/flotillakv/flotilla/gateway/apierr"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A kind is one of SQS's errors.
+type kind struct {
+	// code names it in the query form, and shape in the JSON form if it has another name there.
+	code, shape string
+	status      int
+	// outcome is how metrics and the access log tell it.
+	outcome connect.Code
+}
+
+func invalidKind(code, shape string) kind {
+	return kind{code, shape, http.StatusBadRequest, connect.CodeInvalidArgument}
+}
+
+// older begins the codes that SQS had first.
+const older = "AWS.SimpleQueueService."
+
+//nolint:gochecknoglobals // constants in all but their type
+var (
+	invalidParameter      = invalidKind("InvalidParameterValue", "InvalidParameterValueException")
+	missingParameter      = invalidKind("MissingParameter", "MissingRequiredParameterException")
+	invalidAction         = invalidKind("InvalidAction", "")
+	missingAction         = invalidKind("MissingAction", "")
+	malformedInput        = invalidKind("MalformedInput", "SerializationException")
+	invalidAttributeName  = invalidKind("InvalidAttributeName", "")
+	invalidAttributeValue = invalidKind("InvalidAttributeValue", "")
+	invalidContents       = invalidKind("InvalidMessageContents", "")
+	emptyBatch            = invalidKind(older+"EmptyBatchRequest", "EmptyBatchRequest")
+	tooManyEntries        = invalidKind(older+"TooManyEntriesInBatchRequest", "TooManyEntriesInBatchRequest")
+	invalidEntryID        = invalidKind(older+"InvalidBatchEntryId", "InvalidBatchEntryId")
+	entryIDsNotDistinct   = invalidKind(older+"BatchEntryIdsNotDistinct", "BatchEntryIdsNotDistinct")
+	batchTooLong          = invalidKind(older+"BatchRequestTooLong", "BatchRequestTooLong")
+	unsupported           = invalidKind(older+"UnsupportedOperation", "UnsupportedOperation")
+
+	noSuchQueue      = kind{older + "NonExistentQueue", "QueueDoesNotExist", http.StatusBadRequest, connect.CodeNotFound}
+	queueExists      = kind{"QueueAlreadyExists", "QueueNameExists", http.StatusBadRequest, connect.CodeAlreadyExists}
+	invalidHandle    = kind{"ReceiptHandleIsInvalid", "", http.StatusNotFound, connect.CodeInvalidArgument}
+	resourceNotFound = kind{"ResourceNotFoundException", "", http.StatusNotFound, connect.CodeNotFound}
+	requestTimeout   = kind{"RequestTimeout", "", http.StatusRequestTimeout, connect.CodeCanceled}
+	overLimit        = kind{"OverLimit", "", http.StatusForbidden, connect.CodeResourceExhausted}
+	throttled        = kind{"RequestThrottled", "", http.StatusForbidden, connect.CodeResourceExhausted}
+	accessDenied     = kind{"AccessDenied", "AccessDeniedException", http.StatusForbidden, connect.CodePermissionDenied}
+	unavailable      = kind{"ServiceUnavailable", "", http.StatusServiceUnavailable, connect.CodeUnavailable}
+	internalFailure  = kind{"InternalFailure", "", http.StatusInternalServerError, connect.CodeInternal}
+
+	missingAuthentication = kind{"MissingAuthenticationToken", "MissingAuthenticationTokenException", http.StatusForbidden, connect.CodeUnauthenticated}
+	incompleteSignature   = kind{"IncompleteSignature", "IncompleteSignatureException", http.StatusBadRequest, connect.CodeUnauthenticated}
+	wrongSignature        = kind{"SignatureDoesNotMatch", "InvalidSignatureException", http.StatusForbidden, connect.CodeUnauthenticated}
+	unknownKey            = kind{"InvalidClientTokenId", "UnrecognizedClientException", http.StatusForbidden, connect.CodeUnauthenticated}
+)
+
+var errRequestTooLarge = tooLong(messageBytesMax)
+
+// A faultError is an error as SQS tells it.
+type faultError struct {
+	kind
+	message string
+}
+
+// quotedBytesMax is how much of one text of the caller's a message repeats.
+const quotedBytesMax = 1024
+
+// with makes an error of this kind. The message is formatted as by fmt.Sprintf.
+func (k kind) with(format string, args ...any) *faultError {
+	for i, arg := range args {
+		if text, ok := arg.(string); ok && len(text) > quotedBytesMax {
+			args[i] = strings.ToValidUTF8(text[:quotedBytesMax], string(utf8.RuneError)) + "..."
+		}
+	}
+	return &faultError{k, fmt.Sprintf(format, args...)}
+}
+
+func (f *faultError) Error() string { return f.code + ": " + f.message }
+
+// Is has a wrong signature count as a failed login.
+func (f *faultError) Is(target error) bool {
+	return target == tenancy.ErrUnauthenticated && f.outcome == connect.CodeUnauthenticated
+}
+
+// bySender reports whether the caller has to change something.
+func (k kind) bySender() bool { return k.status < http.StatusInternalServerError }
+
+func missing(parameter string) error {
+	return missingParameter.with("The request must contain the parameter %s.", parameter)
+}
+
+func invalid(parameter string, value any, reason string) *faultError {
+	return invalidParameter.with("Value %v for parameter %s is invalid. Reason: %s", value, parameter, reason)
+}
+
+func tooLong(bytesMax int) *faultError {
+	return invalidParameter.with("One or more parameters are invalid. Reason: Message must be shorter than %d bytes.", bytesMax)
+}
+
+// faultOf translates an error. What the platform refuses keeps its words, under the code that makes SQS's clients do the right thing.
+func (c *call) faultOf(err error) *faultError {
+	if f, ok := errors.AsType[*faultError](err); ok {
+		return f
+	}
+	if apierr.IsInternal(err) {
+		c.log.Error("request failed", "procedure", "sqs "+c.action, "request_id", c.id, "err", err)
+	}
+	told := apierr.ToConnect(err, c.id)
+	k := kindOf(apierr.ReasonOf(err), told)
+	if k == unknownKey {
+		return k.with("The security token included in the request is invalid.")
+	}
+	k.outcome = told.Code()
+	return &faultError{k, told.Message()}
+}
+
+func kindOf(reason flotillav1.Reason, told *connect.Error) kind {
+	switch reason {
+	case flotillav1.Reason_REASON_UNAUTHENTICATED:
+		return unknownKey
+	case flotillav1.Reason_REASON_PERMISSION_DENIED, flotillav1.Reason_REASON_TENANT_SUSPENDED, flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND:
+		return accessDenied
+	case flotillav1.Reason_REASON_INVALID_FIELD, flotillav1.Reason_REASON_TOO_LARGE, flotillav1.Reason_REASON_WRONG_STATE:
+		return invalidParameter
+	case flotillav1.Reason_REASON_QUOTA_EXCEEDED:
+		if told.Meta().Get("Retry-After") == "" {
+			return overLimit
+		}
+		return throttled
+	case flotillav1.Reason_REASON_INTERNAL, flotillav1.Reason_REASON_OUTCOME_UNKNOWN:
+		return internalFailure
+	case flotillav1.Reason_REASON_UNIMPLEMENTED:
+		return unsupported
+	default:
+		return unavailable
+	}
+}
+
+// refusedFor reports whether the platform has refused a request for a reason.
+func refusedFor(err error, reason flotillav1.Reason) bool {
+	return err != nil && apierr.ReasonOf(err) == reason
+}
+
+// shapeName is the name of the error in the JSON form.
+func (k kind) shapeName() string { return "com.amazonaws.sqs#" + cmp.Or(k.shape, k.code) }

@@ -1,0 +1,216 @@
+package sqs
+
+import (
+	"crypto/md5" //nolint:gosec // the protocol's checksum
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// What SQS knows of a message, and QueueService does not, is in attributes with these names.
+const (
+	ownPrefix = "aws."
+	// typesAttribute has the data types of the attributes that are not a plain String, as a JSON object. Binary values are kept as base64.
+	typesAttribute  = ownPrefix + "types"
+	senderAttribute = ownPrefix + "sender"
+	traceAttribute  = ownPrefix + "trace"
+	dedupAttribute  = ownPrefix + "dedup"
+)
+
+const (
+	attributesMax          = 10
+	attributeNameCharsMax  = 256
+	labelCharsMax          = 128 // of groups and of ids for deduplication
+	traceHeader            = "AWSTraceHeader"
+	traceBytesMax          = 1024
+	allowedCharactersShown = "#x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF"
+)
+
+type messageAttribute struct {
+	StringValue string `json:",omitempty" xml:",omitempty"`
+	BinaryValue blob   `json:",omitempty" xml:",omitempty"`
+	DataType    string
+}
+
+// baseType is the data type without what the caller has added behind a dot.
+func (a messageAttribute) baseType() string {
+	base, _, _ := strings.Cut(a.DataType, ".")
+	return base
+}
+
+// forbiddenIn finds a character that XML cannot hold, which is why SQS forbids it. A byte that is not UTF-8 is one too.
+func forbiddenIn(text string) (r rune, found bool) {
+	for i, r := range text {
+		switch {
+		case r == utf8.RuneError && !strings.HasPrefix(text[i:], string(utf8.RuneError)):
+			return rune(text[i]), true
+		case r < ' ' && r != '\t' && r != '\n' && r != '\r', r == 0xfffe, r == 0xffff:
+			return r, true
+		}
+	}
+	return 0, false
+}
+
+// checkLabel refuses a group or an id that SQS does not take.
+func checkLabel(parameter string, label *string) error {
+	if label != nil && (*label == "" || len(*label) > labelCharsMax || strings.ContainsFunc(*label, func(r rune) bool { return r <= ' ' || r > '~' })) {
+		return invalid(parameter, *label, parameter+" can only include alphanumeric and punctuation characters. 1 to 128 in length.")
+	}
+	return nil
+}
+
+var decimal = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$`)
+
+func (m messageAttributes) check() error {
+	if len(m) > attributesMax {
+		return invalidParameter.with("Number of message attributes [%d] exceeds the allowed maximum [%d].", len(m), attributesMax)
+	}
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		if err := checkAttributeName(name); err != nil {
+			return err
+		}
+		if err := m[name].check(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkAttributeName(name string) error {
+	lower := strings.ToLower(name)
+	switch {
+	case name == "":
+		return invalidParameter.with("The request must contain non-empty message (user) attribute names.")
+	case len(name) > attributeNameCharsMax:
+		return invalidParameter.with("Message (user) attribute name must be shorter than %d bytes.", attributeNameCharsMax)
+	case strings.HasPrefix(lower, ownPrefix) || strings.HasPrefix(lower, "amazon."):
+		return invalidParameter.with("You can't use message attribute names beginning with 'AWS.' or 'Amazon.'. These strings are reserved for internal use.")
+	case name[0] == '.' || name[len(name)-1] == '.' || strings.Contains(name, ".."),
+		strings.ContainsFunc(name, func(r rune) bool { return !isAlphanumeric(r) && r != '-' && r != '_' && r != '.' }):
+		return invalidParameter.with("Message (user) attribute name '%s' is invalid: it can contain letters, digits, hyphens, underscores and single dots between them.", name)
+	}
+	return nil
+}
+
+func (a messageAttribute) check(name string) error {
+	base := a.baseType()
+	_, inType := forbiddenIn(a.DataType)
+	r, inValue := forbiddenIn(a.StringValue)
+	switch {
+	case a.DataType == "":
+		return invalidParameter.with("The message attribute '%s' must contain non-empty message attribute type.", name)
+	case base != "String" && base != "Number" && base != "Binary" || len(a.DataType) > attributeNameCharsMax || inType:
+		return invalidParameter.with("The type of message (user) attribute '%s' is invalid. You must use only the following supported type prefixes: Binary, Number, String.", name)
+	case base == "Binary" && len(a.BinaryValue) == 0, base != "Binary" && a.StringValue == "":
+		return invalidParameter.with("Message (user) attribute '%s' must contain a non-empty value of type '%s'.", name, base)
+	case len(a.BinaryValue) > 0 && a.StringValue != "":
+		return invalidParameter.with("Message (user) attribute '%s' must contain only one value.", name)
+	case inValue:
+		return invalidParameter.with("Invalid binary character '#x%X' was found in the value of message (user) attribute '%s', the set of allowed characters is %s", r, name, allowedCharactersShown)
+	case base == "Number" && !decimal.MatchString(a.StringValue):
+		return invalidParameter.with("Can't cast the value of message (user) attribute '%s' to a number.", name)
+	}
+	return nil
+}
+
+// size is how much the attributes count towards the size of their message.
+func (m messageAttributes) size() (bytes int) {
+	for name, a := range m {
+		bytes += len(name) + len(a.DataType) + len(a.StringValue) + len(a.BinaryValue)
+	}
+	return bytes
+}
+
+// md5 is the checksum of attributes as SQS documents it, "" if there are none: by name, each part behind its length.
+func (m messageAttributes) md5() string {
+	if len(m) == 0 {
+		return ""
+	}
+	var all []byte
+	add := func(part string) { all = append(binary.BigEndian.AppendUint32(all, uint32(len(part))), part...) }
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		a := m[name]
+		add(name)
+		add(a.DataType)
+		if a.baseType() == "Binary" {
+			all = append(all, 2)
+			add(string(a.BinaryValue))
+		} else {
+			all = append(all, 1)
+			add(a.StringValue)
+		}
+	}
+	return md5Of(all)
+}
+
+func md5Of(data []byte) string {
+	sum := md5.Sum(data) //nolint:gosec // the protocol's checksum
+	return hex.EncodeToString(sum[:])
+}
+
+// stored returns the attributes as QueueService keeps them.
+func (m messageAttributes) stored() map[string]string {
+	stored, types := make(map[string]string, len(m)+2), make(map[string]string)
+	for name, a := range m {
+		if stored[name] = a.StringValue; a.baseType() == "Binary" {
+			stored[name] = a.BinaryValue.String()
+		}
+		if a.DataType != "String" {
+			types[name] = a.DataType
+		}
+	}
+	if len(types) > 0 {
+		text, _ := json.Marshal(types) // it cannot fail
+		stored[typesAttribute] = string(text)
+	}
+	return stored
+}
+
+// attributesIn is the reverse of stored, for the wanted names. It also takes what was sent through QueueService: a value that SQS
+// cannot hold as text becomes binary, and an attribute is left out that SQS cannot hold at all.
+func attributesIn(stored map[string]string, wanted func(name string) bool) messageAttributes {
+	var types map[string]string
+	if text, ok := stored[typesAttribute]; ok {
+		_ = json.Unmarshal([]byte(text), &types) // what has no type is text
+	}
+	m := make(messageAttributes)
+	for name, value := range stored {
+		if _, forbidden := forbiddenIn(name); forbidden || value == "" || strings.HasPrefix(name, ownPrefix) || !wanted(name) {
+			continue
+		}
+		a := messageAttribute{DataType: types[name], StringValue: value}
+		if a.baseType() == "Binary" {
+			if decoded, err := base64.StdEncoding.DecodeString(value); err == nil {
+				a.StringValue, a.BinaryValue = "", decoded
+			}
+		}
+		if a.DataType == "" || a.check(name) != nil {
+			a = messageAttribute{DataType: "String", StringValue: value}
+		}
+		if _, forbidden := forbiddenIn(a.StringValue); forbidden {
+			a = messageAttribute{DataType: "Binary", BinaryValue: blob(value)}
+		}
+		m[name] = a
+	}
+	return m
+}
+
+// messageID is the id of a message by its number. Programs expect a UUID, and that no other message anywhere has the same.
+func (c *call) messageID(number uint64) string {
+	sum := sha256.Sum256([]byte(c.cfg.ClusterID + "/" + string(c.principal.Tenant) + "/" + c.namespace + "/" + strconv.FormatUint(number, 10)))
+	sum[6], sum[8] = sum[6]&0x0f|0x40, sum[8]&0x3f|0x80 // version and variant
+	digits := hex.EncodeToString(sum[:16])
+	return digits[:8] + "-" + digits[8:12] + "-" + digits[12:16] + "-" + digits[16:20] + "-" + digits[20:]
+}
+
+// sequenceNumber has twenty digits as SQS's have, so they are in order as texts too.
+func sequenceNumber(number uint64) string { return fmt.Sprintf("1%019d", number) }

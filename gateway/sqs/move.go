@@ -1,0 +1,129 @@
+package sqs
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/flotillakv/flotilla/gateway/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+// SQS moves dead letters in the background. Nothing runs in the background for a tenant here, so the call that starts a move does it, and
+// notes how it ended.
+
+const (
+	movesNote = notePrefix + "moves"
+	// movesMax is how many moves are remembered of a queue, and movedAtOnce how many messages one commit moves.
+	movesMax    = 10
+	movedAtOnce = 1000
+)
+
+// A move is one that has ended.
+type move struct {
+	Status                            string
+	SourceArn                         string
+	DestinationArn                    string `json:",omitempty" xml:",omitempty"`
+	ApproximateNumberOfMessagesMoved  uint64
+	ApproximateNumberOfMessagesToMove uint64
+	FailureReason                     string `json:",omitempty" xml:",omitempty"`
+	StartedTimestamp                  int64
+}
+
+// moves returns the last ones, the newest first.
+func (q *queue) moves() (moves []move) {
+	_ = json.Unmarshal([]byte(q.notes[movesNote]), &moves) // there are none if there is no such note
+	return moves
+}
+
+// queueInARN reads the queue that a parameter names.
+func (c *call) queueInARN(ctx context.Context, parameter, arn string) (*queue, error) {
+	name, ok := nameInARN(arn)
+	if !ok {
+		return nil, invalidParameter.with("You must use this format to specify the %s: arn:<partition>:<service>:<region>:<account-id>:<resource-id>", parameter)
+	}
+	q, err := c.readForAnyUse(ctx, name)
+	if err == nil && q.version == 0 {
+		return nil, resourceNotFound.with("The resource that you specified for the %s parameter doesn't exist.", parameter)
+	}
+	return q, err
+}
+
+func (c *call) startMove(ctx context.Context, req *request) (result, error) {
+	if req.MaxNumberOfMessagesPerSecond != nil {
+		return nil, unsupported.with("MaxNumberOfMessagesPerSecond is not supported: messages are moved at once. To protect consumers, give their queue a limit with 'flotilla queue set --deliveries-per-second'.")
+	}
+	source, err := c.queueInARN(ctx, "SourceArn", req.SourceArn)
+	if err != nil {
+		return nil, err
+	}
+	m := move{Status: "COMPLETED", SourceArn: c.arnOf(source.name), ApproximateNumberOfMessagesToMove: source.state.GetReady(), StartedTimestamp: time.Now().UnixMilli()}
+	var to string
+	if req.DestinationArn != "" {
+		destination, err := c.queueInARN(ctx, "DestinationArn", req.DestinationArn)
+		if err != nil {
+			return nil, err
+		}
+		if destination.settings.GetFifo() != source.settings.GetFifo() {
+			return nil, invalidParameter.with("The destination queue must be same type of queue as the source.")
+		}
+		to, m.DestinationArn = destination.name, c.arnOf(destination.name)
+	}
+	if sources, next, err := c.list(c.unrestricted(ctx), &request{}, sourceOf(source.name)); err == nil && len(sources) == 0 && next == "" {
+		return nil, invalidParameter.with("Source queue must be configured as a Dead Letter Queue.")
+	}
+	if err := c.moveAll(ctx, source.name, to, &m); err != nil {
+		if m.ApproximateNumberOfMessagesMoved == 0 {
+			return nil, err
+		}
+		m.Status, m.FailureReason = "FAILED", c.faultOf(err).message
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), timeout) // who leaves now has moved them all the same
+	defer cancel()
+	return struct{ TaskHandle string }{c.id}, c.change(ctx, source.name, func(q *queue) error {
+		moves := slices.Insert(q.moves(), 0, m)
+		text, err := json.Marshal(moves[:min(len(moves), movesMax)])
+		q.notes[movesNote] = string(text)
+		return err
+	})
+}
+
+// moveAll moves as many messages as there were at first, and not those that fail again meanwhile. It asks at least once, so that the caller's permissions are checked.
+func (c *call) moveAll(ctx context.Context, from, to string, m *move) error {
+	for until := time.Now().Add(waitMax); time.Now().Before(until); {
+		left := m.ApproximateNumberOfMessagesToMove - m.ApproximateNumberOfMessagesMoved
+		done, err := route.Do[*flotillav1.RedriveMessagesResponse](ctx, c.kv, &flotillav1.RedriveMessagesRequest{
+			Namespace: c.namespace, Queue: from, To: to, Limit: uint32(min(max(left, 1), movedAtOnce)),
+		})
+		m.ApproximateNumberOfMessagesMoved += uint64(done.GetMoved())
+		if err != nil || !done.GetMore() || uint64(done.GetMoved()) >= left {
+			return err
+		}
+	}
+	return unavailable.with("Not all messages were moved within %s. Start another task for the others.", waitMax)
+}
+
+func (c *call) listMoves(ctx context.Context, req *request) (result, error) {
+	limit := 1
+	if req.MaxResults != nil {
+		if limit = *req.MaxResults; limit < 1 || limit > movesMax {
+			return nil, invalid("MaxResults", limit, "Must be between 1 and 10, if provided.")
+		}
+	}
+	q, err := c.queueInARN(ctx, "SourceArn", req.SourceArn)
+	if err != nil {
+		return nil, err
+	}
+	moves := q.moves()
+	return struct {
+		Results []move `json:",omitempty" xml:"ListMessageMoveTasksResultEntry"`
+	}{moves[:min(len(moves), limit)]}, nil
+}
+
+func (*call) cancelMove(_ context.Context, req *request) (result, error) {
+	if req.TaskHandle == "" {
+		return nil, missing("TaskHandle")
+	}
+	return nil, resourceNotFound.with("Only active tasks can be cancelled. A task has ended when StartMessageMoveTask answers.") //nolint:misspell // as SQS spells it
+}

@@ -1,0 +1,270 @@
+package sqs
+
+import (
+	"context"
+	"encoding/base64"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/flotillakv/flotilla/gateway/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+const (
+	nameCharsMax = 80
+	fifoSuffix   = ".fifo"
+	// resultsMax is how many queues one answer lists, and pagesMax how many pages of QueueService it looks through for them.
+	resultsMax = 1000
+	pagesMax   = 100
+)
+
+// A queue is one as it was read, which may be changed and stored again.
+type queue struct {
+	name string
+	// version is 0 if there is no such queue.
+	version  uint64
+	settings *flotillav1.QueueSettings
+	notes    map[string]string
+	state    *flotillav1.Queue
+}
+
+// isWord reports whether a text is 1 to 80 letters, digits, hyphens and underscores, as SQS wants its names.
+func isWord(text string) bool {
+	return text != "" && len(text) <= nameCharsMax && !strings.ContainsFunc(text, func(r rune) bool { return !isAlphanumeric(r) && r != '-' && r != '_' })
+}
+
+func isAlphanumeric(r rune) bool {
+	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
+}
+
+// isQueueName reports whether SQS could have a queue of this name. Others cannot be reached here.
+func isQueueName(name string) bool {
+	return len(name) <= nameCharsMax && isWord(strings.TrimSuffix(name, fifoSuffix))
+}
+
+func (c *call) noSuchQueue() error {
+	if c.form == queryForm {
+		return noSuchQueue.with("The specified queue does not exist for this wsdl version.")
+	}
+	return noSuchQueue.with("The specified queue does not exist.")
+}
+
+// read reads a queue, which need not exist.
+func (c *call) read(ctx context.Context, name string) (*queue, error) {
+	q := &queue{name: name, settings: &flotillav1.QueueSettings{}, notes: make(map[string]string)}
+	if !isQueueName(name) {
+		return q, nil
+	}
+	got, err := route.Do[*flotillav1.GetQueueResponse](ctx, c.kv, &flotillav1.GetQueueRequest{Namespace: c.namespace, Queue: name})
+	if err != nil {
+		return nil, err
+	}
+	q.version, q.state = got.GetVersion(), got.GetQueue()
+	if settings := q.state.GetSettings(); settings != nil {
+		q.settings = settings
+	}
+	maps.Copy(q.notes, got.GetNotes().GetNotes())
+	return q, nil
+}
+
+// existing reads a queue, and refuses if there is none.
+func (c *call) existing(ctx context.Context, name string) (*queue, error) {
+	q, err := c.read(ctx, name)
+	if err == nil && q.version == 0 {
+		return nil, c.noSuchQueue()
+	}
+	return q, err
+}
+
+// store stores a queue, unless it has changed since it was read.
+func (c *call) store(ctx context.Context, q *queue) error {
+	_, err := route.Do[*flotillav1.SetQueueResponse](ctx, c.kv, &flotillav1.SetQueueRequest{
+		Namespace: c.namespace, Queue: q.name, Settings: q.settings, Notes: &flotillav1.QueueNotes{Notes: q.notes}, IfVersion: &q.version,
+	})
+	if refusedFor(err, flotillav1.Reason_REASON_WRONG_STATE) {
+		return invalidAttributeValue.with("Invalid value for the parameter DelaySeconds. Reason: The delay of a FIFO queue can be changed only while it is empty.")
+	}
+	return err
+}
+
+// change changes a queue that exists. No change of another caller is lost by it.
+func (c *call) change(ctx context.Context, name string, edit func(*queue) error) error {
+	return untilCurrent(func() error {
+		q, err := c.existing(ctx, name)
+		if err != nil {
+			return err
+		}
+		if err := edit(q); err != nil {
+			return err
+		}
+		return c.store(ctx, q)
+	})
+}
+
+type urlResult struct {
+	QueueURL string `json:"QueueUrl" xml:"QueueUrl"`
+}
+
+func (c *call) createQueue(ctx context.Context, req *request) (result, error) {
+	name, fifo := req.QueueName, strings.EqualFold(req.Attributes[fifoQueue], "true")
+	switch {
+	case name == "":
+		return nil, invalidParameter.with("Queue name cannot be empty")
+	case fifo && (!isQueueName(name) || !strings.HasSuffix(name, fifoSuffix)):
+		return nil, invalidParameter.with("The name of a FIFO queue can only include alphanumeric characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")
+	case !fifo && !isWord(name):
+		return nil, invalidParameter.with("Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
+	}
+	err := untilCurrent(func() error {
+		q, err := c.readForAnyUse(ctx, name)
+		if err != nil {
+			return err
+		}
+		if q.version != 0 {
+			return c.checkSame(ctx, q, req.Attributes)
+		}
+		now := strconv.FormatInt(time.Now().Unix(), 10)
+		q.settings.Fifo, q.notes[notePrefix+createdTime], q.notes[notePrefix+modifiedTime] = fifo, now, now
+		q.setRetention(retentionDefault)
+		if err := c.apply(ctx, q, req.Attributes); err != nil {
+			return err
+		}
+		if err := q.tag(req.Tags); err != nil {
+			return err
+		}
+		return c.store(ctx, q)
+	})
+	return urlResult{c.urlOf(name)}, err
+}
+
+// checkSame refuses to create a queue again with other attributes than it has.
+func (c *call) checkSame(ctx context.Context, q *queue, wanted map[string]string) error {
+	before := c.attributesOf(q)
+	if err := c.apply(ctx, q, wanted); err != nil {
+		return err
+	}
+	after := c.attributesOf(q)
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		if before[name] != after[name] {
+			return queueExists.with("A queue already exists with the same name and a different value for attribute %s", name)
+		}
+	}
+	return nil
+}
+
+// readForAnyUse is read for callers who may only send too: programs look their queues up, or create them again, whenever they start.
+func (c *call) readForAnyUse(ctx context.Context, name string) (*queue, error) {
+	if c.principal.Check(tenancy.ActionQueueSend, c.namespace, tenancy.OneKey([]byte(name))) == nil {
+		ctx = c.unrestricted(ctx)
+	}
+	return c.read(ctx, name)
+}
+
+func (c *call) getQueueURL(ctx context.Context, req *request) (result, error) {
+	if req.QueueName == "" {
+		return nil, missing("QueueName")
+	}
+	q, err := c.readForAnyUse(ctx, req.QueueName)
+	if err == nil && q.version == 0 {
+		err = c.noSuchQueue()
+	}
+	return urlResult{c.urlOf(req.QueueName)}, err
+}
+
+func (c *call) deleteQueue(ctx context.Context, name string, _ *request) (result, error) {
+	return nil, c.purge(ctx, name, true)
+}
+
+func (c *call) purgeQueue(ctx context.Context, name string, _ *request) (result, error) {
+	return nil, c.purge(ctx, name, false)
+}
+
+func (c *call) purge(ctx context.Context, name string, remove bool) error {
+	if _, err := c.existing(ctx, name); err != nil {
+		return err
+	}
+	_, err := route.Do[*flotillav1.PurgeQueueResponse](ctx, c.kv, &flotillav1.PurgeQueueRequest{Namespace: c.namespace, RequestId: c.requestID(0), Queue: name, Remove: remove})
+	return err
+}
+
+func (c *call) listQueues(ctx context.Context, req *request) (result, error) {
+	urls, next, err := c.list(ctx, req, func(*flotillav1.Queue) bool { return true })
+	return struct {
+		QueueURLs []string `json:"QueueUrls,omitempty" xml:"QueueUrl"`
+		NextToken string   `json:",omitempty"          xml:",omitempty"`
+	}{urls, next}, err
+}
+
+func (c *call) listSources(ctx context.Context, name string, req *request) (result, error) {
+	if _, err := c.existing(ctx, name); err != nil {
+		return nil, err
+	}
+	urls, next, err := c.list(ctx, req, sourceOf(name))
+	return struct {
+		QueueURLs []string `json:"queueUrls"  xml:"QueueUrl"`
+		NextToken string   `json:",omitempty" xml:",omitempty"`
+	}{urls, next}, err
+}
+
+// sourceOf picks the queues that send their dead letters to one.
+func sourceOf(name string) func(*flotillav1.Queue) bool {
+	return func(q *flotillav1.Queue) bool { return q.GetSettings().GetDeadLetterQueue() == name }
+}
+
+// list returns a page of the URLs of the wanted queues, and the token of the next page. As in SQS, a full page has one only if the caller has named its size.
+func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Queue) bool) (urls []string, next string, err error) {
+	limit := resultsMax
+	if req.MaxResults != nil {
+		if limit = *req.MaxResults; limit < 1 || limit > resultsMax {
+			return nil, "", invalid("MaxResults", limit, "MaxResults must be an integer between 1 and 1000.")
+		}
+	}
+	last, err := base64.StdEncoding.DecodeString(req.NextToken)
+	after, ok := nameInToken(string(last))
+	if err != nil || !ok {
+		return nil, "", invalidParameter.with("Invalid or expired next token.")
+	}
+	urls = []string{}
+	if prefix := req.QueueNamePrefix; len(prefix) > nameCharsMax || !utf8.ValidString(prefix) {
+		return urls, "", nil
+	}
+	for range pagesMax {
+		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, c.kv, &flotillav1.ListQueuesRequest{Namespace: c.namespace, Prefix: req.QueueNamePrefix, After: after})
+		if err != nil {
+			return nil, "", err
+		}
+		for _, q := range page.GetQueues() {
+			if isQueueName(q.GetName()) && wanted(q) {
+				if len(urls) == limit {
+					if req.MaxResults != nil {
+						next = c.tokenAfter(after)
+					}
+					return urls, next, nil
+				}
+				urls = append(urls, c.urlOf(q.GetName()))
+			}
+			after = q.GetName()
+		}
+		if !page.GetMore() {
+			return urls, "", nil
+		}
+	}
+	return urls, c.tokenAfter(after), nil
+}
+
+// tokenAfter is the token of the page after a queue: its URL, as SQS has it.
+func (c *call) tokenAfter(name string) string { return blob(c.urlOf(name)).String() }
+
+// nameInToken is the name in the URL of a token. It may have slashes, since the queue need not be one of SQS's.
+func nameInToken(url string) (name string, ok bool) {
+	if url == "" {
+		return "", true
+	}
+	parts := strings.SplitN(url, "/", 5)
+	return parts[len(parts)-1], len(parts) == 5 && utf8.ValidString(url)
+}

@@ -1,0 +1,173 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/route"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// encodingAttribute is "base64" in a message whose body SQS could not hold as it is. Only QueueService takes such bodies.
+const encodingAttribute = "flotilla.encoding"
+
+type received struct {
+	MessageID              string `json:"MessageId" xml:"MessageId"`
+	ReceiptHandle          string
+	MD5OfBody              string
+	Body                   string
+	Attributes             attributes        `json:",omitempty" xml:"Attribute"`
+	MD5OfMessageAttributes string            `json:",omitempty" xml:",omitempty"`
+	MessageAttributes      messageAttributes `json:",omitempty" xml:"MessageAttribute"`
+}
+
+func checkVisibility(given *int) error {
+	if given != nil && (*given < 0 || *given > visibilityMax) {
+		return invalid(visibilityTimeout, *given, "Must be >= 0 and <= 43200, if provided.")
+	}
+	return nil
+}
+
+func (req *request) checkReceive() error {
+	if n := req.MaxNumberOfMessages; n != nil && (*n < 1 || *n > entriesMax) {
+		return invalid("MaxNumberOfMessages", *n, "Must be between 1 and 10, if provided.")
+	}
+	if n := req.WaitTimeSeconds; n != nil && (*n < 0 || *n > int(waitMax/time.Second)) {
+		return invalid("WaitTimeSeconds", *n, "Must be >= 0 and <= 20, if provided.")
+	}
+	return cmp.Or(checkVisibility(req.VisibilityTimeout), checkLabel("ReceiveRequestAttemptId", req.ReceiveRequestAttemptID))
+}
+
+// secondsOr is a time that a request may give.
+func secondsOr(given *int, otherwise time.Duration) time.Duration {
+	if given == nil {
+		return otherwise
+	}
+	return seconds(*given)
+}
+
+func (c *call) receiveMessage(ctx context.Context, name string, req *request) (result, error) {
+	if err := req.checkReceive(); err != nil {
+		return nil, err
+	}
+	var answer struct {
+		Messages []received `json:",omitempty" xml:"Message"`
+	}
+	begin := time.Now()
+	err := c.withQueue(ctx, name, tenancy.ActionQueueReceive, func(q known, _ bool) error {
+		wait := max(0, secondsOr(req.WaitTimeSeconds, q.wait)-time.Since(begin).Truncate(time.Second)) // the queue may have changed in the middle of it
+		messages, err := c.receive(ctx, name, q, req, wait)
+		for _, m := range messages {
+			answer.Messages = append(answer.Messages, c.tell(name, q, m, req))
+		}
+		return err
+	})
+	return answer, err
+}
+
+func (c *call) receive(ctx context.Context, name string, q known, req *request, wait time.Duration) ([]*flotillav1.Message, error) {
+	if wait > 0 {
+		if err := intercept.HoldOf(ctx).Resize(intercept.CallBytes + int(max(c.request.ContentLength, 0))); err != nil {
+			return nil, err
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = c.auth.WhileServed(ctx, c.whenStopping)
+		defer cancel()
+	}
+	limit, visibility := 1, secondsOr(req.VisibilityTimeout, q.visibility)
+	if req.MaxNumberOfMessages != nil {
+		limit = *req.MaxNumberOfMessages
+	}
+	receiveAs := func(requestID string) (*flotillav1.ReceiveMessagesResponse, error) {
+		return route.Do[*flotillav1.ReceiveMessagesResponse](ctx, c.kv, &flotillav1.ReceiveMessagesRequest{
+			Namespace: c.namespace, RequestId: requestID, Queue: name, Limit: uint32(limit), Wait: durationpb.New(wait), Visibility: durationpb.New(visibility),
+			IfVersion: q.version, Runs: true, Dated: true,
+		})
+	}
+	requestID := c.requestID(q.version)
+	if attempt := req.ReceiveRequestAttemptID; attempt != nil && q.fifo {
+		requestID = requestIDOf(*attempt, q.version)
+	}
+	response, err := receiveAs(requestID)
+	if response.GetOver() || refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) {
+		response, err = receiveAs("")
+	}
+	if err != nil && ctx.Err() != nil {
+		if err = context.Cause(ctx); errors.Is(err, shards.ErrStopping) {
+			return nil, nil // the caller asks again, and reaches another node
+		}
+	}
+	if messages := response.GetMessages(); visibility == 0 && len(messages) > 0 {
+		c.showAgain(ctx, name, messages)
+	}
+	return response.GetMessages(), err
+}
+
+// showAgain gives back messages that were only looked at, so that the next call finds them. If that fails their timer does it a moment later.
+func (c *call) showAgain(ctx context.Context, name string, messages []*flotillav1.Message) {
+	receipts := make([]string, len(messages))
+	for i, m := range messages {
+		receipts[i] = m.GetReceipt()
+	}
+	_, _ = c.hide(ctx, name, receipts, 0)
+}
+
+// tell is a message with the attributes that its receiver has asked for.
+func (c *call) tell(name string, q known, m *flotillav1.Message, req *request) received {
+	told := received{
+		MessageID: c.messageID(m.GetId()), ReceiptHandle: c.handleOf(name, m), Body: string(m.GetBody()),
+		MessageAttributes: attributesIn(m.GetAttributes(), req.wantsAttribute),
+	}
+	if _, forbidden := forbiddenIn(told.Body); forbidden {
+		told.Body = blob(m.GetBody()).String()
+		told.MessageAttributes[encodingAttribute] = messageAttribute{DataType: "String", StringValue: "base64"}
+	}
+	told.MD5OfBody, told.MD5OfMessageAttributes = md5Of([]byte(told.Body)), told.MessageAttributes.md5()
+	if wanted := slices.Concat(req.AttributeNames, req.MessageSystemAttributeNames); len(wanted) > 0 {
+		told.Attributes = c.systemAttributes(q, m)
+		maps.DeleteFunc(told.Attributes, func(name, value string) bool {
+			return value == "" || !slices.Contains(wanted, "All") && !slices.Contains(wanted, name)
+		})
+	}
+	return told
+}
+
+// wantsAttribute reports whether a receiver has asked for an attribute: for all, for its name, or for its beginning followed by ".*".
+func (req *request) wantsAttribute(name string) bool {
+	return slices.ContainsFunc(req.MessageAttributeNames, func(wanted string) bool {
+		prefix, open := strings.CutSuffix(wanted, ".*")
+		return wanted == "All" || wanted == "*" || wanted == name || open && strings.HasPrefix(name, prefix)
+	})
+}
+
+// systemAttributes returns what SQS itself says of a message. What a message does not have is "".
+func (c *call) systemAttributes(q known, m *flotillav1.Message) attributes {
+	ms := func(t *timestamppb.Timestamp) string { return strconv.FormatInt(t.AsTime().UnixMilli(), 10) }
+	all := attributes{
+		"SenderId":                         cmp.Or(m.GetAttributes()[senderAttribute], c.account()),
+		"SentTimestamp":                    ms(m.GetSentAt()),
+		"ApproximateFirstReceiveTimestamp": ms(m.GetFirstDeliveredAt()),
+		"ApproximateReceiveCount":          strconv.Itoa(int(m.GetDeadDeliveries() + m.GetDeliveries())),
+		"MessageGroupId":                   m.GetGroup(),
+		traceHeader:                        m.GetAttributes()[traceAttribute],
+	}
+	if q.fifo {
+		all["SequenceNumber"], all["MessageDeduplicationId"] = sequenceNumber(m.GetId()), m.GetAttributes()[dedupAttribute]
+	}
+	if from := m.GetDeadFrom(); from != "" {
+		all["DeadLetterQueueSourceArn"] = c.arnOf(from)
+	}
+	return all
+}

@@ -1,0 +1,101 @@
+package sqs
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strconv"
+)
+
+const (
+	receivesMax = 1000
+	// sourcesMax is how many queues a queue of dead letters may allow by name.
+	sourcesMax = 10
+)
+
+// redrive is the attribute RedrivePolicy. Callers write the count as a number or as a text.
+type redrive struct {
+	Target string      `json:"deadLetterTargetArn"`
+	Count  json.Number `json:"maxReceiveCount"`
+}
+
+// redrivePolicyOf is "" for a queue without dead letters.
+func (c *call) redrivePolicyOf(q *queue) string {
+	most := q.settings.GetDeliveriesMax()
+	if most == 0 {
+		return ""
+	}
+	text, _ := json.Marshal(redrive{c.arnOf(q.settings.GetDeadLetterQueue()), json.Number(strconv.Itoa(int(most)))}) // it cannot fail
+	return string(text)
+}
+
+func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) error {
+	if text == "" {
+		q.settings.DeliveriesMax, q.settings.DeadLetterQueue, q.settings.Stops = 0, "", false
+		return nil
+	}
+	refuse := func(reason string) error { return invalid(redrivePolicy, text, reason) }
+	var p redrive
+	if err := json.Unmarshal([]byte(text), &p); err != nil {
+		return refuse("Redrive policy is not a valid JSON map.")
+	}
+	name, isARN := nameInARN(p.Target)
+	count, err := strconv.Atoi(p.Count.String())
+	switch {
+	case p.Target == "":
+		return refuse("Redrive policy does not contain mandatory attribute: deadLetterTargetArn.")
+	case p.Count == "":
+		return refuse("Redrive policy does not contain mandatory attribute: maxReceiveCount.")
+	case !isARN || name == q.name:
+		return refuse("Invalid value for deadLetterTargetArn.")
+	case err != nil || count < 1 || count > receivesMax:
+		return refuse("Invalid value for maxReceiveCount: " + p.Count.String() + ", valid values are from 1 to 1000 both inclusive.")
+	}
+	if name != q.settings.GetDeadLetterQueue() {
+		target, err := c.readForAnyUse(ctx, name)
+		switch {
+		case err != nil:
+			return err
+		case target.version == 0:
+			return refuse("Dead letter target does not exist.")
+		case target.settings.GetFifo() != q.settings.GetFifo():
+			return refuse("Dead-letter queue must be same type of queue as the source.")
+		case !target.allowsSource(q.name):
+			return refuse("The RedriveAllowPolicy of the dead-letter queue does not allow this queue.")
+		}
+	}
+	q.settings.DeliveriesMax, q.settings.DeadLetterQueue = uint32(count), name
+	return nil
+}
+
+// allowance is the attribute RedriveAllowPolicy: which queues may choose this one for their dead letters.
+type allowance struct {
+	Permission string   `json:"redrivePermission"`
+	Sources    []string `json:"sourceQueueArns,omitempty"`
+}
+
+func (q *queue) setAllowPolicy(text string) error {
+	if text == "" {
+		q.note(redriveAllowPolicy, "")
+		return nil
+	}
+	var a allowance
+	err := json.Unmarshal([]byte(text), &a)
+	if err != nil || !slices.Contains([]string{"allowAll", "denyAll", "byQueue"}, a.Permission) || (a.Permission == "byQueue") != (len(a.Sources) > 0) || len(a.Sources) > sourcesMax {
+		return invalid(redriveAllowPolicy, text, "redrivePermission must be allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns.")
+	}
+	spelled, _ := json.Marshal(a) // it cannot fail
+	q.note(redriveAllowPolicy, string(spelled))
+	return nil
+}
+
+func (q *queue) allowsSource(name string) bool {
+	var a allowance
+	if json.Unmarshal([]byte(q.attribute(redriveAllowPolicy)), &a) != nil || a.Permission == "allowAll" {
+		return true
+	}
+	return slices.ContainsFunc(a.Sources, func(arn string) bool {
+		source, _ := nameInARN(arn)
+		return source == name
+	})
+}

@@ -1,0 +1,159 @@
+package sqs
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// targetHeader names the action of a request in the JSON form.
+const targetHeader = "X-Amz-Target"
+
+// A form is one of the two ways in which calls are written.
+type form int
+
+const (
+	queryForm form = iota // parameters as a browser's form has them, and answers in XML
+	jsonForm
+)
+
+func formOf(r *http.Request) form {
+	if r.Header.Get(targetHeader) != "" {
+		return jsonForm
+	}
+	return queryForm
+}
+
+// A request has the parameters of all actions, under the names of the JSON form, in which the case of letters does not count.
+type request struct {
+	QueueURL        string
+	QueueName       string
+	QueueNamePrefix string
+	Attributes      map[string]string
+	AttributeNames  []string
+	Tags            map[string]string
+	TagKeys         []string
+	MaxResults      *int
+	NextToken       string
+
+	entry
+	Entries []entry
+
+	MaxNumberOfMessages         *int
+	WaitTimeSeconds             *int
+	MessageAttributeNames       []string
+	MessageSystemAttributeNames []string
+	ReceiveRequestAttemptID     *string
+
+	Label         string
+	AWSAccountIDs []string
+	Actions       []string
+
+	SourceArn                    string
+	DestinationArn               string
+	MaxNumberOfMessagesPerSecond *int
+	TaskHandle                   string
+}
+
+// An entry is what a request says of one message, by itself or in a batch.
+type entry struct {
+	ID string
+
+	MessageBody             string
+	DelaySeconds            *int
+	MessageAttributes       messageAttributes
+	MessageSystemAttributes messageAttributes
+	MessageGroupID          *string
+	MessageDeduplicationID  *string
+
+	ReceiptHandle     string
+	VisibilityTimeout *int
+}
+
+// read reads the parameters of a request, and returns the name of its action.
+func (f form) read(r *http.Request, body []byte, req *request) (action string, err error) {
+	if f == queryForm {
+		action, err = readQuery(r, body, req)
+	} else {
+		action, err = strings.TrimPrefix(r.Header.Get(targetHeader), "AmazonSQS."), readJSON(body, req)
+	}
+	if req.QueueURL == "" { // older clients send the request to the queue
+		req.QueueURL = strings.Trim(r.URL.Path, "/")
+	}
+	return action, err
+}
+
+// valuesMax bounds the values of a request, which take much more memory than their text: the largest batch has about 700.
+const valuesMax = 4000
+
+var errTooManyValues = malformedInput.with("The request has more than %d parameters.", valuesMax)
+
+func readJSON(body []byte, req *request) error {
+	if len(body) == 0 {
+		return nil
+	}
+	if bytes.Count(body, []byte(",")) > valuesMax && commasOutsideText(body) > valuesMax {
+		return errTooManyValues
+	}
+	err := json.Unmarshal(markBrokenText(body), req)
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return malformedInput.with("The parameter %s has a value of another type: %s.", strings.TrimPrefix(wrong.Field, "entry."), wrong.Value)
+	}
+	if err != nil {
+		return malformedInput.with("The request is malformed: %s.", err.Error())
+	}
+	return nil
+}
+
+func commasOutsideText(body []byte) (count int) {
+	inText := false
+	for i := 0; i < len(body); i++ {
+		switch {
+		case body[i] == '\\':
+			i++
+		case body[i] == '"':
+			inText = !inText
+		case body[i] == ',' && !inText:
+			count++
+		}
+	}
+	return count
+}
+
+// markBrokenText replaces bytes that are not UTF-8, and halves of surrogate pairs, by a character that SQS forbids. The decoder would
+// silently make them one that it allows, and so change the message.
+func markBrokenText(body []byte) []byte {
+	if !utf8.Valid(body) {
+		body = bytes.ToValidUTF8(body, []byte("\uffff"))
+	}
+	for i := 0; i < len(body); i += 2 { // past the backslash and what it escapes
+		next := bytes.IndexByte(body[i:], '\\')
+		if next < 0 {
+			break
+		}
+		i += next
+		first := escapedAt(body, i)
+		switch {
+		case !utf16.IsSurrogate(first):
+		case utf16.DecodeRune(first, escapedAt(body, i+6)) != utf8.RuneError:
+			i += 6
+		default:
+			copy(body[i:], `\uffff`)
+		}
+	}
+	return body
+}
+
+// escapedAt is the number of an escape such as \u00e9 that begins at i, or 0.
+func escapedAt(body []byte, i int) rune {
+	if i+6 > len(body) || body[i] != '\\' || body[i+1] != 'u' {
+		return 0
+	}
+	number, _ := strconv.ParseUint(string(body[i+2:i+6]), 16, 16)
+	return rune(number)
+}

@@ -1,0 +1,59 @@
+package auth
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+	"strings"
+)
+
+// A pair is an API key as AWS's SDKs take it. They sign each request with the secret, so the server has to know the secret
+// itself, and not only a hash. It is derived whenever it is needed, and is stored nowhere.
+//
+//	FLKA MFRGGZDFMZTWQ2LK    the access key id: the API key's id in upper case
+//	4r7c...                  the secret: 40 characters of base32, which need no escaping in a URL
+const (
+	pairScheme      = "FLKA"
+	pairSecretBytes = 25
+	// PairKeyBytes is the length of a PairKey.
+	PairKeyBytes = 32
+)
+
+// PairKey is the cluster's key from which the secrets of pairs are derived.
+type PairKey struct{ key []byte }
+
+// NewPairKey makes a key of PairKeyBytes random bytes.
+func NewPairKey(random []byte) (PairKey, error) {
+	if len(random) != PairKeyBytes {
+		return PairKey{}, fmt.Errorf("the key of pairs has %d bytes, and not %d", len(random), PairKeyBytes)
+	}
+	return PairKey{random}, nil
+}
+
+// Secret returns the secret of an API key's pair. The hash of the key's own secret goes into it, so a key that gets the id
+// of a former one has another pair.
+func (k PairKey) Secret(id string, secretHash []byte) string {
+	mac := hmac.New(sha256.New, k.key)
+	mac.Write([]byte(id))
+	mac.Write(secretHash)
+	return keyEncoding.EncodeToString(mac.Sum(nil)[:pairSecretBytes])
+}
+
+// String shows nothing of the key.
+func (PairKey) String() string { return "[redacted]" }
+
+// LogValue is the same as String.
+func (k PairKey) LogValue() slog.Value { return slog.StringValue(k.String()) }
+
+// AccessKeyID returns the public half of an API key's pair.
+func AccessKeyID(id string) string { return pairScheme + strings.ToUpper(id) }
+
+// ParseAccessKeyID returns the id of the API key; ok is false if AccessKeyID never makes the text.
+func ParseAccessKeyID(text string) (id string, ok bool) {
+	id = strings.ToLower(strings.TrimPrefix(text, pairScheme))
+	if !ValidID(id) || AccessKeyID(id) != text {
+		return "", false
+	}
+	return id, true
+}
