@@ -1,0 +1,174 @@
+package sqs
+
+import (
+	"crypto/rand"
+	"maps"
+	"net/http"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// patience is how long a test waits for what has to come.
+const patience = time.Minute
+
+// A user is a client in a test.
+type user struct {
+	t    *testing.T
+	call client
+}
+
+// must makes a call that is not refused.
+func (u user) must(action string, params obj) obj {
+	u.t.Helper()
+	status, answer := u.call(u.t, action, params)
+	require.Equal(u.t, http.StatusOK, status, "%s: %v", action, answer)
+	return answer
+}
+
+// refused makes a call that is refused with a code, and returns the message.
+func (u user) refused(code, action string, params obj) string {
+	u.t.Helper()
+	_, answer := u.call(u.t, action, params)
+	require.Equal(u.t, code, text(answer, "Error", "Code"), "%s: %.300v", action, answer)
+	return text(answer, "Error", "Message")
+}
+
+// A queue is one that a test has made for itself.
+type queue struct {
+	user
+	name, url string
+}
+
+// create makes a queue with a name of its own.
+func (u user) create(attributes obj) queue {
+	u.t.Helper()
+	name := rand.Text()
+	if attributes["FifoQueue"] != nil {
+		name += ".fifo"
+	}
+	return u.createNamed(name, attributes)
+}
+
+func (u user) createNamed(name string, attributes obj) queue {
+	u.t.Helper()
+	params := obj{"QueueName": name}
+	if len(attributes) > 0 {
+		params["Attributes"] = attributes
+	}
+	return queue{u, name, text(u.must("CreateQueue", params), "QueueUrl")}
+}
+
+// fifo makes a FIFO queue that finds duplicates by their content, unless the attributes say otherwise.
+func (u user) fifo(attributes obj) queue {
+	u.t.Helper()
+	return u.create(merged(obj{"FifoQueue": "true", "ContentBasedDeduplication": "true"}, attributes))
+}
+
+func merged(all ...obj) obj {
+	one := obj{}
+	for _, each := range all {
+		maps.Copy(one, each)
+	}
+	return one
+}
+
+// with is parameters about this queue.
+func (q queue) with(params ...obj) obj { return merged(obj{"QueueUrl": q.url}, merged(params...)) }
+
+func (q queue) do(action string, params ...obj) obj {
+	q.t.Helper()
+	return q.must(action, q.with(params...))
+}
+
+func (q queue) fails(code, action string, params ...obj) string {
+	q.t.Helper()
+	return q.refused(code, action, q.with(params...))
+}
+
+func (q queue) send(body string, params ...obj) obj {
+	q.t.Helper()
+	return q.do("SendMessage", obj{"MessageBody": body}, merged(params...))
+}
+
+func group(name string) obj { return obj{"MessageGroupId": name} }
+
+// everything asks for all that a message has.
+func everything() obj {
+	return obj{"AttributeNames": []string{"All"}, "MessageAttributeNames": []string{"All"}}
+}
+
+// poll receives up to ten messages, without waiting.
+func (q queue) poll(params ...obj) []any {
+	q.t.Helper()
+	return list(q.do("ReceiveMessage", obj{"MaxNumberOfMessages": 10}, everything(), merged(params...)), "Messages")
+}
+
+// await waits for messages.
+func (q queue) await(params ...obj) []any {
+	q.t.Helper()
+	for until := time.Now().Add(patience); time.Now().Before(until); {
+		if messages := q.poll(obj{"WaitTimeSeconds": 20}, merged(params...)); len(messages) > 0 {
+			return messages
+		}
+	}
+	require.FailNow(q.t, "no message has come")
+	return nil
+}
+
+func handle(message any) obj { return obj{"ReceiptHandle": text(message, "ReceiptHandle")} }
+
+func hidden(seconds int) obj { return obj{"VisibilityTimeout": seconds} }
+
+// long is attributes with which no message comes back while a test runs.
+func long() obj { return obj{"VisibilityTimeout": "3600"} }
+
+func bodies(messages []any) []string { return texts(messages, "Body") }
+
+func (q queue) attribute(name string) string {
+	q.t.Helper()
+	return text(q.do("GetQueueAttributes", obj{"AttributeNames": []string{name}}), "Attributes", name)
+}
+
+func (q queue) set(attributes obj) {
+	q.t.Helper()
+	q.do("SetQueueAttributes", obj{"Attributes": attributes})
+}
+
+// awaitVisible waits until so many messages can be received, and receives none.
+func (q queue) awaitVisible(count int) {
+	q.t.Helper()
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for until := time.Now().Add(patience); q.attribute("ApproximateNumberOfMessages") != strconv.Itoa(count); <-tick.C {
+		require.True(q.t, time.Now().Before(until), "there are never %d messages", count)
+	}
+}
+
+// requireEmpty requires that there is no message in any state.
+func (q queue) requireEmpty() {
+	q.t.Helper()
+	for _, state := range []string{"", "NotVisible", "Delayed"} {
+		require.Equal(q.t, "0", q.attribute("ApproximateNumberOfMessages"+state), state)
+	}
+}
+
+// deadLettersTo is the attributes of a queue whose messages go to another one after so many receives.
+func deadLettersTo(letters queue, receives int) obj {
+	return obj{"RedrivePolicy": `{"deadLetterTargetArn":"` + letters.attribute("QueueArn") + `","maxReceiveCount":"` + strconv.Itoa(receives) + `"}`}
+}
+
+func stringValue(value string) obj { return obj{"DataType": "String", "StringValue": value} }
+
+// entries is a batch whose members have the ids 0, 1 and so on, unless they have their own.
+func entries(members ...obj) obj {
+	all := make([]obj, len(members))
+	for i, member := range members {
+		all[i] = merged(obj{"Id": strconv.Itoa(i)}, member)
+	}
+	return obj{"Entries": all}
+}
+
+func body(text string) obj { return obj{"MessageBody": text} }
