@@ -112,6 +112,11 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 			return err
 		}
 	}
+	if b.opts.sqs {
+		if err := b.measureSQS(ctx); err != nil {
+			return err
+		}
+	}
 	if b.opts.queueDepth > 0 {
 		if err := b.measureQueueDepth(ctx); err != nil {
 			return err

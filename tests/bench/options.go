@@ -45,6 +45,7 @@ type options struct {
 	leaseTime   time.Duration
 	waiters     int
 	queues      bool
+	sqs         bool
 	queueDepth  int
 	services    int
 	tenants     int
@@ -107,6 +108,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.DurationVar(&o.leaseTime, "lease-time", 30*time.Second, "for how long the leases of -leases are kept alive while it is measured")
 	f.IntVar(&o.waiters, "waiters", 0, "also measure a node on which so many wait for one lock, and how it passes from one to the next")
 	f.BoolVar(&o.queues, "queues", false, "also measure how many messages get through a queue, beside NATS JetStream and, if it is installed, Redis")
+	f.BoolVar(&o.sqs, "sqs", false, "also measure SQS's protocol with AWS's SDK for Go, beside the API")
 	f.IntVar(&o.queueDepth, "queue-depth", 0, "also measure what it costs that so many messages wait in a queue, and what a quiet group notices of a busy one")
 	f.IntVar(&o.services, "services", 0, "also measure a registry with so many instances of 100 services: how fast a change reaches 1,000 watchers, and its DNS front")
 	f.IntVar(&o.kubernetes, "kubernetes", 0, "also put the storage load of a Kubernetes cluster of so many nodes on the etcd port of both")
@@ -153,7 +155,7 @@ func (o *options) validate() error {
 	if o.nodes != 1 && o.nodes != 3 {
 		errs = append(errs, errors.New("-nodes must be 1 or 3"))
 	}
-	if o.nodes > 1 && (o.restart || o.namespaces > 0 || o.tenants > 0 || o.neighbours > 0 || o.leases > 0 || o.waiters > 0 || o.queues || o.queueDepth > 0 || o.services > 0 || o.kubernetes > 0 || o.watches > 0 || o.idleWatches > 0) {
+	if o.nodes > 1 && (o.restart || o.namespaces > 0 || o.tenants > 0 || o.neighbours > 0 || o.leases > 0 || o.waiters > 0 || o.queues || o.sqs || o.queueDepth > 0 || o.services > 0 || o.kubernetes > 0 || o.watches > 0 || o.idleWatches > 0) {
 		errs = append(errs, errors.New("-nodes goes with -workloads alone"))
 	}
 	if o.plotsFrom != "" && o.plotsDir == "" {

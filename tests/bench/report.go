@@ -42,6 +42,7 @@ type report struct {
 	Namespaces *namespacesResult   `json:"namespaces,omitempty"`
 	Leases     *leasesResult       `json:"leases,omitempty"`
 	Waiters    *waitersResult      `json:"waiters,omitempty"`
+	SQS        []sqsResult         `json:"sqs,omitempty"`
 	Queues     []*queuesResult     `json:"queues,omitempty"`
 	QueueDepth *queueDepthResult   `json:"queue_depth,omitempty"`
 	Services   *servicesResult     `json:"services,omitempty"`
