@@ -188,6 +188,10 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 			"service watch":    {shows: "8080"},
 		},
 	},
+	"sqs.md": {
+		leaves: map[string]string{"flotilla dev": "it runs already", "aws --endpoint-url": "tests/sqs makes these calls with the library of that program"},
+		shows:  map[string]string{"key list": "queue-send,queue-receive"},
+	},
 	"tenancy.md": {
 		has: "export FLOTILLA_OPS_URL=$OPS; FLOTILLA_API_URL=$API\n" +
 			"flotilla tenant create gone; flotilla tenant delete gone --grace 0; until flotilla tenant list --removed | grep -q gone; do :; done; flotilla cert ca --dir certs\n",
