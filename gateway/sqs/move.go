@@ -125,5 +125,5 @@ func (*call) cancelMove(_ context.Context, req *request) (result, error) {
 	if req.TaskHandle == "" {
 		return nil, missing("TaskHandle")
 	}
-	return nil, resourceNotFound.with("Only active tasks can be cancelled. A task has ended when StartMessageMoveTask answers.") //nolint:misspell // as SQS spells it
+	return nil, resourceNotFound.with("Only active tasks can be cancelled. A task has ended when StartMessageMoveTask answers.")
 }

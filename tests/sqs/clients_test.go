@@ -81,7 +81,7 @@ func (e endpoint) viaGo() client {
 		input := reflect.New(method.Type().In(1).Elem())
 		require.NoError(t, json.Unmarshal(encoded(t, params), input.Interface()))
 		results := method.Call([]reflect.Value{reflect.ValueOf(t.Context()), input})
-		if err, failed := results[1].Interface().(error); failed {
+		if err, failed := reflect.TypeAssert[error](results[1]); failed {
 			refused, ok := errors.AsType[smithy.APIError](err)
 			require.True(t, ok, "%v", err)
 			var response interface{ HTTPStatusCode() int }

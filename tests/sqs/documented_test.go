@@ -140,9 +140,17 @@ func documented() []documentedCase {
 				eleven["a"+strconv.Itoa(i)] = stringValue("v")
 			}
 			for _, given := range []obj{
-				eleven, {"AWS.own": stringValue("v")}, {"aws.types": stringValue("v")}, {"a..b": stringValue("v")}, {"a.": stringValue("v")}, {"a b": stringValue("v")},
-				{strings.Repeat("n", 257): stringValue("v")}, {"a": stringValue("\x00")}, {"a": obj{"DataType": "Number", "StringValue": "NaN"}},
-				{"a": obj{"DataType": "Text", "StringValue": "v"}}, {"a": obj{"DataType": "Binary", "StringValue": "v"}},
+				eleven,
+				{"AWS.own": stringValue("v")},
+				{"aws.types": stringValue("v")},
+				{"a..b": stringValue("v")},
+				{"a.": stringValue("v")},
+				{"a b": stringValue("v")},
+				{strings.Repeat("n", 257): stringValue("v")},
+				{"a": stringValue("\x00")},
+				{"a": obj{"DataType": "Number", "StringValue": "NaN"}},
+				{"a": obj{"DataType": "Text", "StringValue": "v"}},
+				{"a": obj{"DataType": "Binary", "StringValue": "v"}},
 			} {
 				q.fails(invalidValue, "SendMessage", body("m"), obj{"MessageAttributes": given})
 			}
@@ -247,8 +255,10 @@ func documented() []documentedCase {
 			q, letters := u.create(nil), u.create(nil)
 			closed := u.create(obj{"RedriveAllowPolicy": `{"redrivePermission":"denyAll"}`})
 			for _, given := range []obj{
-				deadLettersTo(letters, 0), deadLettersTo(letters, 1001), deadLettersTo(u.fifo(nil), 1), deadLettersTo(closed, 1), deadLettersTo(q, 1), {"RedrivePolicy": "{"},
-				{"RedrivePolicy": `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:123456789012:none","maxReceiveCount":1}`}, {"RedrivePolicy": `{"deadLetterTargetArn":"x","maxReceiveCount":1}`},
+				deadLettersTo(letters, 0), deadLettersTo(letters, 1001), deadLettersTo(u.fifo(nil), 1), deadLettersTo(closed, 1), deadLettersTo(q, 1),
+				{"RedrivePolicy": "{"},
+				{"RedrivePolicy": `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:123456789012:none","maxReceiveCount":1}`},
+				{"RedrivePolicy": `{"deadLetterTargetArn":"x","maxReceiveCount":1}`},
 			} {
 				q.fails(invalidValue, "SetQueueAttributes", obj{"Attributes": given})
 			}

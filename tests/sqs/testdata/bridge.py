@@ -1,4 +1,7 @@
-"""Makes the calls with botocore that are posted to it as JSON. It prints its port, and ends with its input."""
+"""Makes the calls with botocore that are posted to it as JSON.
+
+It prints its port, and ends with its input.
+"""
 
 import base64
 import json
