@@ -64,11 +64,12 @@ setup: $(BUF) ## Download the modules and build the tools, so that the rest is q
 	$(TOOL) golangci-lint version
 
 .PHONY: generate
-generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla, the console's files, and Python's blocking classes
+generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla, the console's files, the OpenAPI description, and Python's blocking classes
 	$(BUF) generate
 	cd $(TS) && npm ci --no-audit --no-fund
 	$(BUF) generate --template $(TS)/buf.gen.yaml
 	cd $(TS) && node console/build.js $(CONSOLE_PAGE)
+	$(GO) generate ./gateway/openapi
 	$(PYTHON) $(PY)/generate.py
 
 .PHONY: fmt
@@ -83,12 +84,14 @@ lint: $(BUF) ## Lint Go, proto and Python files; builds the linter at first, abo
 	$(TOOL) golangci-lint run
 	cd tests/bench && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
 	cd ops/release && $(GO) tool -modfile=../tools/go.mod golangci-lint run
+	cd tests/sqs && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
+	cd tests/openapi && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
 	$(MAKE) lint-python
 
 .PHONY: lint-python
 lint-python: ## Check the types and the style of the Python SDK
 	@$(call need-modules,httpx mypy flake8,python3-httpx python3-mypy python3-flake8)
-	$(IN_PY) $(PYTHON) -m flake8
+	$(IN_PY) $(PYTHON) -m flake8 . $(CURDIR)/tests/sqs/testdata
 	cd $(PY) && $(PYTHON) -m mypy
 
 .PHONY: test
@@ -96,6 +99,8 @@ test: $(BUF) ## Vet and test everything; continuous integration runs this
 	@$(call need,promtool,prometheus)
 	@$(call need,nginx,nginx-light)
 	@$(call need,haproxy,haproxy)
+	@$(call need-modules,botocore,python3-botocore)
+	npm ci --prefix tests/sqs --no-audit --no-fund
 	@set -e; for module in $(NESTED); do \
 		echo "$(GO) test ./... in $$module"; \
 		(cd "$$module" && $(GO) test -vet=all -timeout $(TEST_TIMEOUT) ./...); \
