@@ -1,0 +1,146 @@
+package render
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Placeholder stands for the path of a file in a command.
+const Placeholder = "{}"
+
+// checkOutputMax is how much of the end of a check's output an error has, in bytes.
+const checkOutputMax = 2000
+
+// Check runs a command for sh, with the path of a new file in the place of Placeholder and further variables as NAME=value.
+// Its error has the end of what the command printed.
+func Check(ctx context.Context, command, path string, variables []string, timeout time.Duration) error {
+	if path != "" {
+		quoted := shellWord(path)
+		command = strings.NewReplacer(`"{}"`, quoted, `'{}'`, quoted, Placeholder, quoted).Replace(command)
+	}
+	var output tail
+	err := runShell(ctx, command, variables, &output, timeout)
+	if err == nil {
+		return nil
+	}
+	if printed := strings.TrimSpace(strings.ToValidUTF8(string(output), "")); printed != "" {
+		return fmt.Errorf("the check %w: %s", err, strings.ReplaceAll(printed, "\n", " | "))
+	}
+	return fmt.Errorf("the check %w", err)
+}
+
+var plainWord = regexp.MustCompile(`^[\w./-]+$`)
+
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// tail keeps the end of what is written.
+type tail []byte
+
+// Write implements io.Writer.
+func (t *tail) Write(p []byte) (int, error) {
+	*t = append(*t, p...)
+	*t = (*t)[max(0, len(*t)-checkOutputMax):]
+	return len(p), nil
+}
+
+// runShell runs a command. One that takes too long is killed with its process group. One that ends by itself may leave
+// processes behind, as a reload does that starts a server.
+func runShell(ctx context.Context, command string, variables []string, output io.Writer, timeout time.Duration) error {
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	cmd := exec.CommandContext(limited, "sh", "-c", command) //nolint:gosec // it is what the user wants
+	cmd.Env = append(os.Environ(), variables...)
+	cmd.Stdout, cmd.Stderr = output, output
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = time.Second
+	err := cmd.Run()
+	switch {
+	case err == nil, cmd.ProcessState != nil && cmd.ProcessState.Success():
+		return nil
+	case ctx.Err() == nil && limited.Err() != nil:
+		return fmt.Errorf("was killed after %v", timeout)
+	default:
+		return fmt.Errorf("failed (%w)", err)
+	}
+}
+
+// ParseSignal reads the name of a signal, such as HUP or SIGUSR2.
+func ParseSignal(name string) (syscall.Signal, error) {
+	signal := unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
+	if signal == 0 {
+		return 0, fmt.Errorf("%q is not the name of a signal, such as HUP or USR2", name)
+	}
+	return signal, nil
+}
+
+// A Reload tells a program that its files have changed, by a command or by a signal. The zero value does nothing.
+type Reload struct {
+	// Command is for sh.
+	Command string
+	// Signal goes to the process whose number is in PIDFile.
+	Signal  syscall.Signal
+	PIDFile string
+}
+
+// errNotRunning says that there is no process to signal.
+var errNotRunning = errors.New("the program does not run")
+
+func (r Reload) run(ctx context.Context, output io.Writer, timeout time.Duration) error {
+	if r.Command != "" {
+		if err := runShell(ctx, r.Command, nil, output, timeout); err != nil {
+			return fmt.Errorf("the reload %w", err)
+		}
+		return nil
+	}
+	pid, err := readPID(r.PIDFile)
+	if err != nil {
+		return err
+	}
+	if err = syscall.Kill(pid, r.Signal); errors.Is(err, syscall.ESRCH) {
+		return fmt.Errorf("%w: process %d of %s has ended", errNotRunning, pid, r.PIDFile)
+	} else if err != nil {
+		return fmt.Errorf("signal process %d of %s: %w", pid, r.PIDFile, err)
+	}
+	return nil
+}
+
+func readPID(path string) (int, error) {
+	file, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, fmt.Errorf("%w: there is no %s", errNotRunning, path)
+	} else if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, 64))
+	if err != nil {
+		return 0, err
+	}
+	words := strings.Fields(string(text))
+	if len(words) == 0 { // `nginx -t` creates an empty one
+		return 0, fmt.Errorf("%w: %s is empty", errNotRunning, path)
+	}
+	pid, err := strconv.ParseInt(words[0], 10, 32)
+	if err != nil || pid <= 0 { // kill takes those for groups of processes
+		return 0, fmt.Errorf("%s does not begin with the number of a process", path)
+	}
+	return int(pid), nil
+}

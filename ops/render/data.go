@@ -1,0 +1,97 @@
+package render
+
+import (
+	"fmt"
+
+	"connectrpc.com/connect"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// data is what one execution of a template reads.
+type data struct {
+	// ask returns the value of a dependency.
+	ask       func(dependency) (any, error)
+	lookupEnv func(string) (string, bool)
+	// former has the instances that the file lists now, by service; instances has those of this execution.
+	former, instances map[string][]any
+	// vanished names the services that have no instance, and keep their former ones.
+	vanished []string
+}
+
+// missing returns the error for data that is not there.
+func missing(format string, parts ...any) error {
+	return &flotilla.Error{Code: connect.CodeNotFound, Message: fmt.Sprintf(format, parts...)}
+}
+
+// ask returns the value of what the first argument names.
+func (c *call) ask(of kind) any {
+	name := c.text(0)
+	if c.err != nil {
+		return nil
+	}
+	return c.result(c.data.ask(dependency{of, name}))
+}
+
+func key(c *call) any {
+	value := c.ask(kindKey)
+	if value == nil {
+		return c.fail(missing("there is no key %q", c.text(0)))
+	}
+	return value
+}
+
+func keyOrDefault(c *call) any {
+	if value := c.ask(kindKey); value != nil {
+		return value
+	}
+	return c.args[1]
+}
+
+func keys(c *call) any {
+	entries := c.ask(kindKeys)
+	if !isTrue(entries) {
+		return c.fail(missing("no key begins with %q; keysOrNone allows that", c.text(0)))
+	}
+	return entries
+}
+
+func documentOf(c *call) document {
+	found, ok := c.ask(kindConfig).(document)
+	if !ok {
+		c.fail(missing("there is no configuration document %q", c.text(0)))
+	}
+	return found
+}
+
+// service keeps the former instances of a service that has none. To hold back the whole file instead would have one
+// service that is down stop the updates of all others in it.
+func service(c *call) any {
+	name := c.text(0)
+	instances, _ := c.ask(kindService).([]any)
+	if len(instances) == 0 {
+		if instances = c.data.former[name]; len(instances) == 0 {
+			return c.fail(missing("%q has no healthy instance; serviceOrNone allows that", name))
+		}
+		if c.data.instances[name] == nil {
+			c.data.vanished = append(c.data.vanished, name)
+		}
+	}
+	c.data.instances[name] = instances
+	return instances
+}
+
+func services(c *call) any {
+	names := c.ask(kindServices)
+	if !isTrue(names) {
+		return c.fail(missing("no service that begins with %q has a healthy instance", c.text(0)))
+	}
+	return names
+}
+
+func env(c *call) any {
+	if value, ok := c.data.lookupEnv(c.text(0)); ok {
+		return value
+	}
+	return nil
+}

@@ -1,0 +1,168 @@
+package render
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+const (
+	// linksMax is how many symbolic links in a row are followed.
+	linksMax = 40
+	// stagedInfix is between the name of a file and the number of the process in the name of its next version.
+	stagedInfix = ".flotilla-"
+	modeBits    = fs.ModePerm | fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
+)
+
+// resolve returns the absolute path of the file behind a path, which need not exist. A link stays a link: its target is replaced.
+func resolve(path string) (string, error) {
+	for range linksMax {
+		parent, name := filepath.Split(path) // not cleaned: .. after a link is the parent of its target
+		dir, err := filepath.EvalSymlinks(parent + ".")
+		if err == nil {
+			dir, err = filepath.Abs(dir)
+		}
+		if err != nil {
+			return "", fmt.Errorf("find the directory of %s: %w", path, err)
+		}
+		path = filepath.Join(dir, name)
+		info, err := os.Lstat(path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist), err == nil && info.Mode().IsRegular():
+			return path, nil
+		case err != nil:
+			return "", err
+		case info.Mode()&fs.ModeSymlink == 0:
+			return "", fmt.Errorf("%s is not a regular file", path)
+		}
+		if path, err = os.Readlink(path); err != nil {
+			return "", err
+		}
+		if !filepath.IsAbs(path) {
+			path = dir + string(filepath.Separator) + path
+		}
+	}
+	return "", fmt.Errorf("%s: too many symbolic links", path)
+}
+
+// readOld returns what a file holds before it is replaced.
+func readOld(path string) (content []byte, exists bool, err error) {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, false, nil
+	case err != nil:
+		return nil, false, err
+	case info.Size() > outputBytesMax:
+		return nil, false, fmt.Errorf("it is larger than the %d MiB that a template can write: remove it if it is the right file", outputBytesMax>>20)
+	}
+	content, err = os.ReadFile(path)
+	return content, true, err
+}
+
+// beside returns the path of a hidden file next to another. Patterns such as conf.d/*.conf and sites-enabled/* do not match it.
+func beside(path, suffix string) string {
+	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+suffix)
+}
+
+// A Staged is the next version of a file, which is on disk beside it.
+type Staged struct {
+	// Path is where it is until Commit.
+	Path   string
+	target string
+}
+
+// Stage writes the next version of a file, with the owner of the present one. A mode of 0 is that of the present one, or
+// 0644 less the umask. The path must not be a symbolic link. Call Discard in any case.
+func Stage(path string, content []byte, mode fs.FileMode) (*Staged, error) {
+	old, err := os.Stat(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	if mode == 0 && old != nil {
+		mode = old.Mode() & modeBits
+	}
+	first := fs.FileMode(0o600) // nobody else may open it before it has its owner
+	if mode == 0 && old == nil {
+		first = 0o644
+	}
+	s := &Staged{Path: beside(path, stagedInfix+strconv.Itoa(os.Getpid())), target: path}
+	s.Discard() // an earlier process may have had this number
+	file, err := os.OpenFile(s.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, first)
+	if err != nil {
+		return nil, fmt.Errorf("write into its directory: %w", err)
+	}
+	if err := errors.Join(fill(file, content, old, mode), file.Close()); err != nil {
+		s.Discard()
+		return nil, err
+	}
+	return s, nil
+}
+
+func fill(file *os.File, content []byte, old fs.FileInfo, mode fs.FileMode) error {
+	if _, err := file.Write(content); err != nil {
+		return err
+	}
+	if old != nil {
+		if err := keepOwner(file, old); err != nil {
+			return err
+		}
+	}
+	if mode != 0 {
+		if err := file.Chmod(mode); err != nil {
+			return err
+		}
+	}
+	return file.Sync()
+}
+
+func keepOwner(file *os.File, old fs.FileInfo) error {
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	is, _ := info.Sys().(*syscall.Stat_t)
+	was, _ := old.Sys().(*syscall.Stat_t)
+	if is == nil || was == nil || is.Uid == was.Uid && is.Gid == was.Gid {
+		return nil
+	}
+	if err := file.Chown(int(was.Uid), int(was.Gid)); err != nil {
+		return fmt.Errorf("keep its owner %d:%d, which takes running as that user or as root: %w", was.Uid, was.Gid, err)
+	}
+	return nil
+}
+
+// Commit puts the new version in the place of the file (W2).
+func (s *Staged) Commit() error {
+	err := os.Rename(s.Path, s.target)
+	if errors.Is(err, syscall.EBUSY) {
+		return fmt.Errorf("a file that is mounted cannot be replaced, so mount its directory: %w", err)
+	}
+	if err != nil {
+		return err
+	}
+	// The file is replaced whatever happens now, and some file systems cannot sync a directory.
+	if dir, err := os.Open(filepath.Dir(s.target)); err == nil {
+		_, _ = dir.Sync(), dir.Close()
+	}
+	return nil
+}
+
+// Discard removes the new version, unless it was committed.
+func (s *Staged) Discard() { _ = os.Remove(s.Path) }
+
+// removeAbandoned removes the staged versions of a file whose processes were killed.
+func removeAbandoned(path string) {
+	entries, _ := os.ReadDir(filepath.Dir(path)) // they do no harm
+	for _, entry := range entries {
+		number, ok := strings.CutPrefix(entry.Name(), filepath.Base(beside(path, stagedInfix)))
+		if pid, err := strconv.Atoi(number); ok && err == nil && pid > 0 && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
+			_ = os.Remove(filepath.Join(filepath.Dir(path), entry.Name()))
+		}
+	}
+}

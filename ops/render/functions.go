@@ -1,0 +1,380 @@
+package render
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"math/big"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// A function is one that templates can call.
+type function struct {
+	// usage names its arguments.
+	usage string
+	// least is how many arguments it takes; a variadic one takes more, too.
+	least    int
+	variadic bool
+	// constant says that its cost does not grow with its arguments or its result.
+	constant bool
+	do       func(*call) any
+}
+
+// takes makes a function. A usage that ends in ... allows more arguments, and those in brackets are optional.
+func takes(usage string, do func(*call) any) function {
+	return function{usage: usage, least: len(strings.Fields(usage)) - strings.Count(usage, "["), variadic: strings.Contains(usage, "..."), do: do}
+}
+
+func constant(f function) function {
+	f.constant = true
+	return f
+}
+
+// functions returns all functions by name. The value that one works on is its last argument, so that it can be piped in.
+func functions() map[string]function {
+	last := func(c *call) any { return c.args[len(c.args)-1] } // the execution has stopped at an earlier one that decides
+	return map[string]function{
+		// Those of Go's templates.
+		"and":      constant(takes("VALUE...", last)),
+		"or":       constant(takes("VALUE...", last)),
+		"not":      constant(takes("VALUE", func(c *call) any { return !isTrue(c.args[0]) })),
+		"eq":       takes("A B...", equalsAny),
+		"ne":       takes("A B", func(c *call) any { return equalsAny(c) == false }),
+		"lt":       ordering(func(order int) bool { return order < 0 }),
+		"le":       ordering(func(order int) bool { return order <= 0 }),
+		"gt":       ordering(func(order int) bool { return order > 0 }),
+		"ge":       ordering(func(order int) bool { return order >= 0 }),
+		"len":      constant(takes("VALUE", length)),
+		"index":    constant(takes("VALUE INDEX...", index)),
+		"slice":    constant(takes("VALUE FROM [TO]...", slice)),
+		"print":    takes("[VALUE]...", func(c *call) any { return fmt.Sprint(c.printable(0)...) }),
+		"println":  takes("[VALUE]...", func(c *call) any { return fmt.Sprintln(c.printable(0)...) }),
+		"printf":   takes("FORMAT [VALUE]...", printf),
+		"urlquery": onText(url.QueryEscape),
+
+		// Data: see data.go.
+		"key":           constant(takes("KEY", key)),
+		"keyOrDefault":  constant(takes("KEY DEFAULT", keyOrDefault)),
+		"keyExists":     constant(takes("KEY", func(c *call) any { return c.ask(kindKey) != nil })),
+		"keys":          constant(takes("PREFIX", keys)),
+		"keysOrNone":    constant(takes("PREFIX", func(c *call) any { return c.ask(kindKeys) })),
+		"config":        constant(takes("NAME", func(c *call) any { return documentOf(c).value })),
+		"configText":    constant(takes("NAME", func(c *call) any { return documentOf(c).text })),
+		"service":       constant(takes("NAME", service)),
+		"serviceOrNone": constant(takes("NAME", func(c *call) any { return c.ask(kindService) })),
+		"services":      constant(takes("PREFIX", services)),
+		"env":           takes("NAME", env),
+
+		// Guards.
+		"default": constant(takes("DEFAULT VALUE", orDefault)),
+		"atLeast": constant(takes("COUNT LIST", atLeast)),
+		"fail":    takes("MESSAGE", func(c *call) any { return c.fail(errors.New(c.text(0))) }),
+
+		// Lists.
+		"where":   takes("FIELD VALUE LIST", where),
+		"groupBy": takes("FIELD LIST", groupBy),
+		"pluck":   takes("FIELD LIST", pluck),
+		"join":    takes("SEPARATOR LIST", join),
+		"split":   takes("SEPARATOR TEXT", split),
+
+		// Texts.
+		"toLower":      onText(strings.ToLower),
+		"toUpper":      onText(strings.ToUpper),
+		"trimSpace":    onText(strings.TrimSpace),
+		"base64Encode": onText(func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }),
+		"trimPrefix":   takes("PREFIX TEXT", func(c *call) any { return strings.TrimPrefix(c.text(1), c.text(0)) }),
+		"trimSuffix":   takes("SUFFIX TEXT", func(c *call) any { return strings.TrimSuffix(c.text(1), c.text(0)) }),
+		"hasPrefix":    takes("PREFIX TEXT", func(c *call) any { return strings.HasPrefix(c.text(1), c.text(0)) }),
+		"contains":     takes("PART TEXT", func(c *call) any { return strings.Contains(c.text(1), c.text(0)) }),
+		"replaceAll":   takes("OLD NEW TEXT", func(c *call) any { return c.replace(c.text(2), c.text(0), c.text(1)) }),
+		"indent":       takes("SPACES TEXT", indent),
+		"word":         takes("TEXT", word),
+		"toJSON":       takes("VALUE", func(c *call) any { return c.result(toJSON(c.args[0])) }),
+		"parseJSON":    takes("TEXT", func(c *call) any { return c.result(fromJSON([]byte(c.text(0)))) }),
+
+		// Whole numbers.
+		"parseInt": takes("TEXT", func(c *call) any { return c.whole(0) }),
+		"add":      arithmetic((*big.Int).Add),
+		"sub":      arithmetic((*big.Int).Sub),
+		"mul":      arithmetic((*big.Int).Mul),
+		"div":      takes("A B", divide),
+	}
+}
+
+// A call has the arguments of a function, and its first error. After an error the result is not used.
+type call struct {
+	args []any
+	data *data
+	err  error
+}
+
+func (c *call) fail(err error) any {
+	if c.err == nil {
+		c.err = err
+	}
+	return nil
+}
+
+func (c *call) result(value any, err error) any {
+	c.fail(err)
+	return value
+}
+
+// fits reports whether a text of this size may be made, and fails the call if not.
+func (c *call) fits(bytes int) bool {
+	if bytes > outputBytesMax {
+		c.fail(errTooLarge)
+	}
+	return c.err == nil
+}
+
+func (c *call) text(i int) string { return c.textOf(c.args[i]) }
+
+func (c *call) textOf(value any) string {
+	text, err := textOf(value)
+	c.fail(err)
+	return text
+}
+
+// whole also takes a text, as the values of keys are.
+func (c *call) whole(i int) int64 {
+	number, err := strconv.ParseInt(strings.TrimSpace(c.text(i)), 10, 64)
+	if err != nil {
+		c.fail(fmt.Errorf("argument %d is not a whole number", i+1))
+	}
+	return number
+}
+
+func (c *call) list(i int) []any {
+	list, ok := c.args[i].([]any)
+	if !ok {
+		c.fail(fmt.Errorf("argument %d is %s, not a list", i+1, kindOf(c.args[i])))
+	}
+	return list
+}
+
+// printable returns the arguments from one on, if they can be printed together.
+func (c *call) printable(from int) []any {
+	bytes := 0
+	for _, arg := range c.args[from:] {
+		bytes += len(c.textOf(arg))
+	}
+	if !c.fits(bytes) {
+		return nil
+	}
+	return c.args[from:]
+}
+
+func (c *call) replace(text, old, with string) string {
+	if !c.fits(len(text) + strings.Count(text, old)*(len(with)-len(old))) {
+		return ""
+	}
+	return strings.ReplaceAll(text, old, with)
+}
+
+func onText(change func(string) string) function {
+	return takes("TEXT", func(c *call) any { return change(c.text(0)) })
+}
+
+func equalsAny(c *call) any {
+	for _, other := range c.args[1:] {
+		if same, err := equal(c.args[0], other); same || err != nil {
+			return c.result(same, err)
+		}
+	}
+	return false
+}
+
+func ordering(holds func(order int) bool) function {
+	return takes("A B", func(c *call) any {
+		order, err := compare(c.args[0], c.args[1])
+		return c.result(holds(order), err)
+	})
+}
+
+func length(c *call) any {
+	length, ok := lengthOf(c.args[0])
+	if !ok {
+		return c.fail(fmt.Errorf("%s has no length", kindOf(c.args[0])))
+	}
+	return int64(length)
+}
+
+// index returns nil for a name that a table does not have, so that a template can ask for what is optional.
+func index(c *call) any {
+	value := c.args[0]
+	for i := 1; i < len(c.args) && value != nil; i++ {
+		if table, ok := value.(map[string]any); ok {
+			value = table[c.text(i)]
+			continue
+		}
+		list, ok := value.([]any)
+		if !ok {
+			return c.fail(fmt.Errorf("%s has no items", kindOf(value)))
+		}
+		at := c.whole(i)
+		if at < 0 || at >= int64(len(list)) {
+			return c.fail(fmt.Errorf("a list of %d has no item %d", len(list), at))
+		}
+		value = list[at]
+	}
+	return value
+}
+
+func slice(c *call) any {
+	size, _ := lengthOf(c.args[0])
+	from, to := c.whole(1), int64(size)
+	if len(c.args) > 2 {
+		to = c.whole(2)
+	}
+	if from < 0 || from > to || to > int64(size) {
+		return c.fail(fmt.Errorf("%d to %d is not within a length of %d", from, to, size))
+	}
+	if text, ok := c.args[0].(string); ok {
+		return text[from:to]
+	}
+	if list := c.list(0); c.err == nil {
+		return list[from:to]
+	}
+	return nil
+}
+
+// unboundedVerb matches the verbs that can make a large text of a small one: those with a great or variable width, and those
+// that repeat an argument.
+var unboundedVerb = regexp.MustCompile(`%[-+# .\d]*(\*|\[|\d{4})`)
+
+func printf(c *call) any {
+	format, args := c.text(0), c.printable(1)
+	if unboundedVerb.MatchString(strings.ReplaceAll(format, "%%", "")) {
+		return c.fail(errors.New("a format cannot have *, [n] or a width of more than 999"))
+	}
+	text := fmt.Sprintf(format, args...)
+	if strings.Contains(text, "%!") && !strings.Contains(format+fmt.Sprint(args...), "%!") { // how fmt reports mistakes
+		return c.fail(fmt.Errorf("the format %q does not fit its arguments", format))
+	}
+	return text
+}
+
+// orDefault keeps false and 0, which somebody has set on purpose.
+func orDefault(c *call) any {
+	if c.args[1] == nil || c.args[1] == "" {
+		return c.args[0]
+	}
+	return c.args[1]
+}
+
+func atLeast(c *call) any {
+	least, list := c.whole(0), c.list(1)
+	if int64(len(list)) < least {
+		return c.fail(missing("the list has %d of the %d items that it needs", len(list), least))
+	}
+	return list
+}
+
+// fieldsOf returns the field that the first argument names, such as Metadata.team, of each item. It is nil where the last
+// name of a longer path is missing.
+func fieldsOf(c *call, items []any) []any {
+	path, values := strings.Split(c.text(0), "."), make([]any, len(items))
+	for i, item := range items {
+		value, err := field(item, path[:1]) // a misspelled field must not select nothing
+		if err != nil {
+			c.fail(err)
+			break
+		}
+		values[i], _ = field(value, path[1:])
+	}
+	return values
+}
+
+func where(c *call) any {
+	wanted, items, found := c.text(1), c.list(2), []any{}
+	for i, value := range fieldsOf(c, items) {
+		if value != nil && c.textOf(value) == wanted {
+			found = append(found, items[i])
+		}
+	}
+	return found
+}
+
+func groupBy(c *call) any {
+	items, groups := c.list(1), make(map[string]any)
+	for i, value := range fieldsOf(c, items) {
+		name := ""
+		if value != nil {
+			name = c.textOf(value)
+		}
+		group, _ := groups[name].([]any)
+		groups[name] = append(group, items[i])
+	}
+	return groups
+}
+
+func pluck(c *call) any { return fieldsOf(c, c.list(1)) }
+
+func join(c *call) any {
+	separator, texts, bytes := c.text(0), []string(nil), 0
+	for _, item := range c.list(1) {
+		text := c.textOf(item)
+		texts, bytes = append(texts, text), bytes+len(text)+len(separator)
+	}
+	if !c.fits(bytes) {
+		return nil
+	}
+	return strings.Join(texts, separator)
+}
+
+func split(c *call) any {
+	const bytesPerPart = 16
+	separator, text, parts := c.text(0), c.text(1), []any{}
+	if text != "" && c.fits(bytesPerPart*strings.Count(text, separator)) {
+		for part := range strings.SplitSeq(text, separator) {
+			parts = append(parts, part)
+		}
+	}
+	return parts
+}
+
+func indent(c *call) any {
+	spaces, text := c.whole(0), c.text(1)
+	if spaces < 0 || spaces > 999 {
+		return c.fail(errors.New("it takes 0 to 999 spaces"))
+	}
+	if !c.fits(len(text) + int(spaces)*(strings.Count(text, "\n")+1)) {
+		return nil
+	}
+	var out strings.Builder
+	for line := range strings.Lines(text) {
+		if line != "\n" {
+			out.WriteString(strings.Repeat(" ", int(spaces)))
+		}
+		out.WriteString(line)
+	}
+	return out.String()
+}
+
+var notInWords = regexp.MustCompile(`[^A-Za-z0-9._-]`)
+
+// word makes a text safe as a name in any configuration language.
+func word(c *call) any { return notInWords.ReplaceAllString(c.text(0), "_") }
+
+func arithmetic(operation func(result, a, b *big.Int) *big.Int) function {
+	return takes("A B", func(c *call) any { return calculate(c, operation) })
+}
+
+func divide(c *call) any {
+	if c.whole(1) == 0 {
+		return c.fail(errors.New("division by zero"))
+	}
+	return calculate(c, (*big.Int).Quo)
+}
+
+func calculate(c *call, operation func(result, a, b *big.Int) *big.Int) any {
+	result := operation(new(big.Int), big.NewInt(c.whole(0)), big.NewInt(c.whole(1)))
+	if !result.IsInt64() {
+		return c.fail(errors.New("the result has more than 64 bits"))
+	}
+	return result.Int64()
+}

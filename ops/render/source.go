@@ -1,0 +1,186 @@
+package render
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	// dependenciesMax is how many keys, prefixes, documents and services one template may ask for.
+	dependenciesMax = 1000
+	// answerMax is how long a template waits for the first answer about a dependency.
+	answerMax = 30 * time.Second
+	// followPauseMax is the longest pause before a dependency is followed again after an error.
+	followPauseMax = 10 * time.Second
+)
+
+// A source follows each dependency once, for as long as a template asks for it. Safe for concurrent use.
+type source struct {
+	follow follower
+	// giveUp ends the run, when the API key or the namespace is unknown.
+	giveUp    func(error)
+	followers sync.WaitGroup
+
+	mu      sync.Mutex // guards the fields of entries, too
+	entries map[dependency]*entry
+	// worked says that some dependency has had a value.
+	worked bool
+}
+
+// An entry is the state of one dependency.
+type entry struct {
+	stop context.CancelFunc
+	// answered is closed with the first value or error, which nobody awaits beyond answerBy.
+	answered chan struct{}
+	answerBy time.Time
+
+	value any
+	// err is why there is no value.
+	err error
+	// readers says of each one whether it has read the entry, and so has to hear of a change.
+	readers map[*reader]bool
+}
+
+// A reader is one template's view of a source.
+type reader struct {
+	source *source
+	// changed gets a token when something changes that the template has read.
+	changed chan<- struct{}
+	// seen has the answers of the present execution, so that it gets the same one each time it asks.
+	seen map[dependency]any
+	// lastGood has those of the last execution that succeeded.
+	lastGood map[dependency]any
+}
+
+// ask returns the value of a dependency. The first question begins to follow it, until ctx ends, and waits for the answer.
+func (r *reader) ask(ctx context.Context, d dependency) (any, error) {
+	if value, ok := r.seen[d]; ok {
+		return value, nil
+	}
+	if len(r.seen) == dependenciesMax {
+		return nil, fmt.Errorf("the template asks for more than %d keys, documents and services: read many keys with one call of keys", dependenciesMax)
+	}
+	e := r.source.join(ctx, d, r)
+	late := time.NewTimer(time.Until(e.answerBy))
+	defer late.Stop()
+	select {
+	case <-e.answered:
+	case <-late.C:
+	case <-ctx.Done():
+	}
+	r.source.mu.Lock()
+	defer r.source.mu.Unlock()
+	e.readers[r], r.seen[d] = true, e.value
+	return e.value, e.err
+}
+
+// finish ends an execution, and stops following what is not needed any more. One that failed has not asked for all it needs.
+func (r *reader) finish(succeeded bool) {
+	if succeeded {
+		r.lastGood = r.seen
+	}
+	r.source.mu.Lock()
+	defer r.source.mu.Unlock()
+	for d, e := range r.source.entries {
+		_, seen := r.seen[d]
+		if _, needed := r.lastGood[d]; !seen && !needed {
+			delete(e.readers, r)
+		}
+		if len(e.readers) == 0 {
+			e.stop()
+			delete(r.source.entries, d)
+		}
+	}
+	r.seen = make(map[dependency]any)
+}
+
+func (s *source) newReader(changed chan<- struct{}) *reader {
+	return &reader{source: s, changed: changed, seen: make(map[dependency]any)}
+}
+
+func (s *source) join(ctx context.Context, d dependency, r *reader) *entry {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.entries[d]
+	if e == nil {
+		e = &entry{
+			answered: make(chan struct{}), answerBy: time.Now().Add(answerMax), readers: make(map[*reader]bool),
+			err: &flotilla.Error{Code: connect.CodeUnavailable, Message: fmt.Sprintf("the server has not answered about %s", d)},
+		}
+		ctx, e.stop = context.WithCancel(ctx)
+		s.entries[d] = e
+		s.followers.Go(func() { s.keep(ctx, d, e) })
+	}
+	if _, ok := e.readers[r]; !ok {
+		e.readers[r] = false
+	}
+	return e
+}
+
+// keep follows a dependency, and again after each error.
+func (s *source) keep(ctx context.Context, d dependency, e *entry) {
+	answered := sync.OnceFunc(func() { close(e.answered) })
+	for pause := retryFirst; ; pause = min(2*pause, followPauseMax) {
+		err := s.follow(ctx, d, func(value any) {
+			s.set(e, value, nil)
+			answered()
+			pause = retryFirst
+		})
+		if ctx.Err() != nil {
+			return
+		}
+		s.failed(d, e, fmt.Errorf("%s: %w", d, err))
+		answered()
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// failed replaces the value with the error, which holds back the files that need it. Over an outage the value stays.
+func (s *source) failed(d dependency, e *entry, err error) {
+	s.mu.Lock()
+	hadValue, worked := e.err == nil, s.worked
+	s.mu.Unlock()
+	var code connect.Code
+	if refusal, ok := errors.AsType[*flotilla.Error](err); ok {
+		code = refusal.Code
+	}
+	switch {
+	case code == connect.CodeUnauthenticated, errors.Is(err, flotilla.ErrNamespaceNotFound):
+		// The SDK reports this of a watch that has worked only after minutes. Any other call may have met a node that is behind.
+		if !worked || hadValue && d.kind != kindServices {
+			s.giveUp(err)
+		}
+	case hadValue && (code == connect.CodeUnavailable || code == connect.CodeDeadlineExceeded):
+		return
+	}
+	s.set(e, nil, err)
+}
+
+func (s *source) set(e *entry, value any, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if fmt.Sprint(err) == fmt.Sprint(e.err) && reflect.DeepEqual(value, e.value) {
+		return
+	}
+	e.value, e.err, s.worked = value, err, s.worked || err == nil
+	for r, hasRead := range e.readers {
+		if hasRead {
+			select {
+			case r.changed <- struct{}{}:
+			default:
+			}
+		}
+	}
+}

@@ -1,0 +1,202 @@
+package render
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The values of templates are those of JSON: nil, bool, string, int64, decimal, []any (a list) and map[string]any (a table).
+
+// A decimal is a number that is not an int64. It is printed with the digits that it came with.
+type decimal string
+
+// MarshalJSON implements json.Marshaler.
+func (d decimal) MarshalJSON() ([]byte, error) { return []byte(d), nil }
+
+// Format implements fmt.Formatter.
+func (d decimal) Format(state fmt.State, verb rune) {
+	if verb == 'v' || verb == 's' {
+		fmt.Fprintf(state, fmt.FormatString(state, verb), string(d))
+		return
+	}
+	number, _ := floatOf(d)
+	fmt.Fprintf(state, fmt.FormatString(state, verb), number)
+}
+
+func floatOf(value any) (number float64, ok bool) {
+	switch value := value.(type) {
+	case int64:
+		return float64(value), true
+	case decimal:
+		number, _ = strconv.ParseFloat(string(value), 64) // out of range is infinite
+		return number, true
+	default:
+		return 0, false
+	}
+}
+
+func fromJSON(text []byte) (value any, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff"))))
+	decoder.UseNumber()
+	if err := decoder.Decode(&value); err != nil {
+		return nil, fmt.Errorf("the text is not JSON: %w", err)
+	}
+	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("the text goes on after its JSON value")
+	}
+	return withNumbers(value), nil
+}
+
+// withNumbers replaces each json.Number in a value.
+func withNumbers(value any) any {
+	switch value := value.(type) {
+	case json.Number:
+		if whole, err := value.Int64(); err == nil {
+			return whole
+		}
+		return decimal(value)
+	case []any:
+		for i, item := range value {
+			value[i] = withNumbers(item)
+		}
+	case map[string]any:
+		for name, item := range value {
+			value[name] = withNumbers(item)
+		}
+	}
+	return value
+}
+
+func toJSON(value any) (string, error) {
+	var text strings.Builder
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	return strings.TrimSuffix(text.String(), "\n"), err
+}
+
+// textOf returns a value as it is printed. Only texts, numbers and booleans can be.
+func textOf(value any) (string, error) {
+	switch value := value.(type) {
+	case string:
+		return value, nil
+	case int64, decimal, bool:
+		return fmt.Sprint(value), nil
+	case nil:
+		return "", errors.New("there is no value: give one with default")
+	default:
+		return "", fmt.Errorf("%s cannot be printed: use range, join or toJSON", kindOf(value))
+	}
+}
+
+func kindOf(value any) string {
+	switch value.(type) {
+	case string:
+		return "a text"
+	case int64, decimal:
+		return "a number"
+	case bool:
+		return "a boolean"
+	case []any:
+		return "a list"
+	case map[string]any:
+		return "a table"
+	default:
+		return "a missing value"
+	}
+}
+
+// lengthOf returns the length of a text, list or table.
+func lengthOf(value any) (length int, ok bool) {
+	switch value := value.(type) {
+	case string:
+		return len(value), true
+	case []any:
+		return len(value), true
+	case map[string]any:
+		return len(value), true
+	default:
+		return 0, false
+	}
+}
+
+// weight is the number of steps that it costs to go through a value.
+func weight(value any) int {
+	if text, ok := value.(string); ok {
+		return len(text) / bytesPerStep
+	}
+	length, _ := lengthOf(value)
+	return length
+}
+
+func isTrue(value any) bool {
+	if length, ok := lengthOf(value); ok {
+		return length > 0
+	}
+	if number, ok := floatOf(value); ok {
+		return number != 0
+	}
+	return value == true
+}
+
+// compare orders two numbers or two texts.
+func compare(a, b any) (int, error) {
+	if x, ok := a.(int64); ok {
+		if y, ok := b.(int64); ok {
+			return cmp.Compare(x, y), nil
+		}
+	}
+	if x, ok := floatOf(a); ok {
+		if y, ok := floatOf(b); ok {
+			return cmp.Compare(x, y), nil
+		}
+	}
+	if x, ok := a.(string); ok {
+		if y, ok := b.(string); ok {
+			return cmp.Compare(x, y), nil
+		}
+	}
+	return 0, fmt.Errorf("%s cannot be compared with %s", kindOf(a), kindOf(b))
+}
+
+func equal(a, b any) (bool, error) {
+	if a == nil || b == nil {
+		return a == nil && b == nil, nil
+	}
+	if x, ok := a.(bool); ok {
+		if y, ok := b.(bool); ok {
+			return x == y, nil
+		}
+	}
+	order, err := compare(a, b)
+	return order == 0, err
+}
+
+// namesShownMax is how many of a table's names an error lists.
+const namesShownMax = 12
+
+// field follows names through tables. A name that is missing is an error.
+func field(value any, path []string) (any, error) {
+	for _, name := range path {
+		table, ok := value.(map[string]any)
+		if !ok {
+			return nil, fmt.Errorf("%s has no field %s", kindOf(value), name)
+		}
+		if value, ok = table[name]; !ok {
+			names := slices.Sorted(maps.Keys(table))
+			if len(names) > namesShownMax {
+				names = append(names[:namesShownMax], "...")
+			}
+			return nil, fmt.Errorf("there is no field %s among [%s]", name, strings.Join(names, " "))
+		}
+	}
+	return value, nil
+}

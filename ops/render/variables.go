@@ -1,0 +1,112 @@
+package render
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// Systems refuse to start a program with a larger environment. That has to be known before the one that runs is stopped.
+const (
+	variableBytesMax  = 128<<10 - 1
+	variablesBytesMax = 512 << 10
+)
+
+var (
+	notInVariables = regexp.MustCompile(`[^A-Z0-9_]`)
+	variableName   = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
+	// reserved matches the variables that a field such as "path" must not set by accident.
+	reserved = regexp.MustCompile(`^(PATH|HOME|SHELL|IFS|BASH_ENV|LD_\w*|DYLD_\w*)$`)
+)
+
+// ValidatePrefix checks what the names of variables are to begin with.
+func ValidatePrefix(prefix string) error {
+	if !variableName.MatchString(prefix + "A") {
+		return fmt.Errorf("%q cannot begin the name of a variable: use letters, digits and _", prefix)
+	}
+	return nil
+}
+
+// Variables returns the fields of documents as NAME=value, sorted. The field host of the table db is DB_HOST, after the prefix.
+// A list is JSON, and null sets nothing. A later document overrides an earlier one.
+func Variables(documents []*flotilla.ConfigVersion, prefix string) ([]string, error) {
+	values := make(map[string]string)
+	for _, version := range documents {
+		f := flattening{prefix: prefix, values: values, fields: make(map[string]string)}
+		if err := f.document(version.JSON()); err != nil {
+			return nil, fmt.Errorf("version %d of %q: %w", version.Version, version.Name, err)
+		}
+	}
+	var variables []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		variables = append(variables, name+"="+values[name])
+	}
+	const overhead = 9 // a pointer, and the zero at the end
+	if len(strings.Join(variables, ""))+overhead*len(variables) > variablesBytesMax {
+		return nil, fmt.Errorf("the variables take more than %d KiB: use --as-file", variablesBytesMax>>10)
+	}
+	return variables, nil
+}
+
+// A flattening turns one document into variables.
+type flattening struct {
+	prefix string
+	values map[string]string
+	// fields has the field that each variable comes from.
+	fields map[string]string
+	bytes  int
+}
+
+func (f *flattening) document(meaning []byte) error {
+	value, _ := fromJSON(meaning) // nil unless it is JSON, YAML or TOML
+	table, ok := value.(map[string]any)
+	if !ok {
+		return errors.New("it is not a table in JSON, YAML or TOML, so it has no variables: use --as-file")
+	}
+	return f.table("", table)
+}
+
+func (f *flattening) table(path string, table map[string]any) error {
+	for _, name := range slices.Sorted(maps.Keys(table)) {
+		if f.bytes += len(path) + len(name); f.bytes > outputBytesMax {
+			return fmt.Errorf("its names take more than %d MiB: use --as-file", outputBytesMax>>20)
+		}
+		var err error
+		switch value := table[name].(type) {
+		case nil:
+		case map[string]any:
+			err = f.table(path+name+".", value)
+		case []any:
+			text, _ := toJSON(value) // it came from JSON
+			err = f.set(path+name, text)
+		default:
+			err = f.set(path+name, fmt.Sprint(value))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *flattening) set(field, value string) error {
+	name := f.prefix + notInVariables.ReplaceAllString(strings.ToUpper(field), "_")
+	other, taken := f.fields[name]
+	switch {
+	case taken:
+		return fmt.Errorf("the fields %q and %q would both be %s", other, field, name)
+	case !variableName.MatchString(name), reserved.MatchString(name):
+		return fmt.Errorf("the field %q cannot be the variable %q: rename it, or give a --prefix", field, name)
+	case strings.ContainsRune(value, 0):
+		return fmt.Errorf("the field %q has a zero byte, which a variable cannot", field)
+	case len(name)+1+len(value) > variableBytesMax:
+		return fmt.Errorf("the field %q is larger than the 128 KiB of a variable: use --as-file", field)
+	}
+	f.fields[name], f.values[name] = field, value
+	return nil
+}
