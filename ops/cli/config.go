@@ -22,7 +22,7 @@ import (
 func newConfigCommand(env *Env) *cobra.Command {
 	return group("config", "Publish configuration documents, and roll them out",
 		newConfigPublishCommand(env), newConfigEditCommand(env), newConfigGetCommand(env), newConfigListCommand(env), newConfigHistoryCommand(env),
-		newConfigDiffCommand(env), newConfigRollbackCommand(env), newConfigRolloutCommand(env), newConfigWatchCommand(env), newConfigDeleteCommand(env))
+		newConfigDiffCommand(env), newConfigRollbackCommand(env), newConfigRolloutCommand(env), newConfigWatchCommand(env), newConfigRunCommand(env), newConfigDeleteCommand(env))
 }
 
 // shownVersion is a version as commands print it in JSON.

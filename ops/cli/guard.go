@@ -53,6 +53,8 @@ type guard struct {
 	// command is its process, and asked says that it was asked to end.
 	command int
 	asked   bool
+	// remove is a directory that must not outlast the holder; "" if there is none.
+	remove string
 }
 
 // forever is the time of a command that may run for as long as it likes. Signals are for it alone: a server knows what to
@@ -101,8 +103,14 @@ func (g *guard) watch(orders <-chan order, ended <-chan lastOf) report {
 		select {
 		case o, ok := <-orders:
 			switch {
-			case !ok, o.End:
+			case !ok:
+				told := g.end(ended, false)
+				os.RemoveAll(g.remove)
+				return told
+			case o.End:
 				return g.end(ended, false)
+			case o.Remove != "":
+				g.remove = o.Remove
 			case o.Signal != 0 && g.until == forever:
 				g.asked = g.asked || o.Signal != syscall.SIGHUP // which often has a server read its settings anew
 				signalAll([]int{g.command}, o.Signal)

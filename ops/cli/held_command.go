@@ -182,6 +182,8 @@ type order struct {
 	Signal syscall.Signal `json:",omitempty"`
 	// End is to be done at once.
 	End bool `json:",omitempty"`
+	// Remove is a directory of the holder's, which the guard removes if the holder is gone.
+	Remove string `json:",omitempty"`
 }
 
 // A report is what the guard tells, as JSON: that the command has started, and how it ended.

@@ -54,9 +54,9 @@ type command struct {
 }
 
 var (
-	blocks = regexp.MustCompile("(?ms)^```(?:sh|go|yaml)\n(.*?)^```$")
+	blocks = regexp.MustCompile("(?ms)^```(?:sh|go|yaml|gotmpl)\n(.*?)^```$")
 	// named is the first line of a block that is a file.
-	named = regexp.MustCompile(`^(?:#|//) (\w+\.(?:go|yaml))\n`)
+	named = regexp.MustCompile(`^(?:#|//) ([\w.]+\.(?:go|yaml|tmpl))\n`)
 )
 
 // commandsOf are the commands of a page. One ends with its line, unless a shell would ask for more. A file that the page

@@ -117,7 +117,9 @@ var readers = map[string]reader{
 	},
 	"config.md": {
 		has: limits + `export EDITOR='sed -i s/1000/1500/'
-printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > limits.schema.json; printf 'orders_max: 2000\n' > wrong.yaml` + "\n",
+printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > limits.schema.json; printf 'orders_max: 2000\n' > wrong.yaml` + "\n" +
+			program("orders", `echo "at most $ORDERS_MAX"; [ $# = 0 ] || cat "$2"; exec sleep 600`),
+		goOn: map[string]goesOn{"run limits -- ./orders": {shows: `at most \d+`}, "run limits --as-file": {shows: `orders_max: \d+`}},
 	},
 	"console.md": {shows: map[string]string{"operator console": `^http://\S+/console/#token=ey`}},
 	"etcd.md":    {etcdctl: true},
@@ -191,6 +193,18 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 	"sqs.md": {
 		leaves: map[string]string{"flotilla dev": "it runs already", "aws --endpoint-url": "tests/sqs makes these calls with the library of that program"},
 		shows:  map[string]string{"key list": "queue-send,queue-receive"},
+	},
+	"templates.md": {
+		has: limits + program("orders", waits) + `PATH=$PATH:/usr/sbin; flotilla config publish limits limits.yaml; flotilla kv put motd hello
+flotilla service register orders --address 127.0.0.1 --port 8080 -- ./orders >registered 2>&1 &
+until flotilla service resolve orders | grep -q 8080; do kill -0 $!; sleep 0.05; done` + "\n",
+		// The proxies do not run here: tests/e2e has them serve over these templates.
+		names: []string{"'nginx -t && nginx -s reload'", "true"},
+		goOn: map[string]goesOn{
+			"--signal USR2": {shows: "wrote haproxy.cfg|haproxy: .*not found"}, "orders.conf --reload": {shows: "reloaded for orders.conf"},
+			"--templates templates.yaml": {shows: "wrote summary.txt"},
+		},
+		shows: map[string]string{"--dry-run": `hello\n.*1000.*\n.*127.0.0.1:8080`},
 	},
 	"tenancy.md": {
 		has: "export FLOTILLA_OPS_URL=$OPS; FLOTILLA_API_URL=$API\n" +

@@ -69,7 +69,7 @@ func TestNamesStayNames(t *testing.T) {
 
 	help, err := os.ReadFile(filepath.Join("..", "..", "ops", "cli", "testdata", "help.txt"))
 	require.NoError(t, err)
-	goOn := regexp.MustCompile(`^(demo|dev|serve|recover|verify|bench|node scale|(kv|config|service) watch|config edit|election observe|lease keep-alive|service (dns|register)|etcd (mirror|compare)|placement simulate)\b| -- `)
+	goOn := regexp.MustCompile(`^(demo|dev|template|serve|recover|verify|bench|node scale|(kv|config|service) watch|config edit|election observe|lease keep-alive|service (dns|register)|etcd (mirror|compare)|placement simulate)\b| -- `)
 	var lines []string
 	for _, usage := range regexp.MustCompile(`(?m)^  flotilla (.*) \[flags\](.*)$`).FindAllStringSubmatch(string(help), -1) {
 		if line := usage[1] + usage[2]; !goOn.MatchString(line) && !slices.Contains(lines, line) {

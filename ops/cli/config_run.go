@@ -1,0 +1,378 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/render"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	// configFileVariable has the path of the document with --as-file.
+	configFileVariable = "CONFIG_FILE"
+	// earlierVersionsMax is how many earlier versions are tried when the one that is served is refused at the start.
+	earlierVersionsMax = 10
+	// observeAgainAfter is the pause before documents are watched again after the watch has ended.
+	observeAgainAfter = 10 * time.Second
+)
+
+// configRunOptions are those of `flotilla config run`.
+type configRunOptions struct {
+	changeFlags
+	names, command            []string
+	prefix, check, signalName string
+	signal                    syscall.Signal
+	asFile, once              bool
+	grace                     time.Duration
+}
+
+func newConfigRunCommand(env *Env) *cobra.Command {
+	opts := &configRunOptions{}
+	cmd := &cobra.Command{
+		Use: "run NAME... [flags] -- COMMAND [ARG]...", Short: "Run a command with documents as its environment, or as a file",
+		Long: `Runs a command with the fields of documents as variables: the field host of the table db is DB_HOST.
+A later document overrides an earlier one. With --as-file the command gets one document as a file,
+whose path replaces {} in its arguments and is in $` + configFileVariable + `.
+
+After a change the command is started again, or gets --signal. It runs on unchanged over an outage,
+and if a document is deleted or refused. Signals are passed on, and the exit status is the command's.`,
+		Example: `  $ flotilla config run shared orders -- ./orders
+  $ flotilla config run alerts --as-file --check 'amtool check-config {}' --signal HUP -- alertmanager --config.file={}`,
+		PreRunE: func(cmd *cobra.Command, args []string) error {
+			dash := cmd.ArgsLenAtDash()
+			if dash < 1 || dash == len(args) {
+				return usageError{advisedError{errors.New("it takes the names of documents and, after --, the command to run"), "Usage: " + cmd.UseLine()}}
+			}
+			opts.names, opts.command = args[:dash], args[dash:]
+			if err := opts.validate(); err != nil {
+				return usageError{err}
+			}
+			return nil
+		},
+	}
+	f := cmd.Flags()
+	opts.bind(f)
+	f.StringVar(&opts.prefix, "prefix", "", "what the names of the variables begin with, such as APP_")
+	f.BoolVar(&opts.asFile, "as-file", false, "give the document as a file, not as variables")
+	f.StringVar(&opts.check, "check", "", "command for sh that must accept a new version; it gets the variables, or the file as {}")
+	f.StringVar(&opts.signalName, "signal", "", "with --as-file: send this signal after a change, such as HUP, and do not start again")
+	f.BoolVar(&opts.once, "once", false, "ignore later changes")
+	f.DurationVar(&opts.grace, "grace", registeredGrace, "how long the command may take to end before a restart, until it is killed")
+	config.OnCommandLine(f, "prefix", "as-file", "check", "signal", "once", "grace")
+	cmd.MarkFlagsMutuallyExclusive("as-file", "prefix")
+	cmd.MarkFlagsMutuallyExclusive("once", "signal")
+	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string, _ *interruptions) error {
+		r := &configRun{configRunOptions: opts, env: env, configs: ns.Configs, served: make(chan servedDocuments, 1)}
+		return r.run(ctx)
+	})
+}
+
+func (o *configRunOptions) validate() (err error) {
+	switch {
+	case o.asFile && len(o.names) > 1:
+		return errors.New("--as-file takes one document; 'flotilla template' makes one file of several")
+	case o.signalName != "" && !o.asFile:
+		return errors.New("--signal needs --as-file: a program that runs cannot be given new variables")
+	case o.grace < 0:
+		return errors.New("--grace cannot be negative")
+	case o.signalName != "":
+		if o.signal, err = render.ParseSignal(o.signalName); err != nil {
+			return fmt.Errorf("--signal: %w", err)
+		}
+	}
+	if _, err := exec.LookPath(o.command[0]); err != nil {
+		return fmt.Errorf("there is nothing to run: %w", err)
+	}
+	return errors.Join(render.ValidatePrefix(o.prefix), render.ValidateTimes(o.quiet, o.delayMax, o.timeout))
+}
+
+// A configRun is one call of `flotilla config run`.
+type configRun struct {
+	*configRunOptions
+
+	env     *Env
+	configs *flotilla.Configs
+	// served holds the newest answer of the server.
+	served  chan servedDocuments
+	signals chan os.Signal
+	// dir is the private directory of the file, and path the file; both are empty without --as-file.
+	dir, path string
+	// given is what the program has.
+	given   *programConfig
+	program *guardedCommand
+}
+
+// servedDocuments are documents by name, or why they are not watched.
+type servedDocuments struct {
+	documents map[string]*flotilla.ConfigVersion
+	err       error
+}
+
+// A programConfig is documents in the form in which the program gets them.
+type programConfig struct {
+	// versions names them for people.
+	versions  string
+	variables []string
+	content   []byte
+}
+
+func (r *configRun) run(ctx context.Context) error {
+	r.signals = catchSignals(append(commandSignals(), syscall.SIGUSR1, syscall.SIGUSR2)...)
+	defer signal.Stop(r.signals)
+	lasting, stop := context.WithCancel(context.WithoutCancel(ctx)) // signals are looked at here
+	var observing sync.WaitGroup
+	defer observing.Wait()
+	defer stop()
+	observing.Go(func() { r.observe(lasting) })
+	defer func() { os.RemoveAll(r.dir) }()
+	came, err := untilSignal(ctx, r.signals, r.prepareFirst)
+	if came, ok := came.(syscall.Signal); ok {
+		return endedWith(syscall.WaitStatus(came))
+	}
+	if err == nil {
+		err = r.start()
+	}
+	if err != nil {
+		return err
+	}
+	if r.once {
+		stop()
+	}
+	return r.supervise(lasting)
+}
+
+// observe keeps the newest answer in served. With --once there is only one.
+func (r *configRun) observe(ctx context.Context) {
+	serve := r.serveOptions()
+	for {
+		for documents, err := range r.configs.Observe(ctx, slices.Compact(slices.Sorted(slices.Values(r.names))), &serve) {
+			select {
+			case <-r.served:
+			default:
+			}
+			r.served <- servedDocuments{documents, err}
+			if r.once {
+				return
+			}
+		}
+		select {
+		case <-time.After(observeAgainAfter):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// prepareFirst waits for the documents. If a single one is refused, it takes the newest version before it that is not.
+func (r *configRun) prepareFirst(ctx context.Context) (err error) {
+	var first servedDocuments
+	select {
+	case first = <-r.served:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	version := first.documents[r.names[0]]
+	if r.asFile && version != nil {
+		if r.dir, err = os.MkdirTemp("", "flotilla-config-"); err != nil {
+			return err
+		}
+		r.path = filepath.Join(r.dir, "config"+extensionOf(version.ContentType))
+	}
+	var refused error
+	if r.given, refused = r.prepare(ctx, first); refused == nil || version == nil || len(r.names) > 1 {
+		return refused
+	}
+	tried := 0
+	for info, err := range r.configs.History(ctx, version.Name) {
+		if err != nil || tried == earlierVersionsMax {
+			break
+		}
+		if info.Version >= version.Version || info.Aborted {
+			continue
+		}
+		tried++
+		earlier, _, err := r.configs.Get(ctx, version.Name, info.Version)
+		if r.given, err = r.prepare(ctx, servedDocuments{map[string]*flotilla.ConfigVersion{version.Name: earlier}, err}); err == nil {
+			tellf(r.env.Err, "flotilla: starting with %s: %s\n", r.given.versions, describe(refused))
+			return nil
+		}
+	}
+	return refused
+}
+
+// prepare converts and checks documents, and writes the file. It returns nil if the program has the same already.
+func (r *configRun) prepare(ctx context.Context, served servedDocuments) (next *programConfig, err error) {
+	if served.err != nil {
+		return nil, served.err
+	}
+	var documents []*flotilla.ConfigVersion
+	var versions []string
+	for _, name := range r.names {
+		version := served.documents[name]
+		if version == nil {
+			return nil, notFound("there is no configuration document %q", name)
+		}
+		documents, versions = append(documents, version), append(versions, fmt.Sprintf("version %d of %q", version.Version, name))
+	}
+	next = &programConfig{versions: strings.Join(versions, ", ")}
+	if r.asFile {
+		next.content, next.variables = documents[0].Body, []string{configFileVariable + "=" + r.path}
+	} else if next.variables, err = render.Variables(documents, r.prefix); err != nil {
+		return nil, err
+	}
+	if r.given != nil && slices.Equal(next.variables, r.given.variables) && bytes.Equal(next.content, r.given.content) {
+		return nil, nil //nolint:nilnil // nothing has changed
+	}
+	if err := r.install(ctx, next); err != nil {
+		return nil, fmt.Errorf("%s: %w", next.versions, err)
+	}
+	return next, nil
+}
+
+// install runs the check, and replaces the file if there is one.
+func (r *configRun) install(ctx context.Context, next *programConfig) error {
+	if !r.asFile {
+		if r.check == "" {
+			return nil
+		}
+		return render.Check(ctx, r.check, "", next.variables, r.timeout)
+	}
+	staged, err := render.Stage(r.path, next.content, 0o600)
+	if err != nil {
+		return err
+	}
+	defer staged.Discard()
+	if r.check != "" {
+		if err := render.Check(ctx, r.check, staged.Path, []string{configFileVariable + "=" + staged.Path}, r.timeout); err != nil {
+			return err
+		}
+	}
+	return staged.Commit()
+}
+
+// start starts the program in the process group of this process, so that a terminal treats both as it treats the program alone.
+func (r *configRun) start() (err error) {
+	args := slices.Clone(r.command)
+	for i := 1; i < len(args) && r.asFile; i++ {
+		args[i] = strings.ReplaceAll(args[i], render.Placeholder, r.path)
+	}
+	if r.program, err = startGuarded(r.env, args, r.given.variables, r.grace, false); err != nil {
+		return fmt.Errorf("start the command's guard: %w", err)
+	}
+	if r.asFile {
+		r.program.order(order{Remove: r.dir})
+	}
+	return nil
+}
+
+// A preparation is the result of prepare.
+type preparation struct {
+	next *programConfig
+	err  error
+}
+
+// supervise passes signals and changes on to the program, and returns how it has ended. Checks run beside it, so
+// that one that hangs holds up no signal.
+func (r *configRun) supervise(ctx context.Context) error {
+	timer := render.NewTimer(r.quiet, r.delayMax)
+	checking, stopChecking := context.WithCancel(ctx)
+	var preparing sync.WaitGroup
+	defer r.endLeftovers()
+	defer preparing.Wait()
+	defer stopChecking()
+	prepared := make(chan preparation, 1)
+	var newest servedDocuments
+	var busy, restarting, ending bool // a change is being applied; the program is ended for it; it was asked to end for good
+	problem := ""
+	for {
+		served, due := r.served, timer.C
+		if busy || ending {
+			served, due = nil, nil
+		}
+		select {
+		case newest = <-served:
+			timer.Changed()
+		case <-due:
+			busy = true
+			preparing.Go(func() {
+				next, err := r.prepare(checking, newest)
+				prepared <- preparation{next, err}
+			})
+		case p := <-prepared:
+			timer.Done(p.err != nil)
+			problem = r.reportProblem(problem, p.err)
+			restarting = p.next != nil && !ending && r.apply(p.next)
+			busy = restarting
+		case s := <-r.signals:
+			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT
+			if s, ok := s.(syscall.Signal); ok && (r.program.process == 0 || !isOfKeyboard(s)) { // else it has it already
+				r.program.order(order{Signal: s})
+			}
+		case told, ok := <-r.program.reports:
+			ended, err := r.program.ended(told, ok)
+			if !ended {
+				continue
+			}
+			if !restarting || ending {
+				return err
+			}
+			r.endLeftovers()
+			if err := r.start(); err != nil {
+				return err
+			}
+			busy, restarting = false, false
+		}
+	}
+}
+
+// reportProblem says why the documents are not applied, unless that is the problem from before, and returns it.
+func (r *configRun) reportProblem(before string, err error) string {
+	if err == nil {
+		return ""
+	}
+	if describe(err) != before {
+		tellf(r.env.Err, "flotilla: the command keeps %s: %s\n", r.given.versions, describe(err))
+	}
+	return describe(err)
+}
+
+// apply signals the program, or has it ended for a restart.
+func (r *configRun) apply(next *programConfig) (restarts bool) {
+	r.given = next
+	if r.signal != 0 {
+		tellf(r.env.Err, "flotilla: signaling the command for %s\n", next.versions)
+		r.program.order(order{Signal: r.signal})
+		return false
+	}
+	tellf(r.env.Err, "flotilla: restarting the command for %s\n", next.versions)
+	r.program.order(order{End: true})
+	return true
+}
+
+// endLeftovers waits for the guard, and ends what the program has left behind. No check may be running.
+func (r *configRun) endLeftovers() {
+	if r.program == nil {
+		return
+	}
+	r.program.close()
+	r.program = nil
+	if reapEnded() {
+		endDescendants(r.grace)
+		reapEnded()
+	}
+}

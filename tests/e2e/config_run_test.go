@@ -1,0 +1,90 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+func publishYAML(t *testing.T, home *process.Home, name, body string) {
+	t.Helper()
+	got := home.RunWithInput(t, body, "config", "publish", name, "-", "--type", "yaml")
+	require.Zero(t, got.Code, got.Stderr)
+}
+
+// The program logs each start, so the log shows that there was no needless one.
+func TestConfigRunRestartsItsProgram(t *testing.T) {
+	t.Parallel()
+	home := process.NewHome(t)
+	api := process.FreeAddress(t)
+	node := home.Dev(t, t.TempDir(), "--listen-api", api)
+	publishYAML(t, home, "shared", "db: {host: a, port: 1}")
+	publishYAML(t, home, "app", "db: {port: 2}")
+	run := home.Launch(t, "config", "run", "shared", "app", "--quiet-time", "10ms", "--grace", "50ms", "--check", `test "$DB_PORT" != 0`, "--",
+		"sh", "-c", `trap '' TERM; sleep 1000 & trap 'exit 7' TERM; echo $! >pid; echo $DB_HOST:$DB_PORT >>log; wait`)
+	awaitText(t, home, "log", "a:2\n")
+	child := pidIn(t, filepath.Join(home.Dir, "pid"))
+
+	publishYAML(t, home, "shared", "db: {host: a, port: 3} # overridden")
+	publishYAML(t, home, "app", "db: {port: 0}")
+	run.Await(t, "the check failed")
+	publishYAML(t, home, "app", "path: /nowhere")
+	run.Await(t, `the field "path" cannot be the variable "PATH"`)
+	require.Zero(t, home.Run(t, "config", "delete", "app").Code)
+	run.Await(t, `there is no configuration document "app"`)
+	node.Kill(t)
+	run.Await(t, "interrupted, and trying again")
+	node.Start(t, "--listen-api", api)
+	require.True(t, runs(child))
+
+	publishYAML(t, home, "app", "db: {port: 4}")
+	awaitText(t, home, "log", "a:2\na:4\n")
+	require.Eventually(t, func() bool { return !runs(child) }, time.Minute, 10*time.Millisecond)
+	child = pidIn(t, filepath.Join(home.Dir, "pid"))
+	require.Equal(t, 7, run.End(t))
+	require.Eventually(t, func() bool { return !runs(child) }, time.Minute, 10*time.Millisecond)
+}
+
+func TestConfigRunSignalsItsProgram(t *testing.T) {
+	t.Parallel()
+	temporary := t.TempDir()
+	home := process.NewHome(t)
+	home.Dev(t, t.TempDir())
+	home = home.With("TMPDIR=" + temporary)
+	isEmpty := func() bool {
+		left, err := os.ReadDir(temporary)
+		return err == nil && len(left) == 0
+	}
+	publishYAML(t, home, "app", "good: 1\n")
+	publishYAML(t, home, "app", "bad: 2\n")
+	run := home.Launch(t, "config", "run", "app", "--as-file", "--signal", "USR2", "--check", "grep -q good {}", "--quiet-time", "10ms", "--", "sh", "-c",
+		`trap 'cat "$CONFIG_FILE" >>log' USR2; trap 'echo usr1 >>log' USR1; echo $$ >pid; cat "$0" >>log; while :; do sleep 0.02; done`, "{}")
+	run.Await(t, `starting with version 1 of "app"`)
+	awaitText(t, home, "log", "good: 1\n")
+	program := pidIn(t, filepath.Join(home.Dir, "pid"))
+	publishYAML(t, home, "app", "good: 3\n")
+	awaitText(t, home, "log", "good: 1\ngood: 3\n")
+	require.NoError(t, syscall.Kill(parentOf(t, parentOf(t, program)), syscall.SIGUSR1)) // through the guard
+	awaitText(t, home, "log", "good: 1\ngood: 3\nusr1\n")
+	run.Kill()
+	require.Eventually(t, func() bool { return !runs(program) && isEmpty() }, time.Minute, 10*time.Millisecond)
+
+	// A program that ends by itself leaves nothing either.
+	got := home.Run(t, "config", "run", "app", "--as-file", "--once", "--", "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $! >pid; cat {}; exit 9")
+	require.Equal(t, process.Result{Stdout: "good: 3\n", Code: 9}, got)
+	child := pidIn(t, filepath.Join(home.Dir, "pid"))
+	require.Eventually(t, func() bool { return !runs(child) && isEmpty() }, time.Minute, 10*time.Millisecond)
+
+	for line, code := range map[string]int{
+		"gone -- true": 3, "app --check false -- true": 1, "app --signal HUP -- true": 2, "app true": 2, "app -- ./nothing": 2, "app --prefix 1 -- true": 2,
+	} {
+		require.Equal(t, code, home.Run(t, strings.Fields("config run "+line)...).Code, line)
+	}
+}
