@@ -163,7 +163,7 @@ func (d *description) open(t *testing.T, id, method, path, body string, header h
 	require.NoError(t, err)
 	request.Header = header
 	header.Set("Authorization", "Bearer "+d.curl.key)
-	response, err := http.DefaultClient.Do(request) //nolint:bodyclose // the cleanup closes it
+	response, err := http.DefaultClient.Do(request)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = response.Body.Close() })
 	d.check(t, id, answer{status: response.StatusCode, header: response.Header})

@@ -27,7 +27,7 @@ func (d *document) addProtos(dir string) error {
 	})
 	slices.SortFunc(files, func(a, b protoreflect.FileDescriptor) int { return cmp.Compare(a.Path(), b.Path()) })
 	for _, file := range files {
-		source, err := os.ReadFile(filepath.Join(dir, file.Path()))
+		source, err := os.ReadFile(filepath.Join(dir, file.Path())) //nolint:gosec // the developer names the repository
 		if err != nil {
 			return err
 		}
