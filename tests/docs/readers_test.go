@@ -146,6 +146,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		has:   "flotilla kv put greeting hello\n", // as in the README
 		shows: map[string]string{"--revision 3": "^blue$", "range --prefix": `config/color +4 +2 +green`},
 	},
+	"languages.md": {},
 	"locks.md": {
 		has: program("make-report", waits) + program("backup", "true") + program("scheduler", waits),
 		goOn: map[string]goesOn{
