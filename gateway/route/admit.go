@@ -96,7 +96,11 @@ func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests
 	}
 	a.address()
 	level := kv.router.cfg.Level()
-	if needs := max(a.op.Level, a.command.GetLevel()); level < needs {
+	needs := max(a.op.Level, a.command.GetLevel())
+	if a.call != nil { // an older node would answer a read as if it did not have the new fields
+		needs = a.op.LevelFor(a.request)
+	}
+	if level < needs {
 		return admitted{}, &shards.LevelError{Needs: needs, Has: level}
 	}
 	if err := kv.judge(ctx, &a); err != nil {

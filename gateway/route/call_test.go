@@ -31,6 +31,29 @@ func TestCallsWaitForTheLastNode(t *testing.T) {
 	}
 }
 
+// TestNewFieldsWaitForTheLastNode: an older node would pass over them.
+func TestNewFieldsWaitForTheLastNode(t *testing.T) {
+	t.Parallel()
+	kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: &oneCommand{}, Level: func() uint32 { return 8 }}), fakeCatalog{}, nil)
+	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
+	one := []*flotillav1.NewMessage{{}}
+	for _, request := range []route.Request{
+		&flotillav1.SendMessagesRequest{Queue: "q", Messages: one, IfVersion: 1},
+		&flotillav1.SendMessagesRequest{Queue: "q", Messages: one, Large: true},
+		&flotillav1.ReceiveMessagesRequest{Queue: "q", IfVersion: 1},
+		&flotillav1.ReceiveMessagesRequest{Queue: "q", Runs: true},
+		&flotillav1.ReceiveMessagesRequest{Queue: "q", Dated: true},
+		&flotillav1.SetQueueRequest{Queue: "q", IfVersion: new(uint64(0))},
+		&flotillav1.SetQueueRequest{Queue: "q", Notes: &flotillav1.QueueNotes{}},
+		&flotillav1.PeekMessagesRequest{Queue: "q", Skip: 1},
+		&flotillav1.PeekMessagesRequest{Queue: "q", BodyBytesMax: 1},
+	} {
+		_, err := route.Do[proto.Message](ctx, kv, request)
+		require.ErrorAs(t, err, new(*shards.LevelError), "%T %v", request, request)
+	}
+	require.ErrorAs(t, kv.CheckActions(tenancy.Permissions{{Actions: tenancy.ActionInspect}}), new(*shards.LevelError))
+}
+
 // TestCallsSayAllThatTheMachineNeeds of their callers.
 func TestCallsSayAllThatTheMachineNeeds(t *testing.T) {
 	t.Parallel()

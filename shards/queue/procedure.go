@@ -39,7 +39,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(9, manages, checkResume), resume),
 			procedure.Wait(declare(10, receives, checkAwait), func(req *flotillav1.AwaitMessagesRequest) []byte { return stateKey(req.GetQueue()) }, await),
 			procedure.Read(declare(11, receives, checkNamed[*flotillav1.GetQueueRequest]).Inspecting(), get),
-			procedure.Read(declare(12, receives, checkPeek).Inspecting(), peek),
+			procedure.Read(newer(declare(12, receives, checkPeek), peeksAnew).Inspecting(), peek),
 			procedure.Read(procedure.OfPage(13, level, receives, checkList).Inspecting(), list),
 			procedure.Read(later(declare(14, receives, checkNumbered[*flotillav1.GetMessageRequest])).Inspecting(), getMessage),
 			procedure.Write(searching(declare(15, receives, checkNumbered[*flotillav1.CancelMessageRequest]).FreeingSpace(),
@@ -100,6 +100,10 @@ func sendsAnew(req *flotillav1.SendMessagesRequest) bool {
 
 func receivesAnew(req *flotillav1.ReceiveMessagesRequest) bool {
 	return req.GetIfVersion() != 0 || req.GetRuns() || req.GetDated()
+}
+
+func peeksAnew(req *flotillav1.PeekMessagesRequest) bool {
+	return req.GetSkip() > 0 || req.GetBodyBytesMax() > 0
 }
 
 func setsAnew(req *flotillav1.SetQueueRequest) bool {
