@@ -132,6 +132,10 @@ endure-python: ## Make a million calls with the Python SDK, and see that it does
 	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
 	$(IN_PY) $(PYTHON) -m tests.endurance 1000000
 
+.PHONY: test-openapi
+test-openapi: ## Build all of libopenapi's model of the API's description, which takes minutes to compile
+	cd tests/openapi && $(GO) test -tags model .
+
 .PHONY: test-console
 test-console: ## Try the console with large lists, and keep it open for ten minutes; on a quiet machine with Linux
 	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
