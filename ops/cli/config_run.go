@@ -139,7 +139,7 @@ func (r *configRun) run(ctx context.Context) error {
 	defer observing.Wait()
 	defer stop()
 	observing.Go(func() { r.observe(lasting) })
-	defer func() { os.RemoveAll(r.dir) }()
+	defer func() { _ = os.RemoveAll(r.dir) }() // the exit status is the command's
 	came, err := untilSignal(ctx, r.signals, r.prepareFirst)
 	if came, ok := came.(syscall.Signal); ok {
 		return endedWith(syscall.WaitStatus(came))

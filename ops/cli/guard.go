@@ -105,7 +105,7 @@ func (g *guard) watch(orders <-chan order, ended <-chan lastOf) report {
 			switch {
 			case !ok:
 				told := g.end(ended, false)
-				os.RemoveAll(g.remove)
+				_ = os.RemoveAll(g.remove) // there is nobody to report to
 				return told
 			case o.End:
 				return g.end(ended, false)

@@ -37,11 +37,11 @@ type silent struct{}
 
 const countReload = "echo >>reloads"
 
-func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
+func withRig(t *testing.T, test func(*rig)) {
 	t.Helper()
 	t.Chdir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
-		test(t, &rig{t: t, values: map[dependency]any{{kindKey, "a"}: "1"}, changed: make(chan struct{})})
+		test(&rig{t: t, values: map[dependency]any{{kindKey, "a"}: "1"}, changed: make(chan struct{})})
 	})
 }
 
@@ -141,7 +141,7 @@ func (r *rig) hidden() (names []string) {
 }
 
 func TestManyChangesMakeOneReload(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		reload := Reload{Command: countReload}
 		r.run(File{Template: `{{key "a"}}`, Path: "one", Reload: reload}, File{Template: `{{len (key "a")}}`, Path: "two", Reload: reload})
 		r.has("one", "1", 1)
@@ -165,7 +165,7 @@ func TestManyChangesMakeOneReload(t *testing.T) {
 		r.change("a", "39")
 		r.pass(time.Hour)
 		r.has("one", "39", 3)
-		require.Empty(t, r.hidden())
+		require.Empty(r.t, r.hidden())
 	})
 }
 
@@ -174,7 +174,7 @@ func TestBadDataLeavesTheFile(t *testing.T) {
 		`there is no key "a"`: nil, "prints nothing": " \n", "0.tmpl:1:": "fail",
 		`the key "a": not allowed`: &flotilla.Error{Code: connect.CodePermissionDenied, Message: "not allowed"},
 	} {
-		withRig(t, func(_ *testing.T, r *rig) {
+		withRig(t, func(r *rig) {
 			r.run(
 				File{Template: `{{key "a"}}{{if eq (key "a") "fail"}}{{div 1 0}}{{end}}`, Path: "out", Reload: Reload{Command: countReload}},
 				File{Template: `{{keyOrDefault "b" 0}}`, Path: "other"},
@@ -195,7 +195,7 @@ func TestBadDataLeavesTheFile(t *testing.T) {
 }
 
 func TestAnOutageIsNotAnEmptyAnswer(t *testing.T) {
-	withRig(t, func(_ *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		r.write("out", "old")
 		r.set(kindKey, "a", silent{})
 		r.run(File{Template: `{{keyOrDefault "a" "default"}}{{keyOrDefault "b" ""}}`, Path: "out"})
@@ -210,7 +210,7 @@ func TestAnOutageIsNotAnEmptyAnswer(t *testing.T) {
 }
 
 func TestAServiceWithoutInstancesKeepsItsLast(t *testing.T) {
-	withRig(t, func(_ *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		r.set(kindService, "orders", []any{"x", "y"})
 		r.run(File{Template: `{{service "orders" | join ","}} {{key "a"}}`, Path: "out", Reload: Reload{Command: countReload}})
 		r.set(kindService, "orders", []any{"x"})
@@ -227,7 +227,7 @@ func TestAServiceWithoutInstancesKeepsItsLast(t *testing.T) {
 }
 
 func TestOnlyWhatIsReadIsFollowed(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		r.run(File{Template: `{{keyOrDefault (print "to/" (key "a")) "none"}}`, Path: "one"}, File{Template: `{{key "a"}}`, Path: "two"})
 		for _, name := range []string{"2", "3", "4"} {
 			r.change("a", name)
@@ -235,14 +235,14 @@ func TestOnlyWhatIsReadIsFollowed(t *testing.T) {
 			r.change("to/"+name, name)
 			r.has("one", name, 0)
 		}
-		r.locked(func() { require.Equal(t, 2, r.following) })
-		err := r.renderer(File{Template: `{{range 2000}}{{keyExists (print .)}}{{end}}`, Path: "many"}).Once(t.Context(), 0)
-		require.ErrorContains(t, err, "more than 1000 keys")
+		r.locked(func() { require.Equal(r.t, 2, r.following) })
+		err := r.renderer(File{Template: `{{range 2000}}{{keyExists (print .)}}{{end}}`, Path: "many"}).Once(r.t.Context(), 0)
+		require.ErrorContains(r.t, err, "more than 1000 keys")
 	})
 }
 
 func TestAFailedCheckIsTriedAgain(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		r.run(File{
 			Template: `{{key "a"}}`, Path: "it's out", Reload: Reload{Command: countReload},
 			Check: `echo >>checks; grep -q 1 '{}' || test -e mended || { echo line 1 is wrong; exit 3; }`,
@@ -252,7 +252,7 @@ func TestAFailedCheckIsTriedAgain(t *testing.T) {
 		r.has("it's out", "1", 1)
 		r.has("checks", "\n\n\n\n\n", 1) // the first version, and the second after 0, 1, 3 and 7 s
 		r.saidOnce("it's out is not written: the check failed (exit status 3): line 1 is wrong")
-		require.Empty(t, r.hidden())
+		require.Empty(r.t, r.hidden())
 		r.write("mended", "")
 		r.pass(8 * time.Second)
 		r.has("it's out", "2", 2)
@@ -260,13 +260,13 @@ func TestAFailedCheckIsTriedAgain(t *testing.T) {
 }
 
 func TestAFailedReloadPutsTheFileBack(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		r.write("broken", "")
 		reload := Reload{Command: "test ! -e broken && " + countReload}
 		r.run(File{Template: `{{key "a"}}`, Path: "out", Reload: reload}, File{Template: "fixed", Path: "checked", Check: "test -s {}", Reload: reload})
-		require.NoFileExists(t, "out")
+		require.NoFileExists(r.t, "out")
 		r.has("checked", "fixed", 0)
-		require.NoError(t, os.Remove("broken"))
+		require.NoError(r.t, os.Remove("broken"))
 		r.pass(retryFirst)
 		r.has("out", "1", 1)
 
@@ -275,50 +275,50 @@ func TestAFailedReloadPutsTheFileBack(t *testing.T) {
 		r.pass(3 * time.Second)
 		r.has("out", "1", 1)
 		r.saidOnce("out is put back as it was: the reload failed (exit status 1)")
-		require.NoError(t, os.Remove("broken"))
+		require.NoError(r.t, os.Remove("broken"))
 		r.change("a", "1") // the program may have read the second version
 		r.has("out", "1", 2)
-		require.Empty(t, r.hidden())
+		require.Empty(r.t, r.hidden())
 	})
 }
 
 func TestAReloadThatIsDueOutlivesTheProcess(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		r.write("out", "old")
 		r.write(".out.flotilla-2147483646", "of a process that was killed")
-		err := r.renderer(File{Template: `{{key "a"}}`, Path: "out", Reload: Reload{Signal: syscall.SIGHUP, PIDFile: "pid"}}).Once(t.Context(), 0)
-		require.ErrorIs(t, err, errNotRunning)
+		err := r.renderer(File{Template: `{{key "a"}}`, Path: "out", Reload: Reload{Signal: syscall.SIGHUP, PIDFile: "pid"}}).Once(r.t.Context(), 0)
+		require.ErrorIs(r.t, err, errNotRunning)
 		r.has("out", "1", 0)
 		for range 2 {
-			require.NoError(t, r.renderer(File{Template: `{{key "a"}}`, Path: "out", Reload: Reload{Command: countReload}}).Once(t.Context(), 0))
+			require.NoError(r.t, r.renderer(File{Template: `{{key "a"}}`, Path: "out", Reload: Reload{Command: countReload}}).Once(r.t.Context(), 0))
 			r.has("out", "1", 1)
 		}
-		require.Empty(t, r.hidden())
+		require.Empty(r.t, r.hidden())
 	})
 }
 
 func TestOnceWaitsIfAsked(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		began := time.Now()
-		require.ErrorContains(t, r.renderer(File{Template: `{{key "b"}}`, Path: "out"}).Once(t.Context(), time.Minute), `no key "b"`)
-		require.Equal(t, time.Minute, time.Since(began))
+		require.ErrorContains(r.t, r.renderer(File{Template: `{{key "b"}}`, Path: "out"}).Once(r.t.Context(), time.Minute), `no key "b"`)
+		require.Equal(r.t, time.Minute, time.Since(began))
 		time.AfterFunc(time.Second, func() { r.set(kindKey, "b", "2") })
-		require.NoError(t, r.renderer(File{Template: `{{key "b"}}`, Path: "out"}).Once(t.Context(), time.Minute))
+		require.NoError(r.t, r.renderer(File{Template: `{{key "b"}}`, Path: "out"}).Once(r.t.Context(), time.Minute))
 		r.has("out", "2", 0)
 	})
 }
 
 func TestAnUnknownAPIKeyEndsTheRun(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		unknown := &flotilla.Error{Code: connect.CodeUnauthenticated}
 		time.AfterFunc(time.Minute, func() { r.set(kindKey, "a", unknown) })
-		require.ErrorIs(t, r.renderer(File{Template: `{{key "a"}}`, Path: "out"}).Run(t.Context()), unknown)
+		require.ErrorIs(r.t, r.renderer(File{Template: `{{key "a"}}`, Path: "out"}).Run(r.t.Context()), unknown)
 		r.has("out", "1", 0)
 	})
 }
 
 func TestTemplatesAreReadAgain(t *testing.T) {
-	withRig(t, func(_ *testing.T, r *rig) {
+	withRig(t, func(r *rig) {
 		renderer := r.run(File{Template: `{{key "a"}}`, Path: "out"})
 		for _, text := range []string{`new {{key "a"}}`, `{{`} {
 			r.write("0.tmpl", text)
@@ -331,10 +331,10 @@ func TestTemplatesAreReadAgain(t *testing.T) {
 }
 
 func TestLinksModesAndOwnersStay(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		require.NoError(t, os.MkdirAll("real/deep", 0o700))
+	withRig(t, func(r *rig) {
+		require.NoError(r.t, os.MkdirAll("real/deep", 0o700))
 		r.write("real/file", "old")
-		require.NoError(t, errors.Join(
+		require.NoError(r.t, errors.Join(
 			os.Chmod("real/file", 0o604), os.Symlink("real/deep", "dir"), os.Symlink("../file", "real/deep/link"), os.Symlink("real/new", "dangling"),
 		))
 		owner := os.Getuid()
@@ -342,32 +342,32 @@ func TestLinksModesAndOwnersStay(t *testing.T) {
 			owner = 1234
 		}
 		opened, err := os.Open("real/file")
-		require.NoError(t, err)
+		require.NoError(r.t, err)
 		defer opened.Close()
 		r.run(File{Template: `{{key "a"}}`, Path: "dir/link"}, File{Template: " ", Path: "dangling", Mode: 0o660, AllowEmpty: true})
 		r.has("real/file", "1", 0)
 		r.has("real/new", " ", 0)
 		for path, mode := range map[string]fs.FileMode{"real/file": 0o604, "real/new": 0o660} {
 			info, err := os.Stat(path)
-			require.NoError(t, err)
-			require.Equal(t, mode, info.Mode())
+			require.NoError(r.t, err)
+			require.Equal(r.t, mode, info.Mode())
 		}
 		var stat syscall.Stat_t
-		require.NoError(t, syscall.Stat("real/file", &stat))
-		require.EqualValues(t, owner, stat.Uid)
+		require.NoError(r.t, syscall.Stat("real/file", &stat))
+		require.EqualValues(r.t, owner, stat.Uid)
 		info, err := opened.Stat()
-		require.NoError(t, err)
-		require.EqualValues(t, len("old"), info.Size(), "a reader keeps the whole old file")
+		require.NoError(r.t, err)
+		require.EqualValues(r.t, len("old"), info.Size(), "a reader keeps the whole old file")
 	})
 }
 
 func TestPathsThatCannotBeWritten(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		require.NoError(t, errors.Join(os.Mkdir("dir", 0o700), os.Symlink("loop", "loop"), os.Symlink("out", "link")))
+	withRig(t, func(r *rig) {
+		require.NoError(r.t, errors.Join(os.Mkdir("dir", 0o700), os.Symlink("loop", "loop"), os.Symlink("out", "link")))
 		for path, want := range map[string]string{
 			"dir": "not a regular file", "gone/out": "find the directory", "loop": "too many", "link": "two templates", "0.tmpl": "would be overwritten",
 		} {
-			require.ErrorContains(t, r.renderer(File{Template: "a", Path: "out"}, File{Template: "a", Path: path}).CheckPaths(), want)
+			require.ErrorContains(r.t, r.renderer(File{Template: "a", Path: "out"}, File{Template: "a", Path: path}).CheckPaths(), want)
 		}
 	})
 }
