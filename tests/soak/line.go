@@ -17,6 +17,8 @@ type line struct {
 	target  string
 	// opened is how many connections were made to it.
 	opened atomic.Int64
+	// goroutines is how many it runs for the connections that are open.
+	goroutines atomic.Int64
 
 	mu    sync.Mutex
 	whole chan struct{} // closed while the line is whole
@@ -87,6 +89,9 @@ func (l *line) carry(ctx context.Context, near net.Conn) {
 	defer far.Close()
 	stop := context.AfterFunc(ctx, func() { _, _ = near.Close(), far.Close() })
 	defer stop()
+	const goroutines = 3 // this one, and a pump each way
+	l.goroutines.Add(goroutines)
+	defer l.goroutines.Add(-goroutines)
 	ended := make(chan struct{}, 2)
 	pump := func(to io.Writer, from io.Reader) {
 		defer func() { ended <- struct{}{} }()

@@ -100,9 +100,16 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 		}
 	}
 	current(0)
+	measure := func(name string) state {
+		s := programs[name].state(t)
+		if name == "go" { // it shares its process with the lines, where Python keeps a varying number of connections
+			s.Workers -= int(lines["python"].goroutines.Load())
+		}
+		return s
+	}
 	before := map[string]state{}
-	for name, p := range programs {
-		before[name] = p.state(t)
+	for name := range programs {
+		before[name] = measure(name)
 	}
 
 	sending, stop := context.WithCancel(t.Context())
@@ -162,7 +169,7 @@ func TestProgramsLiveThroughAnything(t *testing.T) {
 	current(number)
 	for name, p := range programs {
 		require.Eventually(t, func() bool { return len(p.state(t).Done) == jobs }, settled, 500*time.Millisecond, "%s has not done all jobs", name)
-		after := p.state(t)
+		after := measure(name)
 		stale := map[string]bool{}
 		for _, job := range after.Stale {
 			stale[job] = true
