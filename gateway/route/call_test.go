@@ -45,6 +45,7 @@ func TestNewFieldsWaitForTheLastNode(t *testing.T) {
 		&flotillav1.ReceiveMessagesRequest{Queue: "q", Dated: true},
 		&flotillav1.SetQueueRequest{Queue: "q", IfVersion: new(uint64(0))},
 		&flotillav1.SetQueueRequest{Queue: "q", Notes: &flotillav1.QueueNotes{}},
+		&flotillav1.RedriveMessagesRequest{Queue: "q", Existing: true},
 		&flotillav1.PeekMessagesRequest{Queue: "q", Skip: 1},
 		&flotillav1.PeekMessagesRequest{Queue: "q", BodyBytesMax: 1},
 	} {

@@ -21,7 +21,7 @@ const (
 	largeBytesMax     = 3 << 19 // of a large message as a whole
 	largeNameBytesMax = 256     // of its attributes
 	notesMax          = 100
-	notesBytesMax     = 32 << 10
+	notesBytesMax     = 128 << 10
 	labelBytesMax     = 128 // of groups and dedup ids
 	priorityMax       = 9
 	reasonBytesMax    = 1 << 10

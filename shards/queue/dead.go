@@ -25,6 +25,9 @@ func (q *queue) bury(m *internalv1.QueueMessage) {
 	q.change()
 	q.Counts.Dead++
 	to := q.others.open(q.deadLetterQueue())
+	if m.GetSpent() && to.version() == 0 { // the queue was deleted, or never made: it has to keep their order too
+		to.Settings = &flotillav1.QueueSettings{Fifo: true}
+	}
 	if q.tx.Level() >= levelReasons {
 		m.Message.DeadDeliveries = m.GetMessage().GetDeliveries()
 		m.Message.Reason = cmp.Or(m.GetMessage().GetReason(), reasonUnknown)
@@ -36,7 +39,7 @@ func (q *queue) bury(m *internalv1.QueueMessage) {
 
 // adopt adds a message that another queue had.
 func (q *queue) adopt(m *internalv1.QueueMessage) {
-	m.Message.Deliveries, m.Message.FirstDeliveredAt, m.Turn = 0, nil, 0
+	m.Message.Deliveries, m.Message.FirstDeliveredAt, m.Turn, m.Spent = 0, nil, 0, false
 	if q.GetSettings().GetFifo() {
 		m.Message.Priority = 0
 	}
@@ -74,7 +77,7 @@ func resume(tx procedure.Tx, req *flotillav1.ResumeGroupRequest) (*flotillav1.Re
 		q.arrived++ // the next one of the group
 		q.bury(m)
 	} else {
-		m.Message.Deliveries = 0
+		m.Message.Deliveries, m.Spent = 0, false
 		q.push(m, true)
 	}
 	q.settle(l)
@@ -106,7 +109,11 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 			continue
 		}
 		to := s.open(name)
-		if err := to.checkRoom(); err != nil {
+		err := to.checkRoom()
+		if req.GetExisting() && to.version() == 0 && tx.Level() >= levelVersions {
+			err = errNoTarget
+		}
+		if err != nil {
 			if response.GetMoved() == 0 {
 				return nil, err
 			}

@@ -20,6 +20,9 @@ import (
 // levelNumbers is from which feature level on single messages are known by their numbers.
 const levelNumbers = 9
 
+// cameBackMax is how many rows of a kind a search with CameBack looks at.
+const cameBackMax = 10_000
+
 // numbered is a request about one message.
 type numbered interface {
 	named
@@ -29,13 +32,21 @@ type numbered interface {
 
 // find returns the row of a message by its number, as foundKey takes it; nil if there is none.
 func find(rows procedure.Rows, q *queue, id uint64, back *flotillav1.CameBack) ([]byte, *internalv1.QueueMessage) {
-	for _, kind := range []byte{momentRows, delayedRows, messageRows} {
+	kinds := []byte{momentRows, delayedRows, messageRows}
+	if back != nil {
+		kinds = []byte{messageRows, momentRows, delayedRows}
+	}
+	for _, kind := range kinds {
 		all, start, end := q.key(kind, 0), q.key(kind, 0), q.key(kind+1, 0)
 		if kind == messageRows && back != nil {
 			lane := laneID{back.GetPriority(), back.GetGroup()}
 			start, end = q.messageKey(lane, backPlaces), q.messageKey(lane, leftPlaces)
 		}
+		looked := 0
 		for key, value := range rows.Visit(start, end) {
+			if looked++; back != nil && looked > cameBackMax {
+				break
+			}
 			if kind == messageRows && idOf(value) != id || kind != messageRows && binary.BigEndian.Uint64(key[len(key)-8:]) != id {
 				continue
 			}

@@ -35,7 +35,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(5, receives, checkExtend).FreeingSpace(), extend),
 			procedure.Write(newer(accessed(declare(6, manages, checkSet), setting), setsAnew), set),
 			procedure.Write(declare(7, manages, checkNamed[*flotillav1.PurgeQueueRequest]).FreeingSpace(), purge),
-			procedure.Write(accessed(declare(8, receives, checkRedrive), redriving), redrive),
+			procedure.Write(newer(accessed(declare(8, receives, checkRedrive), redriving), (*flotillav1.RedriveMessagesRequest).GetExisting), redrive),
 			procedure.Write(declare(9, manages, checkResume), resume),
 			procedure.Wait(declare(10, receives, checkAwait), func(req *flotillav1.AwaitMessagesRequest) []byte { return stateKey(req.GetQueue()) }, await),
 			procedure.Read(declare(11, receives, checkNamed[*flotillav1.GetQueueRequest]).Inspecting(), get),

@@ -95,7 +95,7 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 type manner struct{ runs, dated bool }
 
 // deliver adds the first message of a lane to a delivery. It returns nil for one that has been
-// there for too long, which is gone then, and if the lane should not stand where it does.
+// there for too long, which is gone then, for one that is spent, and if the lane should not stand where it does.
 func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	if q.leftFor(l) == 0 { // the group has a limit since it stood here, or has just come to it
 		q.change()
@@ -107,6 +107,11 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	if expired(m, q.tx.ClockMS()) {
 		q.expire(m)
 		q.shift(l)
+		q.settle(l)
+		return nil
+	}
+	if m.GetSpent() {
+		q.bury(q.shift(l))
 		q.settle(l)
 		return nil
 	}

@@ -46,6 +46,11 @@ var (
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
 		What: "the queue has another version than the request names", Advice: "nothing was changed; read the queue again",
 	})
+	errNoTarget = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,
+		What: "the queue that the next dead letter goes to is not there", Advice: "nothing was changed; set that queue, or name another one",
+		Facts: refusal.Facts{"state": "is not there"},
+	})
 	// ErrNotEmpty refuses to change the order of messages that are there.
 	ErrNotEmpty = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,

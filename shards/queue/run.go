@@ -33,3 +33,22 @@ func (q *queue) placeBack(l *lane, m *internalv1.QueueMessage) uint64 {
 	}
 	return backPlaces | place
 }
+
+// endRun buries the spent messages of a run in their order, if none of it is under way any more. One that waits behind a message with
+// deliveries left is buried when its turn comes (deliver).
+func (q *queue) endRun(given *internalv1.QueueDelivered) {
+	if !given.GetInRun() {
+		return
+	}
+	l := q.lane(laneID{given.GetPriority(), given.GetGroup()})
+	for l.GetInFlight() == 0 && l.GetBackFirst() < l.GetBackEnd() {
+		m := q.readMessage(q.messageKey(l.id, l.next()))
+		if !m.GetSpent() && !m.GetTakenOut() {
+			break
+		}
+		if q.shift(l); m.GetSpent() {
+			q.bury(m)
+		}
+		q.settle(l)
+	}
+}

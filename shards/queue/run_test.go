@@ -91,3 +91,42 @@ func TestQueueThatStopsGivesNoRuns(t *testing.T) {
 	n.send(text("a", "b")...)
 	require.Equal(t, "a", bodies(do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 10, Runs: true}).GetMessages()))
 }
+
+// However a run is settled, those of it that have had all their deliveries are dead letters in their order, in a queue that keeps it.
+func TestRunsKeepTheirOrderAsDeadLetters(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
+		n.send(text("a", "b", "c", "d", "e")...)
+		runOf := func(name string) []*flotillav1.Message {
+			return do[*flotillav1.ReceiveMessagesResponse](n, &flotillav1.ReceiveMessagesRequest{Queue: name, Limit: 10, Runs: true}).GetMessages()
+		}
+		run := runOf("q")
+		dead := slices.Clone(run)
+		for _, m := range rapid.Permutation(run).Draw(t, "order") {
+			switch receipts := []string{m.GetReceipt()}; rapid.SampledFrom([]string{"ack", "nack", "nothing"}).Draw(t, "fate") {
+			case "ack":
+				do[proto.Message](n, &flotillav1.AckMessagesRequest{Queue: "q", Receipts: receipts})
+				dead = slices.DeleteFunc(dead, func(other *flotillav1.Message) bool { return other == m })
+			case "nack":
+				do[proto.Message](n, &flotillav1.NackMessagesRequest{Queue: "q", Receipts: receipts})
+			}
+		}
+		n.Pass(t, 30_000)
+		require.Zero(t, n.described().GetQueue().GetReady())
+		require.Equal(t, bodies(dead), bodies(runOf("dead")))
+		require.Equal(t, len(dead) > 0, do[*flotillav1.GetQueueResponse](n, &flotillav1.GetQueueRequest{Queue: "dead"}).GetQueue().GetSettings().GetFifo())
+	})
+}
+
+func TestSpentMessageBehindAnUntriedOneIsNotDeliveredAgain(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
+	n.send(text("a", "b", "c")...)
+	two := &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 2, Runs: true}
+	run := do[*flotillav1.ReceiveMessagesResponse](n, two).GetMessages()
+	do[proto.Message](n, &flotillav1.NackMessagesRequest{Queue: "q", Receipts: []string{run[0].GetReceipt()}, Untried: true})
+	do[proto.Message](n, &flotillav1.NackMessagesRequest{Queue: "q", Receipts: []string{run[1].GetReceipt()}})
+	require.Equal(t, bodies([]*flotillav1.Message{{Body: []byte("a")}, {Body: []byte("c")}}), bodies(do[*flotillav1.ReceiveMessagesResponse](n, two).GetMessages()))
+	require.Equal(t, "b", bodies(n.receive("dead", 10)))
+}

@@ -18,6 +18,7 @@ func ack(tx procedure.Tx, req *flotillav1.AckMessagesRequest) (*flotillav1.AckMe
 			q.leave(q.readMessage(key))
 		}
 		tx.DeleteRow(key)
+		q.endRun(given)
 	})
 	return &flotillav1.AckMessagesResponse{Results: results}, err
 }
@@ -177,6 +178,11 @@ type comeback struct {
 // giveBack has a message received again, after a delay if it has one, or buries it if it has had
 // all its deliveries.
 func (q *queue) giveBack(given *internalv1.QueueDelivered, why comeback) {
+	q.comeBack(given, why)
+	q.endRun(given)
+}
+
+func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 	key := q.takeBack(given)
 	m := q.readMessage(key)
 	q.tx.DeleteRow(key)
@@ -211,9 +217,13 @@ func (q *queue) giveBack(given *internalv1.QueueDelivered, why comeback) {
 	if !why.untried {
 		m.Message.Deliveries++
 		if most := settings.GetDeliveriesMax(); most > 0 && m.GetMessage().GetDeliveries() >= most {
-			if settings.GetFifo() && settings.GetStops() {
+			switch {
+			case settings.GetFifo() && settings.GetStops():
 				q.stop(m)
-			} else {
+			case given.GetInRun():
+				m.Spent = true
+				q.push(m, true)
+			default:
 				q.bury(m)
 			}
 			return

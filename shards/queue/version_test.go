@@ -55,7 +55,7 @@ func TestNotesStayUntilTheQueueIsRemoved(t *testing.T) {
 	do[proto.Message](n, &flotillav1.SetQueueRequest{Queue: "q"})
 	do[proto.Message](n, &flotillav1.PurgeQueueRequest{Queue: "q"})
 	n.Pass(n.t, 3_600_000)
-	_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Notes: notes("a", strings.Repeat("b", 32<<10))})
+	_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Notes: notes("a", strings.Repeat("b", 128<<10))})
 	require.ErrorContains(t, err, "queue_notes_bytes_max")
 	require.Equal(t, map[string]string{"a": "b"}, n.described().GetNotes().GetNotes())
 

@@ -592,7 +592,9 @@ type QueueMessage struct {
 	TakenOut bool `protobuf:"varint,8,opt,name=taken_out,json=takenOut,proto3" json:"taken_out,omitempty"`
 	// Orders those that came back to a queue that is first in, first out: one more than its place when it was first
 	// received in a run; 0 comes before all others.
-	Turn          uint64 `protobuf:"varint,9,opt,name=turn,proto3" json:"turn,omitempty"`
+	Turn uint64 `protobuf:"varint,9,opt,name=turn,proto3" json:"turn,omitempty"`
+	// It has had all its deliveries, and becomes a dead letter once the rest of its run is settled.
+	Spent         bool `protobuf:"varint,10,opt,name=spent,proto3" json:"spent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -688,6 +690,13 @@ func (x *QueueMessage) GetTurn() uint64 {
 		return x.Turn
 	}
 	return 0
+}
+
+func (x *QueueMessage) GetSpent() bool {
+	if x != nil {
+		return x.Spent
+	}
+	return false
 }
 
 // QueueDelivery is the row of messages that somebody received at once.
@@ -999,7 +1008,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05mixed\x18\x0e \x01(\bR\x05mixed\x12(\n" +
 	"\x10held_by_calendar\x18\x0f \x01(\bR\x0eheldByCalendar\x12$\n" +
 	"\x0eheld_latest_ms\x18\x10 \x01(\x04R\fheldLatestMs\x12\x1b\n" +
-	"\ttaken_out\x18\x11 \x01(\x04R\btakenOut\"\xc2\x02\n" +
+	"\ttaken_out\x18\x11 \x01(\x04R\btakenOut\"\xd8\x02\n" +
 	"\fQueueMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12\"\n" +
 	"\rkept_until_ms\x18\x02 \x01(\x04R\vkeptUntilMs\x12\x14\n" +
@@ -1010,7 +1019,9 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"unique_key\x18\x06 \x01(\tR\tuniqueKey\x12;\n" +
 	"\funique_until\x18\a \x01(\x0e2\x18.flotilla.v1.UniqueUntilR\vuniqueUntil\x12\x1b\n" +
 	"\ttaken_out\x18\b \x01(\bR\btakenOut\x12\x12\n" +
-	"\x04turn\x18\t \x01(\x04R\x04turn\"\x80\x01\n" +
+	"\x04turn\x18\t \x01(\x04R\x04turn\x12\x14\n" +
+	"\x05spent\x18\n" +
+	" \x01(\bR\x05spent\"\x80\x01\n" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +

@@ -825,7 +825,8 @@ type ReceiveMessagesRequest struct {
 	// Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
 	IfVersion uint64 `protobuf:"varint,9,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
 	// Of a queue that is first in, first out: take up to ten messages of a group at once, in their order. The group
-	// goes on when all of them are settled, and those that come back keep their order. A queue with `stops` gives one.
+	// goes on when all of them are settled, and they keep their order when they come back, or become dead letters.
+	// A queue with `stops` gives one.
 	Runs bool `protobuf:"varint,10,opt,name=runs,proto3" json:"runs,omitempty"`
 	// Have Message.first_delivered_at set, for this and later deliveries.
 	Dated         bool `protobuf:"varint,11,opt,name=dated,proto3" json:"dated,omitempty"`
@@ -1686,7 +1687,7 @@ func (x *SetQueueRequest) GetNotes() *QueueNotes {
 // QueueNotes is what programs note about a queue. They change nothing of how it works.
 type QueueNotes struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 100 notes of 32 KiB in all. SQS's protocol keeps attributes and tags under names that begin with "sqs.".
+	// Up to 100 notes of 128 KiB in all. SQS's protocol keeps attributes and tags under names that begin with "sqs.".
 	Notes         map[string]string `protobuf:"bytes,1,rep,name=notes,proto3" json:"notes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2522,7 +2523,9 @@ type RedriveMessagesRequest struct {
 	// At most so many, up to 1,000; 0 is 1,000.
 	Limit uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Refuse it unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	// Stop at a message whose queue is not there, instead of making that queue. If it is the first, refuse with WRONG_STATE.
+	Existing      bool `protobuf:"varint,7,opt,name=existing,proto3" json:"existing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2597,6 +2600,13 @@ func (x *RedriveMessagesRequest) GetFence() *Fence {
 		return x.Fence
 	}
 	return nil
+}
+
+func (x *RedriveMessagesRequest) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
 }
 
 // RedriveMessagesResponse says how many were sent back.
@@ -2865,8 +2875,8 @@ func (x *GetMessageRequest) GetCameBack() *CameBack {
 	return nil
 }
 
-// CameBack has a message looked for only among those of one group and priority that came back from a receiver, and among
-// the delayed ones. That is quick however many others wait.
+// CameBack has a message looked for only among the first 10,000 of one group and priority that came back from a receiver, and
+// among the first 10,000 delayed ones. That is quick however many others wait.
 type CameBack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The message's group.
@@ -3639,7 +3649,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x06remove\x18\x04 \x01(\bR\x06remove\x12(\n" +
 	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"0\n" +
 	"\x12PurgeQueueResponse\x12\x1a\n" +
-	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\xbb\x01\n" +
+	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\xd7\x01\n" +
 	"\x16RedriveMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3647,7 +3657,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\tR\x02to\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\rR\x05limit\x12(\n" +
-	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"C\n" +
+	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1a\n" +
+	"\bexisting\x18\a \x01(\bR\bexisting\"C\n" +
 	"\x17RedriveMessagesResponse\x12\x14\n" +
 	"\x05moved\x18\x01 \x01(\rR\x05moved\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"\xbb\x01\n" +
