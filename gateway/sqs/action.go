@@ -76,7 +76,7 @@ func (c *call) run(ctx context.Context, req *request) (result, error) {
 	do, ok := actions[c.action]
 	switch {
 	case c.action == "":
-		return nil, missingAction.with("Missing Action")
+		return nil, unknownOperation.with("The request names no action.")
 	case !ok:
 		return nil, invalidAction.with("The action %s is not valid for this endpoint.", c.action)
 	}

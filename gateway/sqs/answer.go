@@ -43,6 +43,9 @@ func (f form) encode(action string, r result, requestID string) ([]byte, error) 
 		encoder.EncodeToken(root.End()),
 		encoder.Close(),
 	)
+	if out.Len() < 512 { // an empty result is one tag, which some look for as text
+		return bytes.Replace(out.Bytes(), []byte("<"+action+"Result></"+action+"Result>"), []byte("<"+action+"Result/>"), 1), err
+	}
 	return out.Bytes(), err
 }
 
@@ -63,10 +66,13 @@ func (f form) writeFault(w http.ResponseWriter, fault *faultError, requestID str
 		side = "Sender"
 	}
 	var body []byte
-	if f == jsonForm {
+	switch {
+	case f == jsonForm:
 		w.Header().Set("X-Amzn-Query-Error", fault.code+";"+side)                                        // the SDKs still show the codes of the query form
 		body, _ = json.Marshal(map[string]string{"__type": fault.shapeName(), "message": fault.message}) // texts cannot fail
-	} else {
+	case fault.kind == unknownOperation:
+		body = []byte("<UnknownOperationException/>\n")
+	default:
 		type detail struct{ Type, Code, Message, Detail string }
 		body, _ = xml.Marshal(struct { // likewise
 			XMLName   xml.Name

@@ -198,6 +198,9 @@ func (c *call) apply(ctx context.Context, q *queue, given map[string]string) err
 			return unknownAttribute(name)
 		}
 		value, ok := r.spell(given[name])
+		if !ok && name == fifoQueue {
+			return invalidAttributeValue.with("Invalid value for the parameter FifoQueue. Reason: Modifying queue type is not supported.")
+		}
 		if !ok {
 			return invalidAttribute(name)
 		}

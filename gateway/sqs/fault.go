@@ -36,7 +36,6 @@ var (
 	invalidParameter      = invalidKind("InvalidParameterValue", "InvalidParameterValueException")
 	missingParameter      = invalidKind("MissingParameter", "MissingRequiredParameterException")
 	invalidAction         = invalidKind("InvalidAction", "")
-	missingAction         = invalidKind("MissingAction", "")
 	malformedInput        = invalidKind("MalformedInput", "SerializationException")
 	invalidAttributeName  = invalidKind("InvalidAttributeName", "")
 	invalidAttributeValue = invalidKind("InvalidAttributeValue", "")
@@ -52,8 +51,10 @@ var (
 	queueExists      = kind{"QueueAlreadyExists", "QueueNameExists", http.StatusBadRequest, connect.CodeAlreadyExists}
 	invalidHandle    = kind{"ReceiptHandleIsInvalid", "", http.StatusNotFound, connect.CodeInvalidArgument}
 	resourceNotFound = kind{"ResourceNotFoundException", "", http.StatusNotFound, connect.CodeNotFound}
+	unknownOperation = kind{"UnknownOperationException", "", http.StatusNotFound, connect.CodeUnimplemented}
 	requestTimeout   = kind{"RequestTimeout", "", http.StatusRequestTimeout, connect.CodeCanceled}
 	overLimit        = kind{"OverLimit", "", http.StatusForbidden, connect.CodeResourceExhausted}
+	purgeInProgress  = kind{older + "PurgeQueueInProgress", "PurgeQueueInProgress", http.StatusForbidden, connect.CodeFailedPrecondition}
 	throttled        = kind{"RequestThrottled", "", http.StatusForbidden, connect.CodeResourceExhausted}
 	accessDenied     = kind{"AccessDenied", "AccessDeniedException", http.StatusForbidden, connect.CodePermissionDenied}
 	unavailable      = kind{"ServiceUnavailable", "", http.StatusServiceUnavailable, connect.CodeUnavailable}

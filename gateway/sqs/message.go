@@ -9,10 +9,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -70,6 +72,17 @@ func checkLabel(parameter string, label *string) error {
 
 var decimal = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$`)
 
+// isNumber reports whether a text is a number of up to 38 digits that is 0, or from 1e-128 to 1e126.
+func isNumber(text string) bool {
+	parts := decimal.FindStringSubmatch(text)
+	if parts == nil {
+		return false
+	}
+	digits := strings.Trim(strings.Replace(parts[1], ".", "", 1), "0")
+	value, _ := strconv.ParseFloat(text, 64) // what is out of its range is infinite, or 0
+	return digits == "" || len(digits) <= 38 && math.Abs(value) >= 1e-128 && math.Abs(value) <= 1e126
+}
+
 func (m messageAttributes) check() error {
 	if len(m) > attributesMax {
 		return invalidParameter.with("Number of message attributes [%d] exceeds the allowed maximum [%d].", len(m), attributesMax)
@@ -95,7 +108,9 @@ func checkAttributeName(name string) error {
 	case strings.HasPrefix(lower, ownPrefix) || strings.HasPrefix(lower, "amazon."):
 		return invalidParameter.with("You can't use message attribute names beginning with 'AWS.' or 'Amazon.'. These strings are reserved for internal use.")
 	case name[0] == '.' || name[len(name)-1] == '.' || strings.Contains(name, ".."),
-		strings.ContainsFunc(name, func(r rune) bool { return !isAlphanumeric(r) && r != '-' && r != '_' && r != '.' }):
+		strings.ContainsFunc(name, func(r rune) bool {
+			return !unicode.IsLetter(r) && !isAlphanumeric(r) && r != '-' && r != '_' && r != '.'
+		}):
 		return invalidParameter.with("Message (user) attribute name '%s' is invalid: it can contain letters, digits, hyphens, underscores and single dots between them.", name)
 	}
 	return nil
@@ -116,7 +131,7 @@ func (a messageAttribute) check(name string) error {
 		return invalidParameter.with("Message (user) attribute '%s' must contain only one value.", name)
 	case inValue:
 		return invalidParameter.with("Invalid binary character '#x%X' was found in the value of message (user) attribute '%s', the set of allowed characters is %s", r, name, allowedCharactersShown)
-	case base == "Number" && !decimal.MatchString(a.StringValue):
+	case base == "Number" && !isNumber(a.StringValue):
 		return invalidParameter.with("Can't cast the value of message (user) attribute '%s' to a number.", name)
 	}
 	return nil

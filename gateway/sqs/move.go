@@ -2,6 +2,7 @@ package sqs
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"slices"
 	"time"
@@ -31,6 +32,12 @@ type move struct {
 	StartedTimestamp                  int64
 }
 
+// A task is what the handle of a move says, in base64.
+type task struct {
+	ID     string `json:"taskId"`
+	Source string `json:"sourceArn"`
+}
+
 // moves returns the last ones, the newest first.
 func (q *queue) moves() (moves []move) {
 	_ = json.Unmarshal([]byte(q.notes[movesNote]), &moves) // there are none if there is no such note
@@ -43,7 +50,11 @@ func (c *call) queueInARN(ctx context.Context, parameter, arn string) (*queue, e
 	if !ok {
 		return nil, invalidParameter.with("You must use this format to specify the %s: arn:<partition>:<service>:<region>:<account-id>:<resource-id>", parameter)
 	}
-	q, err := c.readForAnyUse(ctx, name)
+	read := c.read
+	if parameter == "DestinationArn" {
+		read = c.readForAnyUse
+	}
+	q, err := read(ctx, name)
 	if err == nil && q.version == 0 {
 		return nil, resourceNotFound.with("The resource that you specified for the %s parameter doesn't exist.", parameter)
 	}
@@ -65,6 +76,9 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 		if err != nil {
 			return nil, err
 		}
+		if destination.name == source.name {
+			return nil, invalidParameter.with("The destination queue must be another one than the source.")
+		}
 		if destination.settings.GetFifo() != source.settings.GetFifo() {
 			return nil, invalidParameter.with("The destination queue must be same type of queue as the source.")
 		}
@@ -73,15 +87,21 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 	if sources, next, err := c.list(c.unrestricted(ctx), &request{}, sourceOf(source.name)); err == nil && len(sources) == 0 && next == "" {
 		return nil, invalidParameter.with("Source queue must be configured as a Dead Letter Queue.")
 	}
-	if err := c.moveAll(ctx, source.name, to, &m); err != nil {
-		if m.ApproximateNumberOfMessagesMoved == 0 {
-			return nil, err
-		}
+	switch err := c.moveAll(ctx, source.name, to, &m); {
+	case err == nil:
+	case refusedFor(err, flotillav1.Reason_REASON_WRONG_STATE):
+		m.Status, m.FailureReason = "FAILED", noSuchQueue.code
+	case refusedFor(err, flotillav1.Reason_REASON_INVALID_FIELD) && to == "": // somebody has sent the message there
+		m.Status, m.FailureReason = "FAILED", "CouldNotDetermineMessageSource"
+	case m.ApproximateNumberOfMessagesMoved == 0:
+		return nil, err
+	default:
 		m.Status, m.FailureReason = "FAILED", c.faultOf(err).message
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), timeout) // who leaves now has moved them all the same
 	defer cancel()
-	return struct{ TaskHandle string }{c.id}, c.change(ctx, source.name, func(q *queue) error {
+	handle, _ := json.Marshal(task{c.id, m.SourceArn}) // it cannot fail
+	return struct{ TaskHandle blob }{handle}, c.change(ctx, source.name, func(q *queue) error {
 		moves := slices.Insert(q.moves(), 0, m)
 		text, err := json.Marshal(moves[:min(len(moves), movesMax)])
 		q.notes[movesNote] = string(text)
@@ -94,7 +114,7 @@ func (c *call) moveAll(ctx context.Context, from, to string, m *move) error {
 	for until := time.Now().Add(waitMax); time.Now().Before(until); {
 		left := m.ApproximateNumberOfMessagesToMove - m.ApproximateNumberOfMessagesMoved
 		done, err := route.Do[*flotillav1.RedriveMessagesResponse](ctx, c.kv, &flotillav1.RedriveMessagesRequest{
-			Namespace: c.namespace, Queue: from, To: to, Limit: uint32(min(max(left, 1), movedAtOnce)),
+			Namespace: c.namespace, Queue: from, To: to, Existing: true, Limit: uint32(min(max(left, 1), movedAtOnce)),
 		})
 		m.ApproximateNumberOfMessagesMoved += uint64(done.GetMoved())
 		if err != nil || !done.GetMore() || uint64(done.GetMoved()) >= left {
@@ -121,9 +141,15 @@ func (c *call) listMoves(ctx context.Context, req *request) (result, error) {
 	}{moves[:min(len(moves), limit)]}, nil
 }
 
-func (*call) cancelMove(_ context.Context, req *request) (result, error) {
-	if req.TaskHandle == "" {
-		return nil, missing("TaskHandle")
+// cancelMove always refuses: a move has ended by the time its handle is known.
+func (c *call) cancelMove(ctx context.Context, req *request) (result, error) {
+	var named task
+	text, err := base64.StdEncoding.DecodeString(req.TaskHandle)
+	if err != nil || json.Unmarshal(text, &named) != nil {
+		return nil, invalidParameter.with("Value for parameter TaskHandle is invalid.")
 	}
-	return nil, resourceNotFound.with("Only active tasks can be cancelled. A task has ended when StartMessageMoveTask answers.")
+	if _, err := c.queueInARN(ctx, "SourceArn", named.Source); err != nil {
+		return nil, err
+	}
+	return nil, resourceNotFound.with("Task does not exist.")
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -18,6 +20,8 @@ import (
 const (
 	nameCharsMax = 80
 	fifoSuffix   = ".fifo"
+	// purgedNote says when the queue was last purged.
+	purgedNote = notePrefix + "purged"
 	// resultsMax is how many queues one answer lists, and pagesMax how many pages of QueueService it looks through for them.
 	resultsMax = 1000
 	pagesMax   = 100
@@ -87,7 +91,7 @@ func (c *call) store(ctx context.Context, q *queue) error {
 		Namespace: c.namespace, Queue: q.name, Settings: q.settings, Notes: &flotillav1.QueueNotes{Notes: q.notes}, IfVersion: &q.version,
 	})
 	if refusedFor(err, flotillav1.Reason_REASON_WRONG_STATE) {
-		return invalidAttributeValue.with("Invalid value for the parameter DelaySeconds. Reason: The delay of a FIFO queue can be changed only while it is empty.")
+		return invalidAttributeValue.with("FifoQueue, and DelaySeconds of a FIFO queue, can be set only while the queue is empty.")
 	}
 	return err
 }
@@ -125,8 +129,10 @@ func (c *call) createQueue(ctx context.Context, req *request) (result, error) {
 		if err != nil {
 			return err
 		}
-		if q.version != 0 {
-			return c.checkSame(ctx, q, req.Attributes)
+		// A queue that a message of QueueService has made is forgotten once it is empty, unless it is created now.
+		bare := proto.Size(q.settings) == 0 && len(q.notes) == 0 && c.may(tenancy.ActionQueueSend|tenancy.ActionQueueReceive, name)
+		if q.version != 0 && !bare {
+			return c.checkSame(ctx, q, req)
 		}
 		now := strconv.FormatInt(time.Now().Unix(), 10)
 		q.settings.Fifo, q.notes[notePrefix+createdTime], q.notes[notePrefix+modifiedTime] = fifo, now, now
@@ -143,8 +149,11 @@ func (c *call) createQueue(ctx context.Context, req *request) (result, error) {
 }
 
 // checkSame refuses to create a queue again with other attributes than it has.
-func (c *call) checkSame(ctx context.Context, q *queue, wanted map[string]string) error {
-	before := c.attributesOf(q)
+func (c *call) checkSame(ctx context.Context, q *queue, req *request) error {
+	if len(req.Tags) > 0 && !maps.Equal(req.Tags, q.tags()) {
+		return queueExists.with("A queue already exists with the same name and different tags")
+	}
+	before, wanted := c.attributesOf(q), req.Attributes
 	if err := c.apply(ctx, q, wanted); err != nil {
 		return err
 	}
@@ -157,9 +166,13 @@ func (c *call) checkSame(ctx context.Context, q *queue, wanted map[string]string
 	return nil
 }
 
+func (c *call) may(actions tenancy.Action, name string) bool {
+	return c.principal.Permissions.Allow(actions, c.namespace, tenancy.OneKey([]byte(name)))
+}
+
 // readForAnyUse is read for callers who may only send too: programs look their queues up, or create them again, whenever they start.
 func (c *call) readForAnyUse(ctx context.Context, name string) (*queue, error) {
-	if c.principal.Check(tenancy.ActionQueueSend, c.namespace, tenancy.OneKey([]byte(name))) == nil {
+	if c.may(tenancy.ActionQueueSend, name) {
 		ctx = c.unrestricted(ctx)
 	}
 	return c.read(ctx, name)
@@ -177,17 +190,30 @@ func (c *call) getQueueURL(ctx context.Context, req *request) (result, error) {
 }
 
 func (c *call) deleteQueue(ctx context.Context, name string, _ *request) (result, error) {
+	if _, err := c.existing(ctx, name); err != nil {
+		return nil, err
+	}
 	return nil, c.purge(ctx, name, true)
 }
 
 func (c *call) purgeQueue(ctx context.Context, name string, _ *request) (result, error) {
-	return nil, c.purge(ctx, name, false)
+	q, err := c.existing(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if last, err := time.Parse(time.RFC3339, q.notes[purgedNote]); err == nil && time.Since(last).Abs() < time.Minute {
+		return nil, purgeInProgress.with("Only one PurgeQueue operation on %s is allowed every 60 seconds.", name)
+	}
+	if err := c.purge(ctx, name, false); err != nil {
+		return nil, err
+	}
+	return nil, c.change(c.unrestricted(ctx), name, func(q *queue) error {
+		q.notes[purgedNote] = time.Now().UTC().Format(time.RFC3339)
+		return nil
+	})
 }
 
 func (c *call) purge(ctx context.Context, name string, remove bool) error {
-	if _, err := c.existing(ctx, name); err != nil {
-		return err
-	}
 	_, err := route.Do[*flotillav1.PurgeQueueResponse](ctx, c.kv, &flotillav1.PurgeQueueRequest{Namespace: c.namespace, RequestId: c.requestID(0), Queue: name, Remove: remove})
 	return err
 }

@@ -90,38 +90,57 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 	if req.MaxNumberOfMessages != nil {
 		limit = *req.MaxNumberOfMessages
 	}
-	receiveAs := func(requestID string) (*flotillav1.ReceiveMessagesResponse, error) {
-		return route.Do[*flotillav1.ReceiveMessagesResponse](ctx, c.kv, &flotillav1.ReceiveMessagesRequest{
-			Namespace: c.namespace, RequestId: requestID, Queue: name, Limit: uint32(limit), Wait: durationpb.New(wait), Visibility: durationpb.New(visibility),
-			IfVersion: q.version, Runs: true, Dated: true,
+	ask := func(requestID string, wait time.Duration) ([]*flotillav1.Message, error) {
+		for {
+			response, err := route.Do[*flotillav1.ReceiveMessagesResponse](ctx, c.kv, &flotillav1.ReceiveMessagesRequest{
+				Namespace: c.namespace, RequestId: requestID, Queue: name, Limit: uint32(limit), Wait: durationpb.New(wait), Visibility: durationpb.New(visibility),
+				IfVersion: q.version, Runs: true, Dated: true,
+			})
+			if requestID == "" || !response.GetOver() && !refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) {
+				return response.GetMessages(), err
+			}
+			requestID = "" // it is used up
+		}
+	}
+	var messages []*flotillav1.Message
+	var err error
+	attempted := req.ReceiveRequestAttemptID != nil && q.fifo
+	if attempted {
+		messages, err = c.whenReady(ctx, name, wait, func() ([]*flotillav1.Message, error) {
+			return ask(requestIDOf(*req.ReceiveRequestAttemptID, q.version), 0)
 		})
-	}
-	requestID := c.requestID(q.version)
-	if attempt := req.ReceiveRequestAttemptID; attempt != nil && q.fifo {
-		requestID = requestIDOf(*attempt, q.version)
-	}
-	response, err := receiveAs(requestID)
-	if response.GetOver() || refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) {
-		response, err = receiveAs("")
+	} else {
+		messages, err = ask(c.requestID(q.version), wait)
 	}
 	if err != nil && ctx.Err() != nil {
 		if err = context.Cause(ctx); errors.Is(err, shards.ErrStopping) {
 			return nil, nil // the caller asks again, and reaches another node
 		}
 	}
-	if messages := response.GetMessages(); visibility == 0 && len(messages) > 0 {
-		c.showAgain(ctx, name, messages)
+	// Messages that were only looked at have to be there for the next call, before their timer has run. And the time of those begins anew that
+	// a repeated attempt gets. If this fails they only come back a little later, or sooner.
+	if len(messages) > 0 && (visibility == 0 || attempted) {
+		receipts := make([]string, len(messages))
+		for i, m := range messages {
+			receipts[i] = m.GetReceipt()
+		}
+		_, _ = c.hide(ctx, name, receipts, visibility)
 	}
-	return response.GetMessages(), err
+	return messages, err
 }
 
-// showAgain gives back messages that were only looked at, so that the next call finds them. If that fails their timer does it a moment later.
-func (c *call) showAgain(ctx context.Context, name string, messages []*flotillav1.Message) {
-	receipts := make([]string, len(messages))
-	for i, m := range messages {
-		receipts[i] = m.GetReceipt()
+// whenReady waits apart from receiving. That keeps the wait out of the request, which has to be the same for all attempts with one id.
+func (c *call) whenReady(ctx context.Context, name string, wait time.Duration, receive func() ([]*flotillav1.Message, error)) ([]*flotillav1.Message, error) {
+	for until := time.Now().Add(wait); ; {
+		messages, err := receive()
+		left := time.Until(until)
+		if err != nil || len(messages) > 0 || left <= 0 {
+			return messages, err
+		}
+		if _, err := route.Do[*flotillav1.AwaitMessagesResponse](ctx, c.kv, &flotillav1.AwaitMessagesRequest{Namespace: c.namespace, Queue: name, Wait: durationpb.New(left)}); err != nil {
+			return nil, err
+		}
 	}
-	_, _ = c.hide(ctx, name, receipts, 0)
 }
 
 // tell is a message with the attributes that its receiver has asked for.

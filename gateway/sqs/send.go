@@ -143,8 +143,11 @@ func (c *call) send(ctx context.Context, name string, q known, entries []entry, 
 			Namespace: c.namespace, RequestId: requestID, Queue: name, Messages: messages, IfVersion: q.version, Large: true,
 		})
 	}
-	response, err := sendAs(c.requestID(q.version))
-	if refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) { // such as an attempt with another trace
+	requestID := c.requestID(q.version)
+	response, err := sendAs(requestID)
+	// An attempt may have another trace than the first. And the answer that the queue is full is remembered too, though there may be room by now.
+	addedNone := err == nil && !slices.ContainsFunc(response.GetResults(), func(r *flotillav1.SendResult) bool { return r.GetError() == nil })
+	if addedNone && requestID != "" || refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) {
 		response, err = sendAs("")
 	}
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -21,8 +20,6 @@ import (
 const (
 	// RegionDefault is the region that clients sign for, unless the operator names another.
 	RegionDefault = "us-east-1"
-	// requestBytesMax holds the largest message if each of its bytes is escaped as six, which JSON allows.
-	requestBytesMax = 6*messageBytesMax + 64<<10
 	// timeout is how long a call may take, besides the longest wait for messages.
 	timeout = 10 * time.Second
 	// transferMax is how long sending a request, or taking an answer, may take.
@@ -54,7 +51,9 @@ type Server struct {
 	metrics *intercept.Metrics
 	log     *slog.Logger
 	known   *knownQueues
-	http    *http.Server
+	// unverified bounds the bodies whose signatures are not checked yet.
+	unverified *unread.Answers
+	http       *http.Server
 	// whenStopping has a function called when the server begins to stop, and stop begins that.
 	whenStopping func(func()) (takeBack func() bool)
 	stop         context.CancelFunc
@@ -64,7 +63,7 @@ type Server struct {
 func New(cfg Config, kv *route.KV, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
 	stopping, stop := context.WithCancel(context.Background()) //nolint:forbidigo // the server outlives every call; Stop ends it
 	s := &Server{
-		cfg: cfg, kv: kv, keys: keys, auth: auth, metrics: metrics, log: log, known: newKnownQueues(),
+		cfg: cfg, kv: kv, keys: keys, auth: auth, metrics: metrics, log: log, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
 		whenStopping: func(f func()) func() bool { return context.AfterFunc(stopping, f) }, stop: stop,
 	}
 	s.http = &http.Server{
@@ -136,10 +135,8 @@ func (c *call) serve(ctx context.Context, w http.ResponseWriter) (err error) {
 	}
 	var body []byte
 	principal, err := c.auth.Signed(ctx, c.keys, signed.accessKeyID, c.request.RemoteAddr, func(secret string) (err error) {
-		if body, err = readBody(w, c.request); err != nil { // only for a key that exists
-			return err
-		}
-		return signed.verify(c.request, body, secret)
+		body, err = c.readSigned(w, signed, secret) // only for a key that exists
+		return err
 	})
 	if err != nil {
 		return err
@@ -167,18 +164,4 @@ func (c *call) serve(ctx context.Context, w http.ResponseWriter) (err error) {
 	}
 	c.form.write(w, http.StatusOK, answer)
 	return nil
-}
-
-func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	if r.ContentLength > requestBytesMax {
-		return nil, errRequestTooLarge
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, requestBytesMax))
-	if errors.As(err, new(*http.MaxBytesError)) {
-		return nil, errRequestTooLarge
-	}
-	if err != nil {
-		return nil, requestTimeout.with("The request could not be read to its end.")
-	}
-	return body, nil
 }

@@ -198,9 +198,12 @@ func answerTo(t *testing.T, r *http.Request) (int, obj) {
 	return status, obj{"Error": obj{"Code": code, "Type": side, "QueryErrorCode": shape, "Message": answer["message"]}}
 }
 
+// patient waits for "100 Continue" however busy the node is.
+var patient = &http.Client{Transport: &http.Transport{ExpectContinueTimeout: patience}}
+
 func exchange(t *testing.T, r *http.Request) (int, http.Header, []byte) {
 	t.Helper()
-	response, err := http.DefaultClient.Do(r)
+	response, err := patient.Do(r)
 	require.NoError(t, err)
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)

@@ -125,7 +125,7 @@ func documented() []documentedCase {
 		{name: "attributes keep their types", run: func(t *testing.T, u user) {
 			q := u.create(long())
 			given := obj{
-				"text": stringValue("a <b> & \"c\"\r\n😀"), "count": obj{"DataType": "Number.int", "StringValue": "-1.5e3"},
+				"größe.1": stringValue("a <b> & \"c\"\r\n😀"), "count": obj{"DataType": "Number.int", "StringValue": "-1.5e3"},
 				"picture": obj{"DataType": "Binary.png", "BinaryValue": "AP/+gA=="}, strings.Repeat("n", 256): stringValue(strings.Repeat("v", 50_000)),
 			}
 			sent := q.send("m", obj{"MessageAttributes": given})
@@ -149,6 +149,8 @@ func documented() []documentedCase {
 				{strings.Repeat("n", 257): stringValue("v")},
 				{"a": stringValue("\x00")},
 				{"a": obj{"DataType": "Number", "StringValue": "NaN"}},
+				{"a": obj{"DataType": "Number", "StringValue": "1e127"}},
+				{"a": obj{"DataType": "Number", "StringValue": strings.Repeat("1", 39)}},
 				{"a": obj{"DataType": "Text", "StringValue": "v"}},
 				{"a": obj{"DataType": "Binary", "StringValue": "v"}},
 			} {
@@ -228,9 +230,10 @@ func documented() []documentedCase {
 			q, attempt := u.fifo(long()), obj{"ReceiveRequestAttemptId": rand.Text()}
 			q.send("a", group("g"))
 			got := q.poll(attempt)
-			require.Equal(t, got, q.poll(attempt))
+			require.Equal(t, got, q.poll(attempt, obj{"WaitTimeSeconds": 20}))
 			q.do("DeleteMessage", handle(got[0]))
 			q.do("DeleteMessage", handle(got[0]))
+			require.Empty(t, q.poll(attempt, obj{"WaitTimeSeconds": 1}))
 			q.send("b", group("g"))
 			require.Equal(t, []string{"b"}, bodies(q.poll(attempt)))
 		}},
@@ -277,8 +280,23 @@ func documented() []documentedCase {
 			require.Equal(t, []string{"COMPLETED", "COMPLETED"}, texts(moves, "Status"))
 			require.EqualValues(t, 2, at(moves[0], "ApproximateNumberOfMessagesMoved"))
 			u.refused("ResourceNotFoundException", "CancelMessageMoveTask", task)
+			u.refused(invalidValue, "CancelMessageMoveTask", obj{"TaskHandle": "wrong"})
 			u.refused(invalidValue, "StartMessageMoveTask", obj{"SourceArn": elsewhere.attribute("QueueArn")})
 			u.refused("AWS.SimpleQueueService.UnsupportedOperation", "StartMessageMoveTask", merged(source, obj{"MaxNumberOfMessagesPerSecond": 5}))
+		}},
+		{name: "a move makes no queue that was deleted", recent: true, run: func(t *testing.T, u user) {
+			letters := u.fifo(long())
+			q, source := u.fifo(merged(long(), deadLettersTo(letters, 1))), obj{"SourceArn": letters.attribute("QueueArn")}
+			u.fifo(deadLettersTo(letters, 1))
+			q.do("SendMessageBatch", entries(merged(body("a"), group("g")), merged(body("b"), group("g"))))
+			got := q.poll()
+			q.do("ChangeMessageVisibility", handle(got[1]), hidden(0))
+			q.do("ChangeMessageVisibility", handle(got[0]), hidden(0))
+			q.do("DeleteQueue")
+			u.must("StartMessageMoveTask", source)
+			require.Equal(t, []string{noSuchQueue}, texts(list(u.must("ListMessageMoveTasks", source), "Results"), "FailureReason"))
+			q.fails(noSuchQueue, "ListQueueTags")
+			require.Equal(t, []string{"a", "b"}, bodies(letters.poll()))
 		}},
 		{name: "the life of a queue", run: func(t *testing.T, u user) {
 			q := u.create(obj{"DelaySeconds": "0"})
@@ -288,7 +306,12 @@ func documented() []documentedCase {
 			q.do("TagQueue", obj{"Tags": obj{"team": "a & b", "empty": "", "old": "x"}})
 			q.do("UntagQueue", obj{"TagKeys": []string{"old", "never"}})
 			q.send("m")
+			begin := time.Now()
 			q.do("PurgeQueue")
+			if _, again := q.call(t, "PurgeQueue", q.with()); time.Since(begin) < 50*time.Second {
+				require.Equal(t, "AWS.SimpleQueueService.PurgeQueueInProgress", text(again, "Error", "Code"))
+			}
+			u.refused("QueueAlreadyExists", "CreateQueue", obj{"QueueName": q.name, "tags": obj{"team": "other"}})
 			q.requireEmpty()
 			require.Equal(t, obj{"team": "a & b", "empty": ""}, q.do("ListQueueTags")["Tags"])
 			q.send("m")
@@ -312,6 +335,7 @@ func documented() []documentedCase {
 			} {
 				q.fails("InvalidAttributeValue", "SetQueueAttributes", obj{"Attributes": obj{name: value}})
 			}
+			u.fifo(nil).fails("InvalidAttributeValue", "SetQueueAttributes", obj{"Attributes": obj{"FifoQueue": "false"}})
 			q.fails("InvalidAttributeName", "SetQueueAttributes", obj{"Attributes": obj{"QueueArn": "x"}})
 			q.fails("InvalidAttributeName", "GetQueueAttributes", obj{"AttributeNames": []string{"Color"}})
 		}},

@@ -1,12 +1,17 @@
 package sqs
 
 import (
+	"bufio"
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -112,10 +117,12 @@ func TestGuards(t *testing.T) {
 			huge.Header.Set("Expect", "100-continue") // else the refusal may come while it is still written
 			requireRefused(t, huge, http.StatusBadRequest, invalidValue, "shorter than 1048576 bytes")
 			send = "Action=SendMessage&QueueUrl=" + q.url + "&MessageBody="
-			for body, code := range map[string]string{send + "caf%E9": "InvalidMessageContents", send + "%": "MalformedInput", send + "a&DelaySeconds=soon": invalidValue, "": "MissingAction"} {
-				status, _, answer := exchange(t, e.signed(t, "", body, signing{}))
-				require.Equal(t, http.StatusBadRequest, status)
-				require.Contains(t, string(answer), "<Code>"+code+"</Code>")
+			for body, want := range map[string]string{
+				send + "caf%E9": "<Code>InvalidMessageContents<", send + "%": "<Code>MalformedInput<", send + "a&DelaySeconds=soon": "<Code>InvalidParameterValue<",
+				"": "<UnknownOperationException/>", "Action=ReceiveMessage&QueueUrl=" + q.url: "<ReceiveMessageResult/>",
+			} {
+				_, _, answer := exchange(t, e.signed(t, "", body, signing{}))
+				require.Contains(t, string(answer), want)
 			}
 			q.requireEmpty()
 		},
@@ -136,7 +143,7 @@ func TestGuards(t *testing.T) {
 			})
 			for _, action := range []string{
 				"ReceiveMessage", "DeleteMessage", "ChangeMessageVisibility", "PurgeQueue", "DeleteQueue", "GetQueueAttributes", "SetQueueAttributes", "TagQueue", "UntagQueue",
-				"ListQueueTags", "AddPermission", "RemovePermission", "ListQueues", "ListDeadLetterSourceQueues", "StartMessageMoveTask",
+				"ListQueueTags", "AddPermission", "RemovePermission", "ListQueues", "ListDeadLetterSourceQueues", "StartMessageMoveTask", "ListMessageMoveTasks",
 			} {
 				sender.refused("AccessDenied", action, q.with(all))
 			}
@@ -188,7 +195,18 @@ func TestGuards(t *testing.T) {
 			mustRun(t, node.Home, "queue", "set", "native", "--visibility", "77s", "--messages-max", "2")
 			require.Equal(t, "77", q.attribute("VisibilityTimeout"))
 			require.Equal(t, obj{"a": "b"}, q.do("ListQueueTags")["Tags"])
-			require.Contains(t, q.fails("RequestThrottled", "SendMessage", body("one too many")), "messages_max")
+			attempt := func() *http.Request {
+				r := e.signed(t, "SendMessage", string(encoded(t, q.with(body("one too many")))), signing{})
+				r.Header.Set("Amz-Sdk-Invocation-Id", "the same for both")
+				return r
+			}
+			requireRefused(t, attempt(), http.StatusForbidden, "RequestThrottled", "messages_max")
+			q.do("DeleteMessage", handle(m))
+			status, answer := answerTo(t, attempt())
+			require.Equal(t, http.StatusOK, status, answer)
+
+			mustRun(t, node.Home, "queue", "send", "bare", "m")
+			require.Equal(t, "345600", u.createNamed("bare", long()).attribute("MessageRetentionPeriod"))
 		},
 		"a send whose answer was lost is not doubled": func(t *testing.T) {
 			q, lossy := user{t, e.viaJSON()}.create(nil), &losesFirstAnswer{}
@@ -235,13 +253,35 @@ func longPoll(t *testing.T, e endpoint, q queue) <-chan int {
 	go func() {
 		defer isRead()
 		status := 0
-		if response, err := http.DefaultClient.Do(r); err == nil && response.Body.Close() == nil {
+		if response, err := patient.Do(r); err == nil && response.Body.Close() == nil {
 			status = response.StatusCode
 		}
 		polled <- status
 	}()
 	<-reading.Done()
 	return polled
+}
+
+func TestBodiesOfUnknownCallersAreBounded(t *testing.T) {
+	t.Parallel()
+	_, e := start(t)
+	small := user{t, e.viaJSON()}
+	header := e.signed(t, "ListQueues", "{}", signing{}).Header
+	var answers []string
+	for range 11 { // an address has 64 MiB
+		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(e.url, "http://"))
+		require.NoError(t, err)
+		defer conn.Close()
+		_, err = fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\nExpect: 100-continue\r\n", 6<<20)
+		require.NoError(t, errors.Join(err, header.Write(conn)))
+		_, err = io.WriteString(conn, "\r\n")
+		require.NoError(t, err)
+		line, err := bufio.NewReader(conn).ReadString('\n')
+		require.NoError(t, err)
+		answers = append(answers, strings.Fields(line)[1])
+	}
+	require.Equal(t, append(slices.Repeat([]string{"100"}, 10), "403"), answers)
+	small.must("ListQueues", obj{})
 }
 
 func TestNodesAgreeOverARestart(t *testing.T) {
