@@ -63,7 +63,9 @@ func TestCallersSeeOneOrderOverCrashes(t *testing.T) {
 	type outage struct{ killed, ready int64 }
 	var outages []outage
 	for _, after := range []int64{w.Calls / 3, 2 * w.Calls / 3} {
-		require.Eventually(t, func() bool { return w.Made.Load() > after }, time.Minute, time.Millisecond)
+		for made := w.Made.Load(); made <= after; made = w.Made.Load() { // however slowly, as long as calls are made
+			require.Eventually(t, func() bool { return w.Made.Load() > made }, time.Minute, time.Millisecond)
+		}
 		killed := w.Now()
 		node.Kill(t)
 		node.Start(t)
