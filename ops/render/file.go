@@ -16,7 +16,9 @@ const (
 	linksMax = 40
 	// stagedInfix is between the name of a file and the number of the process in the name of its next version.
 	stagedInfix = ".flotilla-"
-	modeBits    = fs.ModePerm | fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
+	// formerSuffix follows that number in the name of the copy that is put back if the reload fails.
+	formerSuffix = "-former"
+	modeBits     = fs.ModePerm | fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
 )
 
 // resolve returns the absolute path of the file behind a path, which need not exist. A link stays a link: its target is replaced.
@@ -80,6 +82,11 @@ type Staged struct {
 // Stage writes the next version of a file, with the owner of the present one. A mode of 0 is that of the present one, or
 // 0644 less the umask. The path must not be a symbolic link. Call Discard in any case.
 func Stage(path string, content []byte, mode fs.FileMode) (*Staged, error) {
+	return stage(path, "", content, mode)
+}
+
+// stage is Stage with a suffix for the name, so that a file can have two staged versions.
+func stage(path, suffix string, content []byte, mode fs.FileMode) (*Staged, error) {
 	old, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -91,7 +98,7 @@ func Stage(path string, content []byte, mode fs.FileMode) (*Staged, error) {
 	if mode == 0 && old == nil {
 		first = 0o644
 	}
-	s := &Staged{Path: beside(path, stagedInfix+strconv.Itoa(os.Getpid())), target: path}
+	s := &Staged{Path: beside(path, stagedInfix+strconv.Itoa(os.Getpid())+suffix), target: path}
 	s.Discard() // an earlier process may have had this number
 	file, err := os.OpenFile(s.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, first)
 	if err != nil {
@@ -160,7 +167,7 @@ func (s *Staged) Discard() { _ = os.Remove(s.Path) }
 func removeAbandoned(path string) {
 	entries, _ := os.ReadDir(filepath.Dir(path)) // they do no harm
 	for _, entry := range entries {
-		number, ok := strings.CutPrefix(entry.Name(), filepath.Base(beside(path, stagedInfix)))
+		number, ok := strings.CutPrefix(strings.TrimSuffix(entry.Name(), formerSuffix), filepath.Base(beside(path, stagedInfix)))
 		if pid, err := strconv.Atoi(number); ok && err == nil && pid > 0 && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 			_ = os.Remove(filepath.Join(filepath.Dir(path), entry.Name()))
 		}

@@ -48,10 +48,10 @@ type round struct {
 
 // A replacement is what it takes to undo the replacement of a file.
 type replacement struct {
-	file      *file
-	path      string
-	old       []byte
-	existed   bool
+	file *file
+	path string
+	// former is a copy of the replaced file; nil if the file is new or has no reload.
+	former    *Staged
 	instances map[string][]any
 }
 
@@ -125,6 +125,11 @@ func (k *keeper) rereadTemplates() {
 // update writes the files that differ, and reloads once for all of them. A file that fails does not hold back the others.
 func (k *keeper) update(ctx context.Context) *round {
 	r := &round{}
+	defer func() {
+		for _, done := range r.replaced {
+			done.discard()
+		}
+	}()
 	for _, f := range k.files {
 		if err := k.updateFile(ctx, f, r); err != nil {
 			r.errs = append(r.errs, fmt.Errorf("%s is not written: %w", f.Path, err))
@@ -206,15 +211,23 @@ func (k *keeper) write(ctx context.Context, f *file, path string, content []byte
 			return err
 		}
 	}
-	if k.reloads() { // Commit syncs the directory, and the mark with it
-		if err := mark(beside(path, dueSuffix)); err != nil {
+	done := replacement{file: f, path: path, instances: f.instances}
+	if k.reloads() && existed { // copied now, because a full disk may be why the reload fails
+		if done.former, err = stage(path, formerSuffix, old, 0); err != nil {
 			return err
 		}
 	}
-	if err := staged.Commit(); err != nil {
+	if k.reloads() { // Commit syncs the directory, and the mark with it
+		err = mark(beside(path, dueSuffix))
+	}
+	if err == nil {
+		err = staged.Commit()
+	}
+	if err != nil {
+		done.discard()
 		return err
 	}
-	r.replaced = append(r.replaced, replacement{file: f, path: path, old: old, existed: existed, instances: f.instances})
+	r.replaced = append(r.replaced, done)
 	k.cfg.Report("wrote " + f.Path)
 	return nil
 }
@@ -247,13 +260,8 @@ func (k *keeper) undo(r *round, failure error) {
 func (done *replacement) undo() (state string) {
 	var err error
 	switch {
-	case done.existed:
-		state = "is put back as it was"
-		var staged *Staged
-		if staged, err = Stage(done.path, done.old, 0); err == nil {
-			defer staged.Discard()
-			err = staged.Commit()
-		}
+	case done.former != nil:
+		state, err = "is put back as it was", done.former.Commit()
 	case done.file.Check != "": // the program may be waiting for its first file
 		return "is not reloaded"
 	default:
@@ -264,6 +272,13 @@ func (done *replacement) undo() (state string) {
 	}
 	done.file.instances = done.instances
 	return state
+}
+
+// discard removes the copy of the replaced file.
+func (done *replacement) discard() {
+	if done.former != nil {
+		done.former.Discard()
+	}
 }
 
 // reportProblems reports those that are new, and when all are over.

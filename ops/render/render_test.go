@@ -282,10 +282,22 @@ func TestAFailedReloadPutsTheFileBack(t *testing.T) {
 	})
 }
 
+// A directory in the place of the staged file stands in for a disk that fills up during the reload.
+func TestPuttingBackWritesNothing(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.write("out", "old")
+		reload := Reload{Command: fmt.Sprintf("mkdir -p .out%s%d/full; false", stagedInfix, os.Getpid())}
+		err := r.renderer(File{Template: `{{key "a"}}`, Path: "out", Reload: reload}).Once(r.t.Context(), 0)
+		require.ErrorContains(r.t, err, "out is put back as it was")
+		r.has("out", "old", 0)
+	})
+}
+
 func TestAReloadThatIsDueOutlivesTheProcess(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.write("out", "old")
 		r.write(".out.flotilla-2147483646", "of a process that was killed")
+		r.write(".out.flotilla-2147483646-former", "of the same")
 		err := r.renderer(File{Template: `{{key "a"}}`, Path: "out", Reload: Reload{Signal: syscall.SIGHUP, PIDFile: "pid"}}).Once(r.t.Context(), 0)
 		require.ErrorIs(r.t, err, errNotRunning)
 		r.has("out", "1", 0)

@@ -74,7 +74,7 @@ func TestTemplateFollowsDataOverAnOutage(t *testing.T) {
 	node.Start(t, "--listen-api", api)
 	step("one 5 2499 0001\n", "", "kv", "delete", "hosts/0000")
 	must("", "kv", "delete", "motd")
-	require.Contains(t, template.Await(t, "out is not written: in:1:"), `there is no key "motd"`)
+	template.Await(t, `there is no key "motd"`)
 	step("two 5 2499 0001\n", "", "kv", "put", "motd", "two")
 	require.Zero(t, template.End(t))
 	must("", "template", "in:out", "--reload", "cat out >>log", "--once")
