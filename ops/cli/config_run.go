@@ -115,6 +115,9 @@ type configRun struct {
 	// given is what the program has.
 	given   *programConfig
 	program *guardedCommand
+	// skipped is what was served at the start, and refusal why the program got an earlier version; nil if it did not.
+	skipped servedDocuments
+	refusal error
 }
 
 // servedDocuments are documents by name, or why they are not watched.
@@ -209,6 +212,7 @@ func (r *configRun) prepareFirst(ctx context.Context) (err error) {
 		earlier, _, err := r.configs.Get(ctx, version.Name, info.Version)
 		if r.given, err = r.prepare(ctx, servedDocuments{map[string]*flotilla.ConfigVersion{version.Name: earlier}, err}); err == nil {
 			tellf(r.env.Err, "flotilla: starting with %s: %s\n", r.given.versions, describe(refused))
+			r.skipped, r.refusal = first, refused
 			return nil
 		}
 	}
@@ -258,6 +262,11 @@ func (r *configRun) install(ctx context.Context, next *programConfig) error {
 	}
 	defer staged.Discard()
 	if r.check != "" {
+		typed := filepath.Join(r.dir, ".next"+filepath.Ext(r.path)) // many programs choose the parser by the extension
+		if err := os.Rename(staged.Path, typed); err != nil {
+			return err
+		}
+		staged.Path = typed
 		if err := render.Check(ctx, r.check, staged.Path, []string{configFileVariable + "=" + staged.Path}, r.timeout); err != nil {
 			return err
 		}
@@ -296,9 +305,12 @@ func (r *configRun) supervise(ctx context.Context) error {
 	defer preparing.Wait()
 	defer stopChecking()
 	prepared := make(chan preparation, 1)
-	var newest servedDocuments
+	newest, problem := r.skipped, ""
+	if r.refusal != nil && !r.once { // the check may have failed for a passing reason
+		problem = describe(r.refusal)
+		timer.Done(true)
+	}
 	var busy, restarting, ending bool // a change is being applied; the program is ended for it; it was asked to end for good
-	problem := ""
 	for {
 		served, due := r.served, timer.C
 		if busy || ending {
@@ -314,12 +326,14 @@ func (r *configRun) supervise(ctx context.Context) error {
 				prepared <- preparation{next, err}
 			})
 		case p := <-prepared:
+			reapEnded() // the orphans of checks come to this process
 			timer.Done(p.err != nil)
 			problem = r.reportProblem(problem, p.err)
 			restarting = p.next != nil && !ending && r.apply(p.next)
 			busy = restarting
 		case s := <-r.signals:
-			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT
+			// SIGQUIT does not end every program, but during a restart there is none to decide.
+			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT && restarting
 			if s, ok := s.(syscall.Signal); ok && (r.program.process == 0 || !isOfKeyboard(s)) { // else it has it already
 				r.program.order(order{Signal: s})
 			}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -87,4 +88,44 @@ func TestConfigRunSignalsItsProgram(t *testing.T) {
 	} {
 		require.Equal(t, code, home.Run(t, strings.Fields("config run "+line)...).Code, line)
 	}
+}
+
+// The check refuses the newest version until the test lets it pass, and leaves an orphan each time.
+func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
+	t.Parallel()
+	home := process.NewHome(t)
+	home.Dev(t, t.TempDir())
+	home = home.With("TMPDIR=" + t.TempDir())
+	publishYAML(t, home, "app", "old: 1\n")
+	publishYAML(t, home, "app", "new: 2\n")
+	check := `echo {} >checked; (true & echo $! >orphan); grep -q old {} || test -e passes`
+	run := home.Launch(t, "config", "run", "app", "--as-file", "--signal", "USR2", "--check", check, "--quiet-time", "10ms", "--", "sh", "-c",
+		`trap 'cat "$0" >log' USR2; cat "$0" >log; while :; do sleep 0.02; done`, "{}")
+	awaitText(t, home, "log", "old: 1\n")
+	writeIn(t, home, "passes", "")
+	awaitText(t, home, "log", "new: 2\n")
+	require.Regexp(t, `\.yaml'?\n$`, textIn(home, "checked"))
+
+	orphan := pidIn(t, filepath.Join(home.Dir, "orphan"))
+	require.Eventually(t, func() bool { return !runs(orphan) }, time.Minute, 10*time.Millisecond)
+	publishYAML(t, home, "app", "new: 3\n")
+	awaitText(t, home, "log", "new: 3\n")
+	require.NoDirExists(t, fmt.Sprintf("/proc/%d", orphan), "it is still a zombie")
+	run.End(t)
+}
+
+// SIGQUIT is how nginx is stopped, and must not be lost while the former program is still ending.
+func TestConfigRunQuitsDuringARestart(t *testing.T) {
+	t.Parallel()
+	home := process.NewHome(t)
+	home.Dev(t, t.TempDir())
+	publishYAML(t, home, "app", "count: 1")
+	run := home.Launch(t, "config", "run", "app", "--quiet-time", "10ms", "--grace", "2m", "--", "sh", "-c",
+		`trap 'echo ending >log; until test -e may-end; do sleep 0.02; done; exit' TERM; echo $$ >pid; while :; do sleep 0.02; done`)
+	holder := parentOf(t, parentOf(t, pidIn(t, filepath.Join(home.Dir, "pid"))))
+	publishYAML(t, home, "app", "count: 2")
+	awaitText(t, home, "log", "ending\n")
+	require.NoError(t, syscall.Kill(holder, syscall.SIGQUIT))
+	writeIn(t, home, "may-end", "")
+	require.Eventually(t, run.HasEnded, time.Minute, 10*time.Millisecond)
 }
