@@ -51,7 +51,9 @@ class Node:
         ports = [word for port in ("api", "ops", "etcd") for word in (f"--listen-{port}", "127.0.0.1:0")]
         with log.open("w") as output:
             command = [PROGRAM, "dev", "--data-dir", data, *ports]
-            self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            # The developer's own commands must not learn of this node.
+            home = {**os.environ, "HOME": str(self._directory), "XDG_CONFIG_HOME": str(self._directory)}
+            self._process = subprocess.Popen(command, env=home, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         eventually(lambda: "flotilla is ready" in log.read_text() or self._process.poll() is not None, "ready")
         assert self._process.poll() is None, log.read_text()
         info = json.loads((data / "dev.json").read_text())

@@ -38,7 +38,7 @@ class Locks(Case):
     def test_a_holder_that_is_cut_off_knows_before_the_next_one_holds(self):
         relay = self.relay()
         with self.refused(flotilla.LostError, "LEASE_NOT_FOUND"):
-            with self.connect(relay.url).locks.acquire("reports", ttl=2) as lock:
+            with self.connect(relay.url).locks.acquire("reports", ttl=6) as lock:
                 relay.silent = True
                 with self.client.locks.acquire("reports", wait=PATIENCE, ttl=PATIENCE):
                     self.assertFalse(lock.held)

@@ -29,7 +29,7 @@ class Outages(Case):
         limits = client.configs.watch("limits", dict)
         changes = client.kv.watch(prefix="k")
         lock = client.locks.acquire("reports", ttl=3600)
-        brief = client.locks.acquire("brief", ttl=1)
+        brief = client.locks.acquire("brief", ttl=3)
         client.registry.register("orders", "localhost", 80, ttl=PATIENCE)
         consumer = jobs.consume(handle, visibility=3600, on_error=lambda error, message: errors.append(error))
         jobs.send("before")

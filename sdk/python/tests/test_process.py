@@ -84,7 +84,7 @@ class Programs(Case):
 
 class Package(Case):
     def test_the_blocking_classes_are_fresh(self):
-        subprocess.run([sys.executable, PROJECT / "generate.py", "--check"], check=True)
+        subprocess.run([sys.executable, PROJECT / "generate.py", "--check"], check=True, timeout=PATIENCE)
 
     def test_reasons_have_the_numbers_of_the_api(self):
         declared = re.findall(r"REASON_(\w+) = (\d+);", (ROOT / "proto/flotilla/v1/error.proto").read_text())
@@ -98,7 +98,7 @@ class Package(Case):
         def run(*command):
             environment = self.environment()
             environment.pop("PYTHONPATH", None)
-            done = subprocess.run(command, cwd=outside, env=environment, text=True, capture_output=True)
+            done = subprocess.run(command, cwd=outside, env=environment, text=True, capture_output=True, timeout=300)
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
             return done.stdout
 

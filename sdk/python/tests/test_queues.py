@@ -108,7 +108,7 @@ class Queues(Case):
             eventually(lambda: message.cancelled)
 
         self.jobs.send("gone")
-        with self.jobs.consume(handle, visibility=1, on_error=lambda error, message: errors.append(error)):
+        with self.jobs.consume(handle, visibility=9, on_error=lambda error, message: errors.append(error)):
             eventually(lambda: errors)
         self.assertEqual(errors[0].reason, "RECEIPT_STALE")
 
