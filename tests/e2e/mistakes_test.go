@@ -72,7 +72,8 @@ func TestNamesThatResolveToNothing(t *testing.T) {
 	empty := func() string { return filepath.Join(t.TempDir(), "data") }
 	require.Contains(t, c.Refused(t, "--data-dir", empty(), "--bootstrap", "--insecure", "--listen-api", nowhere+":0"), "an address that this machine has")
 
-	p := c.Add(t, "--insecure", "--join", nowhere+":7701", "--advertise-raft", nowhere+":0")
+	// Nobody can reach its replicas, so it gets ready only if that happens before it is given one.
+	p := c.Launch(t, "--insecure", "--join", nowhere+":7701", "--advertise-raft", nowhere+":0")
 	for _, told := range []string{"flag=--join name=" + nowhere + ` advice="correct it`, "flag=--advertise-raft name=" + nowhere + ` advice="other nodes may not find`} {
 		require.Eventually(t, func() bool { return strings.Contains(p.Output(), told) }, time.Minute, 10*time.Millisecond, told)
 	}

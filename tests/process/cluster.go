@@ -98,6 +98,14 @@ func (c *Cluster) Add(t *testing.T, flags ...string) *Process {
 	return p
 }
 
+// Launch starts one more node, and does not wait: it may never serve.
+func (c *Cluster) Launch(t *testing.T, flags ...string) *Process {
+	t.Helper()
+	p := c.node(t, flags...)
+	p.Launch(t)
+	return p
+}
+
 // node makes one more node, which does not run yet.
 func (c *Cluster) node(t *testing.T, flags ...string) *Process {
 	t.Helper()
