@@ -13,6 +13,8 @@ const pauseMaxMs = 60_000;
 export interface Awaiting {
   /** wait returns once there is an answer, and throws a refusal. It returns false if the way is closed now. */
   wait(question: Any, signal: AbortSignal): Promise<boolean>;
+  /** For how long the way stays closed, if it ever is. */
+  readonly closedForMs?: number;
 }
 
 /**
@@ -33,6 +35,8 @@ export async function lossOf(
       if (!(await connection.awaiting?.wait(question, signal))) {
         pauseMs = ttlMs / 3; // as often as the lease is renewed
         await connection.operate({ case: "call", value: question }, question.value.length, { signal });
+        // Or once the way is open again: one connection that was cut closes it for a moment.
+        pauseMs = Math.min(pauseMs, (connection.awaiting?.closedForMs ?? ttlMs) + firstMs);
       }
     } catch (failure) {
       const error = fromCall(failure);

@@ -29,6 +29,10 @@ export class Waits implements Awaiting {
     this.#closed = closed;
   }
 
+  get closedForMs(): number {
+    return Math.max(0, this.#avoidedUntil - performance.now());
+  }
+
   async wait(question: Any, signal: AbortSignal): Promise<boolean> {
     if (this.#stream === undefined || this.#stream.over) {
       if (performance.now() < this.#avoidedUntil) {

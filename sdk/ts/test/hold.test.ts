@@ -114,6 +114,31 @@ describe("a lock", () => {
     await relay.stop();
   });
 
+  it("is known to be lost soon after its first wait was cut off", { timeout: 100_000 }, async (t) => {
+    const relay = await Relay.start(node.url);
+    const far = createClient({ url: relay.url, apiKey: node.apiKey });
+    t.after(async () => {
+      far.close();
+      await relay.stop();
+    });
+    const held = await far.locks.acquire("cut off", { ttlMs: 3_600_000 });
+    const second = async () => {
+      const { revision } = await client.kv.put("a second", "", { ttlMs: 1000 });
+      for await (const _ of client.kv.watch("a second", { from: revision + 1n })) {
+        break;
+      }
+    };
+    relay.refusing = true; // the stream ends without an answer, as behind a proxy that holds it back
+    relay.cut();
+    await second();
+    relay.refusing = false;
+    await far.kv.get("a second");
+    await second(); // it has asked without a stream, and found the lock held
+    await client.locks.forceRelease(held.name);
+    await ended(held.signal);
+    assert.equal(held.lost?.reason, "LEASE_NOT_FOUND");
+  });
+
   it("does not keep a program from ending", async () => {
     const program = `
       import { createClient } from "@flotilla/client";

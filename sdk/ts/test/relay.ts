@@ -3,6 +3,8 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 /** A Relay stands before a node, cuts its connections, and leads to another one. */
 export class Relay {
   readonly url: string;
+  /** New connections are cut at once. */
+  refusing = false;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   #to: string;
@@ -11,7 +13,7 @@ export class Relay {
     this.#server = server;
     this.#to = to;
     this.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-    server.on("connection", (socket) => this.#relay(socket));
+    server.on("connection", (socket) => (this.refusing ? socket.resetAndDestroy() : this.#relay(socket)));
   }
 
   static async start(to: string): Promise<Relay> {
