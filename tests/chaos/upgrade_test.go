@@ -46,9 +46,14 @@ func TestUpgrade(t *testing.T) {
 	} else {
 		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "it knows no other operations")
 	}
+	versions := []string{before, before, before}
 	replace := func(i int, program string) {
-		c.Nodes[i].Stop(t)
-		c.Nodes[i].Home.Program = program
+		if ofFirstRelease := stored == nil && versions[i] == before; !ofFirstRelease {
+			c.Nodes[i].Stop(t)
+		} else if code, _ := c.Nodes[i].End(t, false); code != 0 { // as docs/upgrades.md says, it can panic then, and the upgrade goes on
+			require.Regexp(t, `panic: .* stream failed`, c.Nodes[i].Output())
+		}
+		c.Nodes[i].Home.Program, versions[i] = program, program
 		c.Nodes[i].Start(t)
 		c.WaitReplicated(t, i, 3, replicatedMax)
 	}
