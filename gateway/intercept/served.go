@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// StillValidEvery is how often the credential of a stream, or of a caller who waits, is looked at again.
+// StillValidEvery is how often streams and waiting calls check their credential again.
 const StillValidEvery = time.Second
 
 // WhileServed returns a context that ends, with the reason as its cause, when the caller's

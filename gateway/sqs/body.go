@@ -12,7 +12,7 @@ import (
 const (
 	// requestBytesMax holds the largest message if each of its bytes is escaped as six, which JSON allows.
 	requestBytesMax = 6*messageBytesMax + 64<<10
-	// A signature can be checked only when all of the body is there, and the id of a key is no secret. So large bodies of unknown callers
+	// A signature can be checked only when all of the body is there, and the id of a key is public. So large bodies of unknown callers
 	// have a bound of their own, of which one address gets a quarter at most. It is not the tenant's: anybody could use that up.
 	unverifiedBytesMax = 256 << 20
 	// smallBodyBytes is the size up to which a body is not counted: the header can be as large.

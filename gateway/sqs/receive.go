@@ -117,8 +117,8 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 			return nil, nil // the caller asks again, and reaches another node
 		}
 	}
-	// Messages that were only looked at have to be there for the next call, before their timer has run. And the time of those begins anew that
-	// a repeated attempt gets. If this fails they only come back a little later, or sooner.
+	// Messages that were only looked at must be there for the next call, even before their timer has run. A repeated attempt
+	// restarts their visibility. If this call fails, they only come back a little later, or sooner.
 	if len(messages) > 0 && (visibility == 0 || attempted) {
 		receipts := make([]string, len(messages))
 		for i, m := range messages {

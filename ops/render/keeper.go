@@ -256,7 +256,7 @@ func (k *keeper) undo(r *round, failure error) {
 	}
 }
 
-// undo returns what has become of the file.
+// undo reverts the replacement, and returns the state of the file in words.
 func (done *replacement) undo() (state string) {
 	var err error
 	switch {

@@ -27,7 +27,7 @@ type rig struct {
 	t *testing.T
 
 	mu        sync.Mutex
-	values    map[dependency]any // an error ends the follower, and silent is no answer
+	values    map[dependency]any // an error ends the follower, and silent never answers
 	changed   chan struct{}
 	following int
 	lines     []string

@@ -12,7 +12,7 @@ import (
 // runMax is how many messages a run has at most.
 const runMax = 10
 
-// runsOn reports whether a run of so many messages of a lane can have one more.
+// runsOn reports whether a run of this length can take one more message from the lane.
 func (q *queue) runsOn(l *lane, run int) bool {
 	return run > 0 && run < runMax && l.waiting() > 0 && q.leftFor(l) > 0
 }

@@ -130,3 +130,15 @@ func TestSpentMessageBehindAnUntriedOneIsNotDeliveredAgain(t *testing.T) {
 	require.Equal(t, bodies([]*flotillav1.Message{{Body: []byte("a")}, {Body: []byte("c")}}), bodies(do[*flotillav1.ReceiveMessagesResponse](n, two).GetMessages()))
 	require.Equal(t, "b", bodies(n.receive("dead", 10)))
 }
+
+func TestGroupStopsOnceForAWholeRun(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
+	n.send(text("a", "b")...)
+	do[proto.Message](n, &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 10, Runs: true})
+	do[proto.Message](n, &flotillav1.SetQueueRequest{Queue: "q", Settings: &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"}})
+	n.Pass(t, 30_000)
+	require.EqualValues(t, 1, n.described().GetQueue().GetStopped())
+	do[proto.Message](n, &flotillav1.ResumeGroupRequest{Queue: "q"})
+	require.Equal(t, "a", bodies(n.receive("q", 10)))
+}

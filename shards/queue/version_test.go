@@ -1,11 +1,14 @@
 package queue_test
 
 import (
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/queue"
@@ -84,4 +87,30 @@ func TestCameBackFindsOnlyWhatCameBack(t *testing.T) {
 		return do[*flotillav1.GetMessageResponse](n, &flotillav1.GetMessageRequest{Queue: "q", Id: id, CameBack: &flotillav1.CameBack{Group: group}}).GetMessage() != nil
 	}
 	require.Equal(t, []bool{true, false, false}, []bool{found(sent[0].GetId(), "g"), found(sent[0].GetId(), "other"), found(sent[1].GetId(), "g")})
+}
+
+func TestCameBackLooksAtTenThousand(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, &flotillav1.QueueSettings{Delay: durationpb.New(time.Hour)})
+	var last uint64
+	for range 10 {
+		last = n.send(text(make([]string, 1000)...)...)[999].GetId()
+	}
+	beyond := n.send(text("m")...)[0].GetId()
+	found := func(id uint64, where *flotillav1.CameBack) bool {
+		return do[*flotillav1.GetMessageResponse](n, &flotillav1.GetMessageRequest{Queue: "q", Id: id, CameBack: where}).GetMessage() != nil
+	}
+	require.Equal(t, []bool{true, false, true}, []bool{found(last, &flotillav1.CameBack{}), found(beyond, &flotillav1.CameBack{}), found(beyond, nil)})
+}
+
+func TestNotesAreBoundedInNumber(t *testing.T) {
+	t.Parallel()
+	n, many := newNamespace(t, nil), notes("0", "")
+	for i := range 100 {
+		many.Notes[strconv.Itoa(i)] = ""
+	}
+	do[proto.Message](n, &flotillav1.SetQueueRequest{Queue: "q", Notes: many})
+	many.Notes["one more"] = ""
+	_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Notes: many})
+	require.ErrorContains(t, err, "queue_notes_max")
 }

@@ -23,6 +23,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // A batcher passes messages through a queue of its own, so many with each call.
@@ -135,16 +136,6 @@ func passBatches(ctx context.Context, through batcher, batch int) (float64, erro
 	return rate, cmp.Or(context.Cause(ctx), warm, measured)
 }
 
-// withKey has a generated client show the API key.
-func withKey(key string) connect.Option {
-	return connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
-		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-			req.Header().Set("Authorization", "Bearer "+key)
-			return next(ctx, req)
-		}
-	}))
-}
-
 // keepingConnections has a connection for each caller.
 func keepingConnections() *http.Client {
 	return &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 2 * queueCallers, DisableCompression: true}}
@@ -153,7 +144,7 @@ func keepingConnections() *http.Client {
 var errMemberRefused = errors.New("a member of a batch was refused")
 
 func awsBatcher(ctx context.Context, info devInfo, endpoint string) (batcher, error) {
-	key, err := flotillav1connect.NewTenantServiceClient(http.DefaultClient, info.APIURL, withKey(info.APIKey)).CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{Aws: true})
+	key, err := flotillav1connect.NewTenantServiceClient(http.DefaultClient, info.APIURL, connect.WithInterceptors(process.Bearer(info.APIKey))).CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{Aws: true})
 	if err != nil {
 		return batcher{}, err
 	}
@@ -200,7 +191,7 @@ func awsBatcher(ctx context.Context, info devInfo, endpoint string) (batcher, er
 
 // rpcBatcher makes the same calls to QueueService: one request for each batch.
 func rpcBatcher(info devInfo) batcher {
-	client := flotillav1connect.NewQueueServiceClient(keepingConnections(), info.APIURL, withKey(info.APIKey))
+	client := flotillav1connect.NewQueueServiceClient(keepingConnections(), info.APIURL, connect.WithInterceptors(process.Bearer(info.APIKey)))
 	return batcher{
 		name: "the API, call by call",
 		send: func(ctx context.Context, body string, count int) error {

@@ -50,8 +50,11 @@ func TestRecordedAnswers(t *testing.T) {
 			if strings.HasPrefix(variant, "sqs_query") {
 				r.call = viaQuery
 			}
-			if all[short] == nil || strings.Contains(short, "system_attribute_names") && strings.HasPrefix(variant, "sqs_query") {
-				t.Skip("there is no script for it, or Debian's botocore lacks the parameter")
+			if all[short] == nil { // the file has no requests, so a new recording needs a new script
+				t.Skip("there is no script for this recording")
+			}
+			if strings.Contains(short, "system_attribute_names") && strings.HasPrefix(variant, "sqs_query") {
+				t.Skip("Debian's botocore lacks the parameter MessageSystemAttributeNames")
 			}
 			all[short](r)
 			require.Empty(t, slices.Collect(maps.Keys(r.answers)), "answers that the script has not asked for")
