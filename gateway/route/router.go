@@ -163,7 +163,7 @@ func (r *Router) QueryBatch(ctx context.Context, shard shards.ShardID, batch *sh
 	here := false // after an attempt here comes one elsewhere
 	return retry.Do(ctx, func(ctx context.Context) (_ retry.Next, err error) {
 		var node string
-		if here = !here && r.asksLocal(shard, batch.Consistency) || r.cfg.Remote == nil; here {
+		if here = !here && r.asksLocal(shard, batch.Consistency) || r.hasOnlyReplica(shard); here {
 			batch.Times.Node = ""
 			err = r.queryLocal(ctx, shard, batch)
 		} else {
@@ -194,10 +194,19 @@ func (r *Router) asksLocal(shard shards.ShardID, c shards.Consistency) bool {
 	}
 }
 
+// hasOnlyReplica reports whether no other node could answer for a shard, as in a cluster of one.
+func (r *Router) hasOnlyReplica(shard shards.ShardID) bool {
+	if r.cfg.Remote == nil {
+		return true
+	}
+	hosts := r.cfg.Directory.Hosts(shard)
+	return len(hosts) == 1 && hosts[0] == r.cfg.NodeID && r.cfg.Local.HasReplica(shard)
+}
+
 // lags notes that this node's replica is not current. Another one can be asked at once,
 // if there is one.
 func (r *Router) lags(shard shards.ShardID) retry.Next {
-	if r.cfg.Remote == nil {
+	if r.hasOnlyReplica(shard) {
 		return retry.Later
 	}
 	r.leaders.lag(shard)
@@ -244,7 +253,7 @@ func currentWithin(shard shards.ShardID) time.Duration {
 
 // queryLocal asks this node's replica, once.
 func (r *Router) queryLocal(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
-	if r.cfg.Remote == nil { // nobody else could be asked
+	if r.hasOnlyReplica(shard) {
 		return r.cfg.Local.QueryBatch(ctx, shard, batch)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -66,6 +66,21 @@ func TestTheSystemShardIsSoonAskedElsewhere(t *testing.T) {
 	})
 }
 
+// A busy node that has the only replica waits for it. If it turned away from it for a while, nobody would be asked.
+func TestTheOnlyReplicaIsWaitedFor(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet()
+		f.hosts, f.leader, f.believed, f.slow = []string{"n1"}, "n1", "n1", 1500*time.Millisecond
+		r, start := f.router(), time.Now()
+		require.NoError(t, getOne(t.Context(), r, shards.Linearizable))
+		f.set(func() { f.slow = 0 })
+		require.NoError(t, getOne(t.Context(), r, shards.Linearizable))
+		require.Equal(t, 1500*time.Millisecond, time.Since(start))
+		require.Equal(t, []string{"get n1", "get n1"}, f.attempts())
+	})
+}
+
 // A replica may become current in the moment in which another one is to be asked.
 func TestReplicaIsCurrentAtTheLastMoment(t *testing.T) {
 	t.Parallel()

@@ -115,7 +115,7 @@ func (r watchRouter) AsksLocal(shard shards.ShardID) bool {
 
 // WatchesHere implements watching.Router.
 func (r watchRouter) WatchesHere(ctx context.Context, shard shards.ShardID) (*watch.Hub, error) {
-	if r.cfg.Remote == nil { // nobody else could be asked
+	if r.hasOnlyReplica(shard) {
 		return r.cfg.Local.Watches(ctx, shard, 0)
 	}
 	return r.cfg.Local.Watches(ctx, shard, currentWithin(shard))
