@@ -53,6 +53,8 @@ type Config struct {
 	// have. Pebble's goroutine never goes on after it, so calls to the store
 	// may block forever. Default: panic.
 	OnFatal func(error)
+	// fewRows is up to how many rows a namespace is dropped row by row.
+	fewRows int
 }
 
 const (
@@ -72,6 +74,7 @@ func (c Config) WithDefaults() Config {
 	c.CacheBytes = cmp.Or(c.CacheBytes, cacheBytesDefault)
 	c.HeadBytes = cmp.Or(c.HeadBytes, headBytesDefault)
 	c.MemTableBytes = cmp.Or(c.MemTableBytes, memTableBytesDefault)
+	c.fewRows = cmp.Or(c.fewRows, fewRowsDefault)
 	c.apartBytesMin = cmp.Or(c.apartBytesMin, apartBytesDefault)
 	c.apartAge = cmp.Or(c.apartAge, apartAgeDefault)
 	if c.FS == nil {

@@ -42,8 +42,8 @@
 // before. So the figure is exact and the same on every replica, and an idle namespace costs nothing.
 //
 // A deleted namespace loses its record in the catalog, and then its rows. The first command
-// hides those that lie together under one range tombstone, which costs the same for ten keys and
-// ten million. The next ones remove, slice by slice, its rows that lie among those of other namespaces,
+// hides those that lie together under one range tombstone, which costs the same for a thousand keys and
+// ten million; a few are deleted one by one. The next ones remove, slice by slice, its rows that lie among those of other namespaces,
 // such as leases. The shard keeps its epoch and the fact that it was dropped, so that a late command
 // does not find an empty namespace. Its watches end.
 package store

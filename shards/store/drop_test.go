@@ -34,7 +34,10 @@ func fillNamespace(tb testing.TB, sh *Shard, ns tenancy.NamespaceID, n int) {
 // hashes of a shard that had it and of one that did not.
 func TestDroppedNamespaceLeavesNothing(t *testing.T) {
 	t.Parallel()
-	for name, flushed := range map[string]bool{"in memory": false, "in tables": true} {
+	for name, tt := range map[string]struct {
+		flushed bool
+		keys    int
+	}{"in memory": {false, 3000}, "in tables": {true, 3000}, "few in memory": {false, 1}, "few in tables": {true, 1}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			files := vfs.NewCrashableMem()
@@ -44,13 +47,16 @@ func TestDroppedNamespaceLeavesNothing(t *testing.T) {
 				fillNamespace(t, sh, 6, 20)
 				fillNamespace(t, sh, 8, 20)
 				if sh != never {
-					fillNamespace(t, sh, 7, 3000)
+					fillNamespace(t, sh, 7, tt.keys)
 				}
 			}
-			if flushed {
+			if tt.flushed {
 				require.NoError(t, had.Flush())
 			}
-			commit(t, had, func(b *Batch) { require.NoError(t, b.DropNamespace(7)) })
+			commit(t, had, func(b *Batch) {
+				require.NoError(t, b.DropNamespace(7))
+				require.Equal(t, tt.keys == 1, len(b.garbage) == 0, "only a range tombstone needs a compaction")
+			})
 			commit(t, never, func(b *Batch) {
 				require.NoError(t, b.SetRow(machine.TableState, 7, nil, []byte("state")))
 			})

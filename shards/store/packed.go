@@ -130,7 +130,9 @@ func (p *packed) clear() {
 	for i := range p.parts {
 		part := &p.parts[i]
 		part.Lock()
-		release(part.memory)
+		if part.buckets > 1 { // else it is a system call for nothing, and there is a clear for each namespace that is dropped
+			release(part.memory)
+		}
 		part.buckets, part.used = 1, 0
 		clear(part.at(0))
 		part.Unlock()

@@ -117,6 +117,8 @@ func (s *Store) open() error {
 		return fmt.Errorf("empty the directory of restores: %w", err)
 	}
 	s.opts = s.options()
+	s.opts.Cache = newCache(s.opts.CacheSize)
+	defer s.opts.Cache.Unref() // the database has a reference of its own
 	if err := s.openDatabase(dir); err != nil {
 		return err
 	}
