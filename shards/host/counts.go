@@ -14,13 +14,16 @@ import (
 const (
 	// countsKept is how many lists a replica follows at most. Each takes the memory of two keys.
 	countsKept = 128
+	// countsOfNamespace is how many of them one namespace can have, so that it does not push out those of all others.
+	countsOfNamespace = 4
 	// countMin is from how many keys on a count is worth keeping: fewer make a short read.
 	countMin = 1000
 )
 
 // counts remembers how many keys are left of ranges that are read page by page. Each page of etcd's API tells
 // how many keys there are from its first one on. If each page counted them, a list of a million keys in pages of
-// 500 would visit a billion. But a range at a revision never changes: what is left follows from the page before.
+// 500 would visit a billion. But a range at a revision never changes: what is left follows from an earlier page,
+// and from counting the keys of the pages in between, which other nodes may have answered.
 //
 // A list that loses its slot to another one counts again. Safe for concurrent use.
 type counts struct {
@@ -29,50 +32,57 @@ type counts struct {
 	slots []count // nil until one is kept
 }
 
-// rest is what is left of a range at a revision.
-type rest struct {
+// list is a range at a revision, from wherever it begins.
+type list struct {
 	namespace       tenancy.NamespaceID
 	epoch, revision uint64
-	start, end      string
+	end             string
 }
 
+// count is how many keys a list has from start on.
 type count struct {
-	of   rest
-	keys uint64
+	of    list
+	start string
+	keys  uint64
 }
 
-// readRange answers a range by read, which it spares the counting if it can.
-func (c *counts) readRange(
-	ns tenancy.NamespaceID, epoch uint64, req *flotillav1.RangeRequest, read func(*flotillav1.RangeRequest) (*flotillav1.RangeResponse, error),
-) (*flotillav1.RangeResponse, error) {
-	counted := req.GetCountTotal()
-	if !counted && req.GetRevision() == 0 || !isPlainPage(req) {
+type rangeReader func(*flotillav1.RangeRequest) (*flotillav1.RangeResponse, error)
+
+// readRange answers a range by read, which it spares most of the counting if it can.
+func (c *counts) readRange(ns tenancy.NamespaceID, epoch uint64, req *flotillav1.RangeRequest, read rangeReader) (response *flotillav1.RangeResponse, err error) {
+	if !req.GetCountTotal() || !isPlainPage(req) {
 		return read(req)
 	}
-	start, end, _ := mvcc.Bounds(req.GetKeys())
-	asked := rest{ns, epoch, req.GetRevision(), string(start), string(end)}
-	keys, known := c.take(asked)
-	if known && counted {
-		req = proto.CloneOf(req)
-		req.CountTotal = false
+	start, end, empty := mvcc.Bounds(req.GetKeys())
+	of := list{ns, epoch, req.GetRevision(), string(end)}
+	if known, ok := c.find(of); ok && !empty && known.start <= string(start) {
+		response, err = known.readFrom(start, req, read)
+	} else {
+		response, err = read(req)
 	}
-	response, err := read(req)
-	if err != nil {
-		if known { // the read may begin anew with a turn
-			c.keep(asked, keys)
+	if page := uint64(len(response.GetKvs())); response.GetMore() && response.GetCount() >= page+countMin {
+		of.revision = response.GetReadRevision()
+		c.keep(count{of, string(response.GetNextKey()), response.GetCount() - page})
+	}
+	return response, err
+}
+
+// readFrom reads a later page of the list, which begins at start.
+func (c count) readFrom(start []byte, req *flotillav1.RangeRequest, read rangeReader) (*flotillav1.RangeResponse, error) {
+	if c.start != string(start) {
+		between, err := read(&flotillav1.RangeRequest{Keys: &flotillav1.KeyRange{Start: []byte(c.start), End: start}, Revision: c.of.revision, CountOnly: true})
+		if err != nil {
+			return nil, err
 		}
-		return nil, err
+		c.keys -= between.GetCount()
 	}
-	switch {
-	case counted && known:
-		response.Count = keys
-	case counted:
-		keys = response.GetCount()
+	req = proto.CloneOf(req)
+	req.CountTotal = false
+	response, err := read(req)
+	if err == nil {
+		response.Count = c.keys
 	}
-	if page := uint64(len(response.GetKvs())); response.GetMore() && keys >= page+countMin {
-		c.keep(rest{ns, epoch, response.GetReadRevision(), string(response.GetNextKey()), asked.end}, keys-page)
-	}
-	return response, nil
+	return response, err
 }
 
 // isPlainPage reports whether a request asks for the first keys of its range, in order and without leaving any out.
@@ -83,30 +93,25 @@ func isPlainPage(req *flotillav1.RangeRequest) bool {
 		req.GetMinModRevision()|req.GetMaxModRevision()|req.GetMinCreateRevision()|req.GetMaxCreateRevision() == 0
 }
 
-// take returns a count and frees its slot.
-func (c *counts) take(of rest) (keys uint64, ok bool) {
+func (c *counts) find(of list) (count, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.slots == nil {
-		return 0, false
+		return count{}, false
 	}
 	slot := c.slot(of)
-	if slot.of != of || slot.keys == 0 {
-		return 0, false
-	}
-	keys, *slot = slot.keys, count{}
-	return keys, true
+	return *slot, slot.of == of && slot.keys > 0
 }
 
-func (c *counts) keep(of rest, keys uint64) {
+func (c *counts) keep(one count) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.slots == nil {
 		c.seed, c.slots = maphash.MakeSeed(), make([]count, countsKept)
 	}
-	*c.slot(of) = count{of, keys}
+	*c.slot(one.of) = one
 }
 
-func (c *counts) slot(of rest) *count {
-	return &c.slots[maphash.Comparable(c.seed, of)%countsKept]
+func (c *counts) slot(of list) *count {
+	return &c.slots[(maphash.Comparable(c.seed, of.namespace)+maphash.Comparable(c.seed, of)%countsOfNamespace)%countsKept]
 }

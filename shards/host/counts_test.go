@@ -13,10 +13,10 @@ import (
 )
 
 // TestPagedListCountsOnce: each page has the right count, while keys are added and another namespace has the same keys
-// and revisions. Only the first page visits all keys; the others are short reads, which need no turn.
+// and revisions. Only the first page visits all keys, also if other nodes answer some; the others are short reads, which need no turn.
 func TestPagedListCountsOnce(t *testing.T) {
 	t.Parallel()
-	const keys, limit = 4000, 500
+	const keys, limit = 4000, 200
 	n := newNode(t, host.Config{LongReadsMax: 1})
 	for ns, step := range map[uint64]int{10: 1, 11: 2} {
 		for first := 0; first < keys; first += 100 {
@@ -52,11 +52,11 @@ func TestPagedListCountsOnce(t *testing.T) {
 	end, ok := n.host.HoldTurn("other")
 	require.True(t, ok)
 	defer end()
-	page = ask(own, page, at, false) // as the second part of a large page is
-	require.Zero(t, page.GetCount())
-	for left := keys - 2*limit; left > 0; left -= limit {
-		page = ask(own, page, at, true)
-		require.EqualValues(t, left, page.GetCount())
+	for left := keys - limit; left > 0; left -= limit {
+		here := left%(3*limit) == 0
+		if page = ask(own, page, at, here); here { // a page that does not count is as one that another node answers
+			require.EqualValues(t, left, page.GetCount())
+		}
 		require.Len(t, page.GetKvs(), limit)
 	}
 	require.False(t, page.GetMore())

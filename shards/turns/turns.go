@@ -34,7 +34,7 @@ import (
 //	U2: a tenant's reads get their turns in the order in which they came, and
 //	    tenants that wait get theirs one after the other. So a tenant's read waits
 //	    for one long read of each other tenant, whatever these ask, and for no
-//	    vast one unless it is vast itself.
+//	    vast one unless it, or one before it in its tenant's line, is vast.
 //	U3: a tenant has a line exactly while it has a turn or waits for one.
 type Turns struct {
 	max  int
