@@ -1,6 +1,7 @@
 package meter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -55,8 +56,9 @@ type ledger struct {
 	// under another one.
 	generation int
 	hour       uint64 // which is counted
-	rows       map[rowKey]*row
-	flushes    int
+	// rows are those of that hour, and unwritten those of any hour that are to be written.
+	rows, unwritten map[rowKey]*row
+	flushes         int
 }
 
 type rowKey struct {
@@ -78,7 +80,7 @@ type row struct {
 func newLedger(cfg Config) *ledger {
 	return &ledger{
 		kept: cfg.Ledger, now: cfg.Now, boot: cfg.BootID,
-		watching: make(map[*Tenant]struct{}), rows: make(map[rowKey]*row), hour: hourOf(cfg.Now()),
+		watching: make(map[*Tenant]struct{}), rows: make(map[rowKey]*row), unwritten: make(map[rowKey]*row), hour: hourOf(cfg.Now()),
 	}
 }
 
@@ -145,12 +147,12 @@ func (l *ledger) flushTenant(ctx context.Context, t *Tenant) error {
 
 // collect takes what tenants have used. It needs mu.
 func (l *ledger) collect(watching bool) {
-	if l.kept != nil && len(l.rows) >= rowsMax {
+	if len(l.rows) >= rowsMax {
 		l.forget()
 	}
 	l.noting.Lock()
 	list := l.used
-	if l.kept != nil && len(l.rows) >= rowsMax {
+	if len(l.unwritten) >= rowsMax {
 		list = nil // it stays where it was counted
 	} else {
 		l.used = nil
@@ -173,15 +175,15 @@ func (l *ledger) take(t *Tenant) {
 		return
 	}
 	key := rowKey{t.ref, l.hour}
-	r := l.rows[key]
+	r := cmp.Or(l.rows[key], l.unwritten[key])
 	if r == nil {
 		boot := l.boot
 		if l.generation > 0 {
 			boot = fmt.Sprintf("%s-%d", l.boot, l.generation)
 		}
 		r = &row{usage: &flotillav1.Usage{}, boot: boot}
-		l.rows[key] = r
 	}
+	l.rows[key], l.unwritten[key] = r, r
 	catalog.AddUsage(r.usage, used)
 	r.writes = max(r.writes, 1)
 }
@@ -189,9 +191,11 @@ func (l *ledger) take(t *Tenant) {
 // turn begins another hour if it is time. It needs mu.
 func (l *ledger) turn() {
 	hour := hourOf(l.now())
-	if hour < l.hour { // a clock that was set back: that hour's rows may be gone
-		l.generation++
+	switch {
+	case hour < l.hour: // a clock that was set back: that hour's rows are gone
 		l.forget()
+	case hour > l.hour:
+		l.rows = make(map[rowKey]*row)
 	}
 	l.hour = hour
 }
@@ -199,11 +203,7 @@ func (l *ledger) turn() {
 // forget drops the rows that are written, and has those that come begin anew under
 // another name. It needs mu.
 func (l *ledger) forget() {
-	for key, r := range l.rows {
-		if r.writes == 0 {
-			delete(l.rows, key)
-		}
-	}
+	l.rows = make(map[rowKey]*row)
 	l.generation++
 }
 
@@ -228,20 +228,17 @@ func (l *ledger) write(ctx context.Context, chosen func(rowKey, *row) bool) erro
 				continue
 			}
 			r.begun, r.written = true, l.now()
-			if r.writes--; r.writes == 0 && keys[i].hour != l.hour {
-				delete(l.rows, keys[i])
+			if r.writes--; r.writes == 0 {
+				delete(l.unwritten, keys[i])
 			}
 		}
 		part, rows, keys = part[:0], rows[:0], keys[:0]
 		return err
 	}
-	for key, r := range l.rows {
-		if r.writes == 0 {
-			if key.hour != l.hour {
-				delete(l.rows, key)
-			}
-			continue
-		}
+	if len(l.unwritten) == 0 {
+		l.unwritten = make(map[rowKey]*row) // an emptied map keeps its size, in memory and in the time to go through it
+	}
+	for key, r := range l.unwritten {
 		if !chosen(key, r) {
 			continue
 		}
