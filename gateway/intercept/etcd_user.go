@@ -37,7 +37,7 @@ func (a *Authenticator) EtcdPassword(
 		}
 		user := tenant.EtcdUser
 		// Guesses that were sent together have all passed the guard before the first one failed.
-		secret, err := a.passwords.check(ctx, password, user, func() error { return a.guard.admit(address, id) })
+		secret, err := a.passwords.check(ctx, password, address, user, func() error { return a.guard.admit(address, id) })
 		switch {
 		case err != nil:
 			return "", err
@@ -50,7 +50,7 @@ func (a *Authenticator) EtcdPassword(
 
 // DeriveSecret is auth.DeriveSecret for one caller at a time, so that passwords never take more than one processor.
 func (a *Authenticator) DeriveSecret(ctx context.Context, password string, salt []byte) (auth.PasswordSecret, error) {
-	return a.passwords.inTurn(ctx, func() (auth.PasswordSecret, error) { return auth.DeriveSecret(password, salt) })
+	return a.passwords.inTurn(ctx, "", func() (auth.PasswordSecret, error) { return auth.DeriveSecret(password, salt) })
 }
 
 // OperatorByKey finds the operator of a credential that was sent from an address. The error is as that of Authenticate.

@@ -1,14 +1,18 @@
 package intercept
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
+	"errors"
 	"sync"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -20,8 +24,9 @@ const passwordsKept = 4096
 // stream that it opens. So a password that was right is remembered. A wrong one makes it forgotten, or guessing
 // would be fast too. Safe for concurrent use.
 type passwords struct {
-	// turn is full while a password is hashed.
-	turn chan struct{}
+	// turn is held while a password is hashed. The places that callers come from get it one after the other, as tenants do for long
+	// reads, so whoever guesses holds up each other login by one hash.
+	turn *turns.Turns
 
 	mu sync.Mutex
 	// right is by salt, which changes with the password.
@@ -35,18 +40,18 @@ type rightPassword struct {
 
 func newPasswords() *passwords {
 	right, _ := simplelru.NewLRU[string, rightPassword](passwordsKept, nil) // it fails for a size of 0 alone
-	return &passwords{turn: make(chan struct{}, 1), right: right}
+	return &passwords{turn: turns.New(1), right: right}
 }
 
 // check returns the secret of a user's password, or tenancy.ErrUnauthenticated. If it has to wait for a turn, it asks
 // admit afterwards whether to go on.
-func (p *passwords) check(ctx context.Context, password string, user *internalv1.EtcdUser, admit func() error) (auth.PasswordSecret, error) {
+func (p *passwords) check(ctx context.Context, password, address string, user *internalv1.EtcdUser, admit func() error) (auth.PasswordSecret, error) {
 	salt := string(user.GetSalt())
 	digest := sha256.Sum256([]byte(salt + password))
 	if secret, ok := p.recall(salt, digest); ok {
 		return secret, nil
 	}
-	return p.inTurn(ctx, func() (auth.PasswordSecret, error) {
+	return p.inTurn(ctx, address, func() (auth.PasswordSecret, error) {
 		if err := admit(); err != nil {
 			return auth.PasswordSecret{}, err
 		}
@@ -77,13 +82,17 @@ func (p *passwords) recall(salt string, digest [sha256.Size]byte) (auth.Password
 	return auth.PasswordSecret{}, false
 }
 
-// inTurn runs hash when no other call does.
-func (p *passwords) inTurn(ctx context.Context, hash func() (auth.PasswordSecret, error)) (auth.PasswordSecret, error) {
-	select {
-	case p.turn <- struct{}{}:
-		defer func() { <-p.turn }()
-		return hash()
-	case <-ctx.Done():
-		return auth.PasswordSecret{}, context.Cause(ctx)
+// inTurn runs hash when no other call does. Operators have the address "".
+func (p *passwords) inTurn(ctx context.Context, address string, hash func() (auth.PasswordSecret, error)) (auth.PasswordSecret, error) {
+	place, _ := placeOf(address) // those without one share a line
+	line := tenancy.TenantID(place.String())
+	err := p.turn.Take(ctx, line, shards.SystemShard)
+	if busy, ok := errors.AsType[*shards.BusyError](err); ok {
+		busy.Queue = "logins"
 	}
+	if err != nil {
+		return auth.PasswordSecret{}, cmp.Or(context.Cause(ctx), err)
+	}
+	defer p.turn.End(line)
+	return hash()
 }

@@ -3,7 +3,10 @@ package intercept
 import (
 	"context"
 	"crypto/sha256"
+	"fmt"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -36,11 +39,11 @@ func TestOnlyRightPasswordsAreFast(t *testing.T) {
 
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
-	a.passwords.turn <- struct{}{}
+	require.True(t, a.passwords.turn.Try("another"))
 	require.NoError(t, login(impatient, "right"), "it needs no turn again")
 	require.ErrorIs(t, login(impatient, "wrong"), context.Canceled)
 	require.ErrorIs(t, login(impatient, "right"), context.Canceled, "the next guess is slow, even if it is right")
-	<-a.passwords.turn
+	a.passwords.turn.End("another")
 
 	meanwhile = func() {
 		id := sha256.Sum256([]byte("a"))
@@ -50,4 +53,31 @@ func TestOnlyRightPasswordsAreFast(t *testing.T) {
 	}
 	var refused *tenancy.QuotaError
 	require.ErrorAs(t, login(t.Context(), "right"), &refused, "guesses ahead of it in the line have failed")
+}
+
+// TestGuessesHoldUpOthersByOneHash, however many of them wait.
+func TestGuessesHoldUpOthersByOneHash(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPasswords()
+		require.True(t, p.turn.Try("another"))
+		var hashed []string
+		login := func(who, address string) {
+			go func() {
+				_, _ = p.inTurn(t.Context(), address, func() (auth.PasswordSecret, error) {
+					hashed = append(hashed, who)
+					return auth.PasswordSecret{}, nil
+				})
+			}()
+			synctest.Wait()
+		}
+		for i := range 100 {
+			login("guess", fmt.Sprintf("[2001:db8::%x]:4000", i))
+		}
+		login("user", "192.0.2.1:4000")
+		p.turn.End("another")
+		synctest.Wait()
+		require.Len(t, hashed, 101)
+		require.Equal(t, 1, slices.Index(hashed, "user"))
+	})
 }
