@@ -1,7 +1,11 @@
 package backup
 
 import (
+	"context"
 	"encoding/json"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // Seal makes the file of a manifest that says anything.
@@ -26,4 +30,21 @@ func WithPart(text, part []byte) []byte {
 	}
 	text, _ = json.Marshal(m)
 	return text
+}
+
+// WritePacks writes a packed set with one record of each kind, whatever they are.
+func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Found, error) {
+	w, err := Create(ctx, place, Keys{}, "", "", time.Now())
+	if err != nil {
+		return nil, err
+	}
+	for _, pack := range []series{{name: tenantPacks, rows: protowire.AppendBytes(nil, tenant)}, {name: namespacePacks, rows: protowire.AppendBytes(nil, namespace)}} {
+		pack.parts, pack.first, pack.last = &w.manifest.History, "a", "z"
+		if err := w.flush(ctx, &pack); err != nil {
+			return nil, err
+		}
+	}
+	w.manifest.Format, w.manifest.Packed = packedFormat, &Packing{}
+	m, err := finishSet(ctx, w, nil, members{}, End{Time: time.Now()})
+	return &Found{Folder: w.Folder(), Manifest: m}, err
 }

@@ -147,7 +147,7 @@ func (c *Carrier) usable(ctx context.Context, b *Found, instead string) (*Found,
 		return nil, errors.Join(err, ctx.Err())
 	}
 	if c.Trouble != nil {
-		c.Trouble(fmt.Errorf("%s, as its last backup cannot be restored: %w", instead, err))
+		c.Trouble(fmt.Errorf("%s, because the last backup cannot be restored: %w", instead, err))
 	}
 	return nil, nil
 }

@@ -89,9 +89,13 @@ func (m *Move) look(ctx context.Context) (here *adminv1.SendNamespaceResponse, t
 // the addresses of both.
 func (m *Move) Prepare(ctx context.Context) error {
 	here, _, err := m.look(ctx)
-	if err == nil {
-		_, err = m.prepare(ctx, here.GetClusterId())
+	if err != nil {
+		return err
 	}
+	if here.GetOtherClusterId() != "" {
+		return fmt.Errorf("%s/%s has been handed over already, so there is nothing to prepare: without --prepare, this command finishes the move", m.Tenant, m.Namespace)
+	}
+	_, err = m.prepare(ctx, here.GetClusterId())
 	return err
 }
 
@@ -259,7 +263,7 @@ func (m *Move) giveUp(ctx context.Context, move string, failed error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	if _, err := m.send(ctx, adminv1.SendStep_SEND_STEP_UNDO, &adminv1.SendNamespaceRequest{Move: move}); err != nil {
-		return fmt.Errorf("neither cluster may serve the namespace until you run this command again, or with --undo: %w", failed)
+		return fmt.Errorf("the namespace may be unavailable until you run this command again, or with --undo: %w", failed)
 	}
 	return fmt.Errorf("the move has failed, and can be run again: %w", failed)
 }

@@ -16,13 +16,12 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-const (
-	// packsKept is how many packs are kept decoded: one of each kind of each set of the longest chain, and a few more. With fewer, each
-	// tenant of a restore would read all of these again.
-	packsKept = 2 * (chainMax + membersAtOnce)
-	// afterAll sorts after every name.
-	afterAll = "\xff"
-)
+// afterAll sorts after every name.
+const afterAll = "\xff"
+
+// packsKept is how many packs are kept decoded for a chain of sets: one of each kind of each set, and a few more. With fewer, each
+// tenant of a restore would read all of these again.
+func packsKept(sets int) int { return 2 * (sets + membersAtOnce) }
 
 // A packReader finds tenants and namespaces in packed sets. Safe for concurrent use.
 type packReader struct {
@@ -35,7 +34,7 @@ type packReader struct {
 }
 
 func (c *Carrier) newPackReader() *packReader {
-	packs, _ := simplelru.NewLRU[string, []*adminv1.Packed](packsKept, nil) // it refuses only sizes below 1
+	packs, _ := simplelru.NewLRU[string, []*adminv1.Packed](packsKept(1), nil) // it refuses only sizes below 1
 	return &packReader{place: c.Place, keys: c.Keys, packs: packs, chains: make(map[string][]*Found)}
 }
 
@@ -70,6 +69,9 @@ func (r *packReader) visit(ctx context.Context, set *Found, kind, first, last st
 				}
 			}
 		}
+		if source, seen := wanted[first]; first == last && seen && source == "" { // older sets may be damaged
+			break
+		}
 	}
 	return nil
 }
@@ -91,6 +93,7 @@ func (r *packReader) chain(ctx context.Context, set *Found) ([]*Found, error) {
 		return chain, nil
 	}
 	chain, err := Chain(ctx, r.place, set)
+	r.packs.Resize(max(r.packs.Len(), packsKept(len(chain))))
 	for i, link := range chain {
 		r.chains[link.Folder] = chain[:i+1]
 	}
@@ -111,7 +114,7 @@ func (r *packReader) decoded(ctx context.Context, part partOf) (records []*admin
 			record := &adminv1.Packed{}
 			if n < 0 || proto.Unmarshal(encoded, record) != nil || cut(record.GetRows(), len(record.GetRows())) != len(record.GetRows()) ||
 				strings.ContainsAny(record.GetFolder(), `/\`) {
-				return nil, &DamagedError{File: part.path(), Why: "is no pack of a backup"}
+				return nil, &DamagedError{File: part.path(), Why: "is not a backup pack"}
 			}
 			records, rows = append(records, record), rows[n:]
 		}

@@ -68,7 +68,7 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	}
 	p := &packing{saving: s, from: from, mark: marked.GetMark()}
 	for _, shard := range marked.GetUnreachedShards() {
-		p.members.missing = append(p.members.missing, fmt.Sprintf("what is new on shard %d", shard))
+		p.members.missing = append(p.members.missing, fmt.Sprintf("recent changes on shard %d", shard))
 	}
 	if p.w, err = Create(ctx, s.carrier.Place, s.carrier.Keys, "", "", began); err != nil {
 		return nil, err
@@ -98,10 +98,10 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 // large as that one: so a restore reads at most twice what it needs, and what was deleted leaves the backups.
 func (s *saving) packedBase(ctx context.Context) (*Found, error) {
 	base, err := s.carrier.newest(ctx, s.earlier[clusterName], s.cluster)
-	if err != nil || base == nil || base.Packed == nil || len(base.Packed.Mark) == 0 {
+	if err != nil || base == nil || base.Packed == nil || len(base.Packed.Mark) == 0 || !s.carrier.Keys.sameAs(base.Manifest) {
 		return nil, err
 	}
-	if base, err = s.carrier.usable(ctx, base, "all tenants are backed up"); err != nil || base == nil {
+	if base, err = s.carrier.usable(ctx, base, "making a full backup"); err != nil || base == nil {
 		return nil, err
 	}
 	chain, err := Chain(ctx, s.carrier.Place, base)
@@ -227,14 +227,16 @@ func (p *packing) saveAlone(ctx context.Context, r *adminv1.Packed) error {
 	case err != nil && !isOwn(ctx, err):
 		return err
 	case err != nil:
-		// A folder from before the last set may be older than what the packs have.
-		if made, err = p.lastInstead(ctx, &MemberError{Member: r.GetName(), Err: errors.Unwrap(err)}, p.since); err != nil {
+		// A folder from before the last set may be older than what the packs have. So a set that has everything anew takes
+		// one, but counts as incomplete, and the sets before it are kept.
+		fits := func(last *Found) bool { return last.Source == r.GetSource() && !last.Time.Before(p.since) }
+		if made, err = p.lastInstead(ctx, &MemberError{Member: r.GetName(), Err: errors.Unwrap(err)}, fits); err != nil {
 			return err
 		}
 		if r.Unreached = made == nil; made == nil {
 			return nil
 		}
-		p.failed(r.GetName(), false)
+		p.failed(r.GetName(), p.since.IsZero())
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

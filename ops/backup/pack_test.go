@@ -2,6 +2,7 @@ package backup_test
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -136,6 +137,82 @@ func TestPackedSetsBeginAnew(t *testing.T) {
 	tenant, err := c.NewestSet(t.Context(), "acme")
 	require.NoError(t, err)
 	require.Len(t, tenant.Members, 5)
+}
+
+// TestPackedSetsBeginAnewWithAnotherKey, so that nothing stays in clear text, or needs a private key that was thrown away.
+func TestPackedSetsBeginAnewWithAnotherKey(t *testing.T) {
+	t.Parallel()
+	p, c := newPackedCarrier(t)
+	p.set(&adminv1.Packed{Name: "acme/small", Revision: 5})
+	p.large = "all"
+	p.set(&adminv1.Packed{Name: "acme/large", Source: "one/1", Alone: true})
+	p.save(t, c)
+	for range 2 {
+		identity, err := age.GenerateX25519Identity()
+		require.NoError(t, err)
+		c.Keys.To, err = backup.ReadRecipients([]string{identity.Recipient().String()})
+		require.NoError(t, err)
+		c.Keys.With = []age.Identity{identity}
+		set := p.save(t, c)
+		require.Empty(t, set.Base)
+		large, err := backup.Open(t.Context(), c.Place, set.Members[0])
+		require.NoError(t, err)
+		require.Empty(t, large.Base)
+		set = p.save(t, c)
+		require.NotEmpty(t, set.Base)
+		require.EqualValues(t, 5, revisionIn(t, c, set, "small"))
+	}
+}
+
+// TestFullSetThatTakesAnOldFolderIsIncomplete, as packs before it may have the namespace as it was later. It takes none of
+// another namespace that had the name.
+func TestFullSetThatTakesAnOldFolderIsIncomplete(t *testing.T) {
+	t.Parallel()
+	for source, revision := range map[string]uint64{"one/1": 1, "one/2": 0} {
+		p, c := newPackedCarrier(t)
+		_, err := c.Save(t.Context(), "acme", "live", nil)
+		require.NoError(t, err)
+		p.set(&adminv1.Packed{Name: "acme/live", Source: source, Alone: true})
+		p.refuses = map[string][]error{"acme/live": {connect.NewError(connect.CodeInternal, errors.New("it fails"))}}
+		set := p.save(t, c)
+		require.Equal(t, []string{"acme/live"}, set.Missing)
+		require.Equal(t, revision, revisionIn(t, c, set, "live"))
+	}
+}
+
+// TestNewestRecordNeedsNoOlderPack, which may be damaged.
+func TestNewestRecordNeedsNoOlderPack(t *testing.T) {
+	t.Parallel()
+	p, c := newPackedCarrier(t)
+	p.set(&adminv1.Packed{Name: "acme/live", Revision: 5})
+	first := p.save(t, c)
+	p.set(&adminv1.Packed{Name: "acme/live", Revision: 6})
+	set := p.save(t, c)
+	require.NoError(t, c.Place.Write(t.Context(), first.Folder+"/"+first.History[1].Name, []byte("damaged")))
+	require.EqualValues(t, 6, revisionIn(t, c, set, "live"))
+}
+
+// FuzzPacks reads a set whose packs have any records: it is refused, or what is found has whole rows.
+func FuzzPacks(f *testing.F) {
+	for _, r := range []*adminv1.Packed{{Name: "acme"}, {Name: "acme/live", Rows: []byte("\x03row")}, {Name: "acme/live", Folder: "../x"}, {Name: "acme/live", Rows: []byte("\x09")}} {
+		record, err := proto.Marshal(r)
+		require.NoError(f, err)
+		f.Add(record, record)
+	}
+	f.Fuzz(func(t *testing.T, tenant, namespace []byte) {
+		c := &backup.Carrier{Place: backup.Dir(t.TempDir())}
+		set, err := backup.WritePacks(t.Context(), c.Place, tenant, namespace)
+		require.NoError(t, err)
+		_, _ = c.Unpack(t.Context(), []backup.Found{*set}, "acme", "", time.Time{}) // it must not panic
+		found, _ := c.Unpack(t.Context(), []backup.Found{*set}, "acme", "live", time.Time{})
+		for _, b := range found {
+			for rows, err := range b.Rows(t.Context(), c.Place, backup.Keys{}, 1) {
+				require.NoError(t, err)
+				size, n := binary.Uvarint(rows)
+				require.Len(t, rows, n+int(size))
+			}
+		}
+	})
 }
 
 // TestPruneKeepsTheLastSetThatLacksNothing while a shard is down, though newer ones do not build on it.

@@ -22,6 +22,9 @@ const (
 // long as the cluster has all that came since; nil is none. It goes on with none that cannot be restored, and has all then. What there is of
 // one that fails is removed.
 func (c *Carrier) Save(ctx context.Context, tenant, namespace string, earlier *Found) (made *Found, err error) {
+	if earlier != nil && !c.Keys.sameAs(earlier.Manifest) {
+		earlier = nil
+	}
 	if earlier, err = c.usable(ctx, earlier, allOf(tenant, namespace)); err != nil {
 		return nil, err
 	}

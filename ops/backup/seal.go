@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"filippo.io/age"
@@ -73,6 +74,12 @@ func (k Keys) recipients() (names []string) {
 		names = append(names, name)
 	}
 	return names
+}
+
+// sameAs reports whether a backup is encrypted to just these public keys. Nothing builds on one that is not: a restore would need the old
+// private key too, or all that has not changed would stay in clear text.
+func (k Keys) sameAs(m *Manifest) bool {
+	return slices.Equal(slices.Sorted(slices.Values(k.recipients())), slices.Sorted(slices.Values(m.EncryptedTo)))
 }
 
 const (

@@ -27,7 +27,7 @@ type TenantPlan struct {
 	Replaces bool
 	// NewKey says that it gets a new API key in place of those that it had.
 	NewKey bool
-	// Restored are its namespaces that an earlier run has restored.
+	// Restored are its namespaces that an earlier run has restored, in order.
 	Restored []string
 	// Done says that it was restored from this set before, and let in. It stays as it is now.
 	Done bool
@@ -249,7 +249,7 @@ func (c *crew) restoreNamespace(ctx context.Context, plan *TenantPlan, folder st
 		if err != nil {
 			return err
 		}
-		if slices.Contains(plan.Restored, m.Namespace) {
+		if _, restored := slices.BinarySearch(plan.Restored, m.Namespace); restored {
 			return nil
 		}
 		if _, err := one.Restore(ctx, m, plan.Tenant, m.Namespace); err != nil {

@@ -139,7 +139,7 @@ func (s *saving) members(ctx context.Context, names []string, save func(ctx cont
 		case !isOwn(ctx, err):
 			return err
 		}
-		if made[i], err = s.lastInstead(ctx, own, time.Time{}); made[i] == nil {
+		if made[i], err = s.lastInstead(ctx, own, func(*Found) bool { return true }); made[i] == nil {
 			refused[i] = own
 		}
 		return err
@@ -161,15 +161,15 @@ func (s *saving) members(ctx context.Context, names []string, save func(ctx cont
 	return m, nil
 }
 
-// lastInstead is the last backup of a member that has failed, nil if there is none since a time, and tells which.
-func (s *saving) lastInstead(ctx context.Context, failed *MemberError, since time.Time) (*Found, error) {
+// lastInstead is the last backup of a member that has failed, nil if there is none or it does not fit, and tells which.
+func (s *saving) lastInstead(ctx context.Context, failed *MemberError, fits func(*Found) bool) (*Found, error) {
 	tenant, namespace, _ := strings.Cut(failed.Member, "/")
 	last, err := s.last(ctx, tenant, namespace)
 	if err != nil {
 		return nil, errors.Join(failed, err)
 	}
 	instead := "the backup lacks it"
-	if last != nil && last.Time.Before(since) {
+	if last != nil && !fits(last) {
 		last = nil
 	}
 	if last != nil {

@@ -148,11 +148,15 @@ func chosen(list []backup.Found, path, namespace string, at time.Time) (backup.P
 			of[b.Tenant+"/"+b.Namespace] = append(of[b.Tenant+"/"+b.Namespace], b)
 		}
 	}
+	const namesShown = 20
 	names := slices.Sorted(maps.Keys(of))
 	if of[namespace] == nil && len(names) == 1 {
 		namespace = names[0]
 	}
 	if of[namespace] == nil {
+		if more := len(names) - namesShown; more > 0 {
+			names = append(names[:namesShown], fmt.Sprintf("and %d more", more))
+		}
 		return backup.Point{}, usageError{fmt.Errorf("%s has %d backups, and none of %s: name one, or its namespace with --from: %s",
 			path, len(list), namespace, strings.Join(names, ", "))}
 	}
