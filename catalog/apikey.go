@@ -260,6 +260,10 @@ func (c *Catalog) RotateAPIKey(ctx context.Context, id string, next APIKey, over
 		if owned.key.ReplacedBy != "" {
 			return &tenancy.WrongStateError{What: fmt.Sprintf("the API key %q", id), State: "replaced by " + owned.key.ReplacedBy}
 		}
+		if user := owned.owner.message.GetEtcdUser(); user.GetKeyId() == id { // its successor would not follow the user's roles
+			return etcdRefusal("change the user's password or issue another certificate, or create a separate API key",
+				"the API key %q belongs to the etcd user %q, and cannot be rotated", id, user.GetName())
+		}
 		next.CreateTime, next.Description, next.Permissions = now, owned.key.Description, owned.key.Permissions
 		next.KeepsNamespaces = keeps || owned.key.KeepsNamespaces
 		if next.Expire = expire; expire.IsZero() && !owned.key.Expire.IsZero() {

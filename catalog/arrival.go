@@ -13,8 +13,12 @@ import (
 // These are the steps of the cluster that gets a namespace from another one: see departure.go. Until the namespace arrives, its
 // name belongs to an empty one whose record says where it is, just as after it has left.
 
-var errTicketUsed = wrongStage("the other cluster may have served the namespace since the move began",
-	"finish the move by running it again without --undo, and then move the namespace back")
+var (
+	errTicketUsed = wrongStage("the other cluster may have served the namespace since the move began",
+		"finish the move by running it again without --undo, and then move the namespace back")
+	errNameGone = wrongStage("the namespace was deleted in the other cluster, which may have served it before that",
+		"add --force to go on with what the old cluster has")
+)
 
 // Expect reserves the name of a namespace that another cluster serves, and returns the ticket with which it can come from there.
 func (c *Catalog) Expect(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, from string) (ticket string, err error) {
@@ -34,7 +38,7 @@ func (c *Catalog) Expect(ctx context.Context, tenant tenancy.TenantID, name stri
 		away := present.message.GetElsewhere()
 		switch ticket = away.GetTicket(); {
 		case present.exists() && away == nil:
-			return wrongStage(fmt.Sprintf("the cluster that is to get %s/%s has a namespace of that name", tenant, name), "delete that one first")
+			return wrongStage(fmt.Sprintf("the other cluster already has a namespace %s/%s", tenant, name), "if that is not the same one, delete it first")
 		case away.GetDepartureTicket() != "":
 			return errUnfinished
 		case ticket != "" && away.GetClusterId() == from:
@@ -112,6 +116,9 @@ func (c *Catalog) Arrive(
 // VoidTicket withdraws a ticket, so that the namespace does not arrive with it. It refuses if it may have arrived.
 func (c *Catalog) VoidTicket(ctx context.Context, tenant tenancy.TenantID, name, ticket string) error {
 	return changeOne(ctx, c, namespaceKey(tenant, name), func(r record[*internalv1.NamespaceRecord]) (bool, error) {
+		if !r.exists() {
+			return false, errNameGone
+		}
 		switch away := r.message.GetElsewhere(); ticket {
 		case away.GetVoidedTicket():
 			return false, nil

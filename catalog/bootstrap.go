@@ -62,6 +62,7 @@ func (c *Catalog) ensureCluster(ctx context.Context, b Bootstrap) error {
 		cluster.message.NextNamespaceId = firstNamespaceID
 		cluster.message.TenantsNumbered = b.Node.GetLevel() >= machine.LevelTenantNumbers
 		cluster.message.NamespacesIndexed = b.Node.GetLevel() >= machine.LevelPacks
+		cluster.message.TenantsIndexed = cluster.message.GetNamespacesIndexed()
 		for _, id := range b.DataShards {
 			t.replace(shardKey(id), 0, &internalv1.ShardRecord{})
 			// The node's agent starts it.

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"fmt"
+	"hash/maphash"
 	"sync"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
@@ -12,14 +13,18 @@ import (
 // K1: an entry that is not old is what the system namespace has, as far as the
 // watch has shown it. What was read before a record's change must not be put in
 // after it, so a reader passes the generation from before its read, and each
-// change ends a generation. When changes were missed, all entries become old:
+// change ends a generation, and notes that for its key. When changes were missed, all entries become old:
 // they are kept for a time in which nothing newer can be read.
 type cache struct {
 	mu         sync.Mutex
 	generation uint64
 	// since is the generation in which the last gap in the watch was.
-	since   uint64
-	records *simplelru.LRU[string, entry]
+	since uint64
+	// changedIn is the generation that the last change of a key began, by the key's hash. So changes of other records
+	// hardly ever keep one from being put in.
+	changedIn [1 << 14]uint64
+	seed      maphash.Seed
+	records   *simplelru.LRU[string, entry]
 	// awaited are the records that somebody waits for to change: of namespaces, see Forget.
 	awaited map[string]*awaited
 	// written is the revision of the last change that this node made, which it does not forget again.
@@ -45,7 +50,7 @@ func newCache(max int) (*cache, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make a cache of %d catalog records: %w", max, err)
 	}
-	return &cache{records: records, awaited: make(map[string]*awaited)}, nil
+	return &cache{seed: maphash.MakeSeed(), records: records, awaited: make(map[string]*awaited)}, nil
 }
 
 // found is what the cache knows of a record.
@@ -65,13 +70,18 @@ func (c *cache) get(key string) found {
 	return found{value: e.value, known: ok, old: e.filled < c.since, generation: c.generation}
 }
 
-// fill adds what was read, unless something changed since the generation.
+// fill adds what was read, unless the record may have changed since the generation.
 func (c *cache) fill(key string, value any, generation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.generation == generation {
+	if max(c.since, *c.lastChange(key)) <= generation {
 		c.records.Add(key, entry{value: value, filled: generation})
 	}
+}
+
+// lastChange needs mu.
+func (c *cache) lastChange(key string) *uint64 {
+	return &c.changedIn[maphash.String(c.seed, key)%uint64(len(c.changedIn))]
 }
 
 // drop forgets records that changed.
@@ -80,6 +90,7 @@ func (c *cache) drop(keys []string) {
 	defer c.mu.Unlock()
 	c.generation++
 	for _, key := range keys {
+		*c.lastChange(key) = c.generation
 		c.records.Remove(key)
 		c.wake(key)
 	}
@@ -100,6 +111,7 @@ func (c *cache) wrote(keys []string, revision uint64) {
 	c.generation++
 	c.written = max(c.written, revision)
 	for _, key := range keys {
+		*c.lastChange(key) = c.generation
 		if e, ok := c.records.Peek(key); ok && e.revision < revision {
 			c.records.Remove(key)
 		}
@@ -111,6 +123,7 @@ func (c *cache) show(key string, revision uint64, decode func() (any, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++
+	*c.lastChange(key) = c.generation
 	c.records.Remove(key)
 	if c.awaited[key] == nil {
 		return

@@ -35,3 +35,31 @@ func TestAwaitedRecordIsShown(t *testing.T) {
 	<-changed
 	require.False(t, c.get("a").known)
 }
+
+// TestOnlyItsOwnChangeKeepsARecordOut of the cache: tenants that wake are remembered while others are created.
+func TestOnlyItsOwnChangeKeepsARecordOut(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(c *cache, key string){
+		"dropped": func(c *cache, key string) { c.drop([]string{key}) },
+		"written": func(c *cache, key string) { c.wrote([]string{key}, 1) },
+		"shown":   func(c *cache, key string) { c.show(key, 1, nil) },
+	} {
+		c, err := newCache(10)
+		require.NoError(t, err)
+		other := "b"
+		for c.lastChange(other) == c.lastChange("a") {
+			other += "b"
+		}
+		before := c.get("a").generation
+		change(c, other)
+		c.fill("a", "read", before)
+		c.fill(other, "read", before)
+		require.True(t, c.get("a").known, name)
+		require.False(t, c.get(other).known, name)
+
+		before = c.get(other).generation
+		c.missed()
+		c.fill(other, "read", before)
+		require.False(t, c.get(other).known, "it may have been among the changes that were missed")
+	}
+}

@@ -10,7 +10,7 @@
 //	tenants/<tenant>             TenantRecord
 //	removed-tenants/<number>     RemovedTenantRecord
 //	namespaces/<tenant>/<name>   NamespaceRecord
-//	namespace-numbers/<number>   NamespaceName
+//	namespace-numbers/<number>   IndexRecord, as is tenant-numbers/<number>
 //	marks                        MarksRecord
 //	changed/<mark>/<name>        empty: a tenant or namespace has changed since a backup began
 //	moves/<namespace number>     NamespaceMoveRecord
@@ -96,8 +96,8 @@ type Catalog struct {
 	stop     context.CancelCauseFunc
 
 	// placing is held while namespaces are placed, so that this node's own
-	// placements do not conflict with each other. It guards numbering, and indexed, the last name that
-	// IndexNamespaces has looked at.
+	// placements do not conflict with each other. It guards numbering, and indexed, the last key that
+	// Index has looked at.
 	placing   sync.Mutex
 	numbering numbering
 	indexed   string

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	chance "math/rand/v2"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -49,7 +48,7 @@ func (t *change) expect(key string, revision uint64) {
 	})
 }
 
-// put writes a record; nil writes an empty one. A new namespace is added to the index.
+// put writes a record; nil writes an empty one. A tenant, or a new namespace, is added to the index.
 func (t *change) put(key string, message proto.Message) {
 	var value []byte
 	if message != nil {
@@ -60,8 +59,8 @@ func (t *change) put(key string, message proto.Message) {
 	}
 	t.write(&flotillav1.PutRequest{Key: []byte(key), Value: value})
 	t.outdate(changedName(key, message))
-	if r, ok := message.(*internalv1.NamespaceRecord); ok && r.GetEpoch() == firstEpoch {
-		t.index(r.GetId(), strings.TrimPrefix(key, namespacesPrefix))
+	if r, ok := message.(*internalv1.NamespaceRecord); !ok || r.GetEpoch() == firstEpoch {
+		t.index(key, message)
 	}
 }
 

@@ -93,6 +93,17 @@ func checkHandedOver(r *internalv1.NamespaceRecord) error {
 	return nil
 }
 
+// checkAllHandedOver is checkHandedOver for all namespaces of a tenant.
+func (c *Catalog) checkAllHandedOver(ctx context.Context, tenant tenancy.TenantID) error {
+	moves, err := c.Moves(ctx)
+	for _, m := range moves {
+		if m.Record.GetTenant() == string(tenant) && m.Record.GetDeparture() == departureCommitted {
+			return wrongStage(fmt.Sprintf("the move of %s to another cluster is not finished", m.Name()), "run `flotilla namespace move` again, or with --undo")
+		}
+	}
+	return err
+}
+
 // NamespaceRecord reads what the catalog has of a namespace, or returns tenancy.ErrNamespaceNotFound.
 func (c *Catalog) NamespaceRecord(ctx context.Context, tenant tenancy.TenantID, name string) (*internalv1.NamespaceRecord, error) {
 	r, err := readExisting(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}, tenancy.ErrNamespaceNotFound)
@@ -312,7 +323,7 @@ func (c *Catalog) EndDeparture(ctx context.Context, tenant tenancy.TenantID, nam
 
 // purgeLater adds to a change that the data of a namespace is to be removed, whose record the change replaces.
 func (c *Catalog) purgeLater(ctx context.Context, t *change, tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) error {
-	purge := &internalv1.PurgeRecord{ShardId: r.GetShardId(), Epoch: r.GetEpoch() + 1, Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number)}
+	purge := purgeOf(tenant, r, machine.LevelDepartures)
 	err := c.endMove(ctx, t, tenancy.NamespaceID(r.GetId()), purge)
 	t.put(purgeKey(tenancy.NamespaceID(r.GetId())), purge)
 	return err

@@ -79,7 +79,7 @@ func hasHome(user *internalv1.EtcdUser, home []byte) bool {
 
 func addHome(user *internalv1.EtcdUser, home []byte) error {
 	if len(user.GetHomes()) >= etcdHomesMax {
-		return etcdRefusal("put its keys under fewer of them", "a user takes up to %d prefixes of the form /NAME/", etcdHomesMax)
+		return etcdRefusal("put its keys under fewer of them", "a user can have at most %d prefixes of the form /NAME/", etcdHomesMax)
 	}
 	user.Homes = append(user.Homes, home)
 	return nil

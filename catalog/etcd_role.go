@@ -81,7 +81,7 @@ func (c *Catalog) GrantEtcdPermission(ctx context.Context, name string, p *inter
 		case found:
 			role.Permissions[at] = p
 		case len(role.GetPermissions()) >= etcdPermissionsMax:
-			return etcdRefusal("use shorter prefixes", "a role takes up to %d permissions", etcdPermissionsMax)
+			return etcdRefusal("use shorter prefixes", "a role can have at most %d permissions", etcdPermissionsMax)
 		default:
 			role.Permissions = slices.Insert(role.Permissions, at, p)
 		}
@@ -147,7 +147,7 @@ func (c *Catalog) GrantEtcdRole(ctx context.Context, user, name string) error {
 		}
 		if at, found := findRole(owner.user, name); !found {
 			if len(owner.user.GetRoles()) >= etcdRolesMax {
-				return etcdRefusal("put more permissions into one role", "a user takes up to %d roles", etcdRolesMax)
+				return etcdRefusal("put more permissions into one role", "a user can have at most %d roles", etcdRolesMax)
 			}
 			owner.user.Roles = slices.Insert(owner.user.Roles, at, role)
 		}

@@ -154,6 +154,9 @@ func (c *Catalog) DeleteEtcdUser(ctx context.Context, name string) error {
 		if err != nil {
 			return err
 		}
+		if err := c.checkAllHandedOver(ctx, owner.id); err != nil {
+			return err
+		}
 		for _, role := range owner.user.GetRoles() {
 			e.put(etcdRolesPrefix+role.GetName(), &internalv1.EtcdNameRecord{Role: role})
 		}
@@ -302,10 +305,13 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 			return err
 		}
 		e.expect(apiKeyKey(id), r.revision)
-		grows := permissionsOf(before).Within(permissions) && bytes.Equal(before.GetSalt(), o.user.GetSalt())
+		samePassword := bytes.Equal(before.GetSalt(), o.user.GetSalt())
+		grows := permissionsOf(before).Within(permissions) && samePassword
 		switch {
-		case !r.exists() && !o.renew:
+		case !r.exists() && samePassword && !o.renew:
 			return nil // an operator has revoked it
+		case !r.exists() && samePassword && o.user != nil:
+			o.user.Salt, o.user.SecretHash = nil, nil // else the new key would have the secret of the revoked one
 		case r.exists() && grows && r.message.GetExpireTimeMs() == 0:
 			r.message.Permissions = permissions.Proto()
 			e.put(apiKeyKey(id), r.message)

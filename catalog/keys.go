@@ -11,30 +11,31 @@ import (
 )
 
 const (
-	clusterKey       = "cluster"
-	nodesPrefix      = "nodes/"
-	livePrefix       = "live/"
-	placementsPrefix = "placements/"
-	shardsPrefix     = "shards/"
-	tenantsPrefix    = "tenants/"
-	operatorsKey     = "operators" // rewritten with each change of them
-	operatorsPrefix  = "operators/"
-	auditPrefix      = "audit/"
-	purgesPrefix     = "purges/"
-	pairKeyKey       = "pair-key"
-	tokenKeysPrefix  = "token-keys/"
-	duePrefix        = "due/"
-	endedKeysPrefix  = "ended-keys/"
-	removedPrefix    = "removed-tenants/"
-	usageEndsPrefix  = "usage-ends/"
-	stepsPrefix      = "placement-steps/"
-	movesPrefix      = "moves/"
-	namespacesPrefix = "namespaces/"
-	numbersPrefix    = "namespace-numbers/"
-	issuersPrefix    = "issuers/"
-	tenantKeysPrefix = "tenant-keys/"
-	marksKey         = "marks"
-	changedPrefix    = "changed/"
+	clusterKey          = "cluster"
+	nodesPrefix         = "nodes/"
+	livePrefix          = "live/"
+	placementsPrefix    = "placements/"
+	shardsPrefix        = "shards/"
+	tenantsPrefix       = "tenants/"
+	operatorsKey        = "operators" // rewritten with each change of them
+	operatorsPrefix     = "operators/"
+	auditPrefix         = "audit/"
+	purgesPrefix        = "purges/"
+	pairKeyKey          = "pair-key"
+	tokenKeysPrefix     = "token-keys/"
+	duePrefix           = "due/"
+	endedKeysPrefix     = "ended-keys/"
+	removedPrefix       = "removed-tenants/"
+	usageEndsPrefix     = "usage-ends/"
+	stepsPrefix         = "placement-steps/"
+	movesPrefix         = "moves/"
+	namespacesPrefix    = "namespaces/"
+	numbersPrefix       = "namespace-numbers/"
+	tenantNumbersPrefix = "tenant-numbers/"
+	issuersPrefix       = "issuers/"
+	tenantKeysPrefix    = "tenant-keys/"
+	marksKey            = "marks"
+	changedPrefix       = "changed/"
 )
 
 func nodeKey(id string) string { return nodesPrefix + id }
@@ -97,6 +98,10 @@ func usageEndKey(removedMS uint64, number tenancy.TenantNumber) string {
 func namespacePrefix(tenant tenancy.TenantID) string { return namespacesPrefix + string(tenant) + "/" }
 
 func namespaceKey(tenant tenancy.TenantID, name string) string { return namespacePrefix(tenant) + name }
+
+func tenantNumberKey(number tenancy.TenantNumber) string {
+	return fmt.Sprintf("%s%016x", tenantNumbersPrefix, uint64(number))
+}
 
 func numberKey(ns tenancy.NamespaceID) string { return fmt.Sprintf("%s%d", numbersPrefix, ns) }
 

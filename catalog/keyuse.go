@@ -27,7 +27,7 @@ func keyUseKey(id string) []byte { return []byte("key-uses/" + id) }
 const keyUseNoteMax = time.Minute
 
 // usesForgottenMax bounds the keys of one ForgetKeyUses.
-const usesForgottenMax = 100
+const usesForgottenMax = 1000
 
 // removeAPIKey adds to a change that a tenant's key goes, and what tells of its use.
 func (c *Catalog) removeAPIKey(t *change, tenant tenancy.TenantID, id string) {

@@ -71,7 +71,7 @@ func (m marked) index() {
 	m.t.Helper()
 	for more := true; more; {
 		var err error
-		more, err = m.IndexNamespaces(m.t.Context())
+		more, err = m.Index(m.t.Context())
 		require.NoError(m.t, err)
 	}
 }
@@ -255,25 +255,36 @@ func TestManyLargeRecordsAreRead(t *testing.T) {
 	require.Len(t, state.GetApiKeys(), 41)
 }
 
-// TestNamespacesOfAPageAreFound once each, though their names sort otherwise than those of tenants.
-func TestNamespacesOfAPageAreFound(t *testing.T) {
+// TestTenantsAreListedByNumber, once those of an earlier version are indexed. One that has taken the name of another comes once.
+func TestTenantsAreListedByNumber(t *testing.T) {
 	t.Parallel()
-	m, ctx := newMarked(t, 0), t.Context()
-	names := []tenancy.TenantID{"a", "a-1", "a-1-x", "a-2", "a0", "b", "b-1", "c"}
-	for _, name := range names {
-		require.NoError(t, m.CreateTenants(ctx, []catalog.NewTenant{{ID: name, Namespace: "default"}})[0].Err)
-	}
-	tenants, _, err := m.ListTenants(ctx, "", 100)
+	m, ctx := newMarked(t, 12), t.Context()
+	_, err := m.host.Propose(ctx, 1, tenancy.SystemTenant, &internalv1.Command{
+		NamespaceId: uint64(tenancy.SystemNamespace), Epoch: 1, Operation: &internalv1.Command_Delete{Delete: &flotillav1.DeleteRequest{
+			Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Prefix: []byte("tenant-numbers/")}},
+		}},
+	})
 	require.NoError(t, err)
-	for first := range tenants {
-		for end := first + 1; end <= len(tenants); end++ {
-			var got []tenancy.TenantID
-			require.NoError(t, m.EachNamespaceOf(ctx, tenants[first:end], func(owner int, kv *flotillav1.KeyValue) error {
-				require.Equal(t, "namespaces/"+string(names[first+owner])+"/default", string(kv.GetKey()))
-				got = append(got, names[first+owner])
-				return nil
-			}))
-			require.ElementsMatch(t, names[first:end], got)
+	_, _, err = m.ListTenantsByNumber(ctx, 0, 5)
+	require.ErrorContains(t, err, "still indexing")
+	for more := true; more; {
+		more, err = m.NumberTenants(ctx)
+		require.NoError(t, err)
+	}
+	m.index()
+	_, err = m.DeleteTenant(ctx, "t-1", 0)
+	require.NoError(t, err)
+	_, err = m.EraseTenant(ctx, "t-1")
+	require.NoError(t, err)
+	require.NoError(t, m.CreateTenant(ctx, "t-1"))
+	var names []string
+	for after, more := tenancy.TenantNumber(0), true; more; more = after != 0 {
+		var page []*catalog.Tenant
+		page, after, err = m.ListTenantsByNumber(ctx, after, 5)
+		require.NoError(t, err)
+		for _, tenant := range page {
+			names = append(names, string(tenant.ID))
 		}
 	}
+	require.Equal(t, "t-0 t-2 t-3 t-4 t-5 t-6 t-7 t-8 t-9 t-10 t-11 t-1", strings.Join(names, " "))
 }

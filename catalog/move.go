@@ -329,12 +329,17 @@ func (c *Catalog) nextMoveStep(ctx context.Context) (place int, err error) {
 // removed.
 func (c *Catalog) endMove(ctx context.Context, t *change, id tenancy.NamespaceID, purge *internalv1.PurgeRecord) error {
 	move, err := read(ctx, c, moveKey(id), &internalv1.NamespaceMoveRecord{})
-	if err != nil {
-		return err
+	if err == nil {
+		t.endMove(id, move, purge)
 	}
+	return err
+}
+
+// endMove is the same for a move that was read.
+func (t *change) endMove(id tenancy.NamespaceID, move record[*internalv1.NamespaceMoveRecord], purge *internalv1.PurgeRecord) {
 	t.expect(moveKey(id), move.revision)
 	if !move.exists() {
-		return nil
+		return
 	}
 	t.remove(moveKey(id))
 	purge.Epoch = move.message.GetEpoch() + givenUp + 1 // above all that the move may have used
@@ -342,7 +347,6 @@ func (c *Catalog) endMove(ctx context.Context, t *change, id tenancy.NamespaceID
 	if purge.GetCopyShardId() == purge.GetShardId() {
 		purge.CopyShardId = move.message.GetFromShardId()
 	}
-	return nil
 }
 
 // TakeMoveStep has a shard take a step of a move, under an epoch.

@@ -272,6 +272,9 @@ func (c *Catalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 				t.put(purgeKey(id), purge)
 			}
 			t.remove(numberKey(id))
+			if away := l.message.GetElsewhere(); away != nil {
+				away.DepartureTicket = "" // nothing is left here to hand over
+			}
 			t.replace(namespacesPrefix+l.name, l.revision, &internalv1.NamespaceRecord{
 				Id: nextNumber(cluster.message, c.now()), ShardId: uint64(shard), Epoch: 1, CreateTimeMs: uint64(c.now().UnixMilli()),
 				Elsewhere: l.message.GetElsewhere(),

@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -17,6 +20,8 @@ import (
 const (
 	// packedBytes is how many bytes of rows are read for one answer, about.
 	packedBytes = 16 << 20
+	// exportsAtOnce is how many shards are read side by side. One would mostly wait for its round between replicas, or for the disk.
+	exportsAtOnce = 3
 	// packedKeys is how many API keys the tenants of one answer have, about.
 	packedKeys = 5000
 )
@@ -113,8 +118,11 @@ func (c *Catalog) PackNamespaces(ctx context.Context, mark *internalv1.ClusterMa
 	if err := c.leaveOut(ctx, mark, names, records); err != nil {
 		return nil, err
 	}
-	list, now, bytes := make([]PackedNamespace, 0, len(names)), uint64(c.now().UnixMilli()), 0
-	exported := make(map[uint64][]*internalv1.SmallNamespace) // what is left of each shard's answer
+	exported, err := c.exportAll(ctx, mark, records) // what is left of each shard's answer
+	if err != nil {
+		return nil, err
+	}
+	list, now := make([]PackedNamespace, 0, len(names)), uint64(c.now().UnixMilli())
 	for i, r := range records {
 		one, shard := PackedNamespace{Name: names[i]}, r.message.GetShardId()
 		if r.exists() {
@@ -122,14 +130,6 @@ func (c *Catalog) PackNamespaces(ctx context.Context, mark *internalv1.ClusterMa
 			one.Unreached = slices.Contains(mark.GetUnreached(), shard)
 		}
 		if r.exists() && !one.Unreached {
-			if _, asked := exported[shard]; !asked && bytes < packedBytes {
-				if exported[shard], err = c.exportSmall(ctx, shard, records[i:]); err != nil {
-					return nil, err
-				}
-				for _, small := range exported[shard] {
-					bytes += len(small.GetRows())
-				}
-			}
 			left := exported[shard]
 			if len(left) == 0 {
 				break
@@ -164,6 +164,37 @@ func (c *Catalog) leaveOut(ctx context.Context, mark *internalv1.ClusterMark, na
 		}
 	}
 	return nil
+}
+
+// exportAll asks the shards of some namespaces for them, in the order in which they are needed, until the answers have packedBytes.
+func (c *Catalog) exportAll(
+	ctx context.Context, mark *internalv1.ClusterMark, records []record[*internalv1.NamespaceRecord],
+) (map[uint64][]*internalv1.SmallNamespace, error) {
+	var mu sync.Mutex
+	var bytes atomic.Int64
+	exported, asked := make(map[uint64][]*internalv1.SmallNamespace), make(map[uint64]bool)
+	asking, ctx := errgroup.WithContext(ctx)
+	asking.SetLimit(exportsAtOnce)
+	for i, r := range records {
+		shard := r.message.GetShardId()
+		if !r.exists() || asked[shard] || slices.Contains(mark.GetUnreached(), shard) {
+			continue
+		}
+		if asked[shard] = true; bytes.Load() >= packedBytes {
+			break
+		}
+		asking.Go(func() error {
+			answer, err := c.exportSmall(ctx, shard, records[i:])
+			for _, small := range answer {
+				bytes.Add(int64(len(small.GetRows())))
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			exported[shard] = answer
+			return err
+		})
+	}
+	return exported, asking.Wait() //nolint:wrapcheck // that of exportSmall
 }
 
 // exportSmall asks a shard for those of some namespaces that it has.

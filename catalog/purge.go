@@ -2,13 +2,13 @@ package catalog
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"strconv"
-	"strings"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -27,6 +27,8 @@ type Purge struct {
 	Then shards.ShardID
 	// restored says that it is being restored, or was until that was given up.
 	restored bool
+	// byMonth says how its storage goes into the ledger.
+	byMonth bool
 }
 
 // DeleteNamespaces deletes namespaces, all or none. It returns
@@ -42,9 +44,23 @@ func (c *Catalog) DeleteNamespaces(ctx context.Context, tenant tenancy.TenantID,
 		if err != nil {
 			return err
 		}
-		var t change
+		records, err := readEach[internalv1.NamespaceRecord](ctx, c, names, func(name string) string { return namespaceKey(tenant, name) })
+		if err != nil {
+			return err
+		}
 		of := refOf(tenant, owner.message)
-		if err := c.unlist(ctx, &t, of, names, checkHandedOver); err != nil {
+		list := make([]ownedNamespace, len(names))
+		for i, r := range records {
+			if !r.exists() || slices.Contains(names[:i], names[i]) {
+				return tenancy.ErrNamespaceNotFound
+			}
+			if err := checkHandedOver(r.message); err != nil {
+				return err
+			}
+			list[i] = ownedNamespace{of, names[i], r}
+		}
+		var t change
+		if err := c.unlist(ctx, &t, list); err != nil {
 			return err
 		}
 		for _, name := range names {
@@ -56,8 +72,20 @@ func (c *Catalog) DeleteNamespaces(ctx context.Context, tenant tenancy.TenantID,
 	})
 }
 
-// unlist adds to a change that namespaces are to be purged, each with its name once, unless check refuses one.
-func (c *Catalog) unlist(ctx context.Context, t *change, tenant tenancy.TenantRef, names []string, check func(*internalv1.NamespaceRecord) error) error {
+// ownedNamespace is a namespace as it was read.
+type ownedNamespace struct {
+	tenant tenancy.TenantRef
+	name   string
+	record[*internalv1.NamespaceRecord]
+}
+
+func (n ownedNamespace) id() tenancy.NamespaceID { return tenancy.NamespaceID(n.message.GetId()) }
+
+// unlist adds to a change that namespaces are to be purged.
+func (c *Catalog) unlist(ctx context.Context, t *change, list []ownedNamespace) error {
+	if len(list) == 0 {
+		return nil
+	}
 	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
 	if err != nil {
 		return err
@@ -66,32 +94,19 @@ func (c *Catalog) unlist(ctx context.Context, t *change, tenant tenancy.TenantRe
 	if err != nil {
 		return err
 	}
-	seen := make(map[string]bool, len(names))
-	for _, name := range names {
-		r, err := read(ctx, c, namespaceKey(tenant.ID, name), &internalv1.NamespaceRecord{})
-		if err != nil {
-			return err
-		}
-		if !r.exists() || seen[name] {
-			return tenancy.ErrNamespaceNotFound
-		}
-		if err := check(r.message); err != nil {
-			return err
-		}
-		seen[name] = true
-		beginAbove(cluster.message, r.message, c.now())
-		t.expect(namespaceKey(tenant.ID, name), r.revision)
-		t.remove(namespaceKey(tenant.ID, name))
-		purge := &internalv1.PurgeRecord{
-			ShardId: r.message.GetShardId(), Epoch: r.message.GetEpoch() + 1,
-			Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number),
-		}
-		if err := c.endMove(ctx, t, tenancy.NamespaceID(r.message.GetId()), purge); err != nil {
-			return err
-		}
-		t.put(purgeKey(tenancy.NamespaceID(r.message.GetId())), purge)
+	moves, err := readEach[internalv1.NamespaceMoveRecord](ctx, c, list, func(n ownedNamespace) string { return moveKey(n.id()) })
+	if err != nil {
+		return err
+	}
+	for i, n := range list {
+		beginAbove(cluster.message, n.message, c.now())
+		t.expect(namespaceKey(n.tenant.ID, n.name), n.revision)
+		t.remove(namespaceKey(n.tenant.ID, n.name))
+		purge := purgeOf(n.tenant, n.message, cluster.message.GetLevel())
+		t.endMove(n.id(), moves[i], purge)
+		t.put(purgeKey(n.id()), purge)
 		for i := range shardRecords {
-			if s := &shardRecords[i]; uint64(s.id) == r.message.GetShardId() {
+			if s := &shardRecords[i]; uint64(s.id) == n.message.GetShardId() {
 				s.chosen = true
 				s.message.Namespaces -= min(s.message.GetNamespaces(), 1)
 			}
@@ -106,10 +121,22 @@ func (c *Catalog) unlist(ctx context.Context, t *change, tenant tenancy.TenantRe
 	return nil
 }
 
+// purgeOf is the record that has a namespace's data removed, in a cluster of at least this level.
+func purgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord, level uint32) *internalv1.PurgeRecord {
+	return &internalv1.PurgeRecord{
+		ShardId: r.GetShardId(), Epoch: r.GetEpoch() + 1, Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number),
+		StoredByMonth: level >= machine.LevelStoredRuns && tenant.Number != 0, // under a name, the hour tells whose a row is
+	}
+}
+
 // Purges lists namespaces whose data is to be removed, at most limit of them.
-func (c *Catalog) Purges(ctx context.Context, limit uint64) ([]Purge, error) {
-	var list []Purge
-	_, err := listAs(ctx, c, span{prefix: purgesPrefix, limit: limit}, func(name string, found record[*internalv1.PurgeRecord]) error {
+func (c *Catalog) Purges(ctx context.Context, limit uint64) (list []Purge, err error) {
+	err = c.eachPurge(ctx, span{prefix: purgesPrefix, limit: limit}, func(p Purge) { list = append(list, p) })
+	return list, err
+}
+
+func (c *Catalog) eachPurge(ctx context.Context, s span, visit func(Purge)) error {
+	_, err := listAs(ctx, c, s, func(name string, found record[*internalv1.PurgeRecord]) error {
 		id, err := strconv.ParseUint(name, 10, 64)
 		if err != nil {
 			return fmt.Errorf("the catalog has a purge without a number: %w", err)
@@ -118,15 +145,15 @@ func (c *Catalog) Purges(ctx context.Context, limit uint64) ([]Purge, error) {
 		purge := Purge{
 			Route:    Route{Namespace: tenancy.NamespaceID(id), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()},
 			Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
-			restored: r.GetRestoreUntilMs() != 0,
+			restored: r.GetRestoreUntilMs() != 0, byMonth: r.GetStoredByMonth(),
 		}
 		if r.GetCopyShardId() != 0 { // the other one's turn comes next
 			purge.Then, purge.Shard, purge.Copy = purge.Shard, shards.ShardID(r.GetCopyShardId()), true
 		}
-		list = append(list, purge)
+		visit(purge)
 		return nil
 	})
-	return list, err
+	return err
 }
 
 // DropSlice removes a slice of what a deleted namespace held, of at most rowsMax
@@ -158,92 +185,26 @@ func (c *Catalog) dropSlice(ctx context.Context, p Route, slice *internalv1.Drop
 }
 
 // Purged forgets a namespace whose data is gone.
-func (c *Catalog) Purged(ctx context.Context, p Purge) error {
-	if !p.Copy {
-		var t change
-		t.remove(purgeKey(p.Namespace))
-		t.remove(numberKey(p.Namespace))
-		return c.commit(ctx, &t)
-	}
-	return changeOne(ctx, c, purgeKey(p.Namespace), func(r record[*internalv1.PurgeRecord]) (bool, error) {
-		r.message.CopyShardId = 0
-		return r.exists(), nil
-	})
-}
+func (c *Catalog) Purged(ctx context.Context, p Purge) error { return c.PurgedAll(ctx, []Purge{p}) }
 
-// DueTenants lists tenants that were deleted and whose grace period is over, at most
-// limit of them.
-func (c *Catalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error) {
-	now := uint64(c.now().UnixMilli())
-	names, err := c.names(ctx, span{prefix: duePrefix, before: fmt.Sprintf("%016x", now+1), limit: limit})
-	var list []tenancy.TenantID
-	for _, name := range names {
-		if _, tenant, ok := strings.Cut(name, "-"); ok {
-			list = append(list, tenancy.TenantID(tenant))
-		}
-	}
-	return list, err
-}
-
-// removedOfTenantMax bounds what one EraseTenant takes from the catalog of each
-// kind.
-const removedOfTenantMax = 100
-
-// EraseTenant takes a slice of a due tenant's namespaces, keys and issuers from the
-// catalog, and last the tenant itself, which it tells with done. Its usage stays, under
-// its number, and what the audit log says of it.
-func (c *Catalog) EraseTenant(ctx context.Context, tenant tenancy.TenantID) (done bool, err error) {
-	c.placing.Lock()
-	defer c.placing.Unlock()
-	err = retryConflicts(ctx, func() error {
-		done, err = c.eraseSlice(ctx, tenant)
-		return err
-	})
-	return done, err
-}
-
-func (c *Catalog) eraseSlice(ctx context.Context, tenant tenancy.TenantID) (done bool, err error) {
-	owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
-	if err != nil {
-		return false, err
-	}
-	due := owner.message.GetPurgeTimeMs()
-	if !owner.exists() || due == 0 || due > uint64(c.now().UnixMilli()) {
-		return false, errNotDue // it was resumed at the last moment
-	}
+// PurgedAll is Purged for up to 500 namespaces.
+func (c *Catalog) PurgedAll(ctx context.Context, list []Purge) error {
 	var t change
-	of := refOf(tenant, owner.message)
-	names, err := c.names(ctx, span{prefix: namespacePrefix(tenant), limit: removedOfTenantMax})
-	if err != nil {
-		return false, err
-	}
-	if len(names) > 0 {
-		if err := c.unlist(ctx, &t, of, names, func(*internalv1.NamespaceRecord) error { return nil }); err != nil {
-			return false, err
+	for _, p := range list {
+		if !p.Copy {
+			t.remove(purgeKey(p.Namespace))
+			t.remove(numberKey(p.Namespace))
+			continue
+		}
+		if err := changeOne(ctx, c, purgeKey(p.Namespace), func(r record[*internalv1.PurgeRecord]) (bool, error) {
+			r.message.CopyShardId = 0
+			return r.exists(), nil
+		}); err != nil {
+			return err
 		}
 	}
-	keys, err := c.names(ctx, span{prefix: tenantAPIKeysPrefix(tenant), limit: removedOfTenantMax})
-	if err != nil {
-		return false, err
+	if len(t.keys) == 0 {
+		return nil
 	}
-	for _, id := range keys {
-		c.removeAPIKey(&t, tenant, id)
-	}
-	if done = len(names)+len(keys) < removedOfTenantMax; done {
-		t.remove(issuersKey(tenant))
-		leadTo(&t, tenant, owner.message.GetEtcdUser(), nil)
-		t.expect(tenantKey(tenant), owner.revision)
-		t.remove(tenantKey(tenant))
-		t.remove(dueKey(due, tenant))
-		c.keepRemoved(&t, of, owner.message)
-		c.audit(ctx, &t, of, string(tenant), "removed with its data")
-	} else {
-		owner.message.Namespaces -= min(owner.message.GetNamespaces(), uint64(len(names)))
-		owner.message.ApiKeys -= min(owner.message.GetApiKeys(), uint64(len(keys)))
-		t.replace(tenantKey(tenant), owner.revision, owner.message)
-	}
-	return done, c.commit(ctx, &t)
+	return c.commit(ctx, &t)
 }
-
-// errNotDue says that a tenant's data is not to be removed.
-var errNotDue = errors.New("the tenant is not to be removed now")

@@ -57,11 +57,12 @@ func readEach[R any, M pointer[R], T any](ctx context.Context, c *Catalog, of []
 	})
 }
 
-// listEach visits all records of some spans of one namespace, span by span.
+// listEach visits the records of some spans of one namespace, span by span. Their limits are 0, or above firstRecords.
 func (c *Catalog) listEach(ctx context.Context, in tenancy.NamespaceID, spans []span, visit func(i int, name string, kv *flotillav1.KeyValue) error) error {
 	reads := make([]*flotillav1.TxnOperation, len(spans))
 	for i, s := range spans {
-		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Range{Range: &flotillav1.RangeRequest{Keys: s.keys(), Limit: firstRecords}}}
+		first := &flotillav1.RangeRequest{Keys: s.keys(), Revision: s.revision, Limit: firstRecords}
+		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Range{Range: first}}
 	}
 	return c.readAll(ctx, in, reads, func(i int, answer *flotillav1.TxnOperationResponse) error {
 		rest := spans[i]
@@ -73,6 +74,9 @@ func (c *Catalog) listEach(ctx context.Context, in tenancy.NamespaceID, spans []
 		}
 		if !answer.GetRange().GetMore() {
 			return nil
+		}
+		if rest.limit != 0 {
+			rest.limit -= uint64(len(answer.GetRange().GetKvs()))
 		}
 		_, err := c.list(ctx, rest, func(name string, kv *flotillav1.KeyValue) error { return visit(i, name, kv) })
 		return err

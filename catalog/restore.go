@@ -23,8 +23,6 @@ import (
 // ever sees a part. Then it settles as one that has moved does.
 
 const (
-	// restoredEpoch is the first epoch of each namespace.
-	restoredEpoch = 1
 	// restoresCounted is how many records of what is removed or restored are looked at to find an empty shard.
 	restoresCounted = 1000
 	// vacantTime is for how long the callers of an empty namespace may wait for the one that takes its place.
@@ -104,7 +102,7 @@ func (c *Catalog) beginRestore(
 		placer.changed = true
 		placer.finish(&t)
 		t.replace(purgeKey(id), 0, &internalv1.PurgeRecord{
-			ShardId: uint64(emptiest(placer.shards).id), Epoch: restoredEpoch + 1,
+			ShardId: uint64(emptiest(placer.shards).id), Epoch: firstEpoch + 1,
 			Tenant: string(tenant), TenantNumber: owner.message.GetNumber(), RestoreUntilMs: c.restoreUntil(),
 			RestedBuckets: machine.Rested(time.UnixMilli(int64(cmp.Or(backup.GetTimeMs(), uint64(c.now().UnixMilli())))), c.now()),
 		})
@@ -236,7 +234,7 @@ func (c *Catalog) goOnRestoring(ctx context.Context, id tenancy.NamespaceID, r r
 }
 
 func restoredAt(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Route {
-	return Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: restoredEpoch}
+	return Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: firstEpoch}
 }
 
 // Restored is a backup whose parts a namespace has.
@@ -448,9 +446,13 @@ func (c *Catalog) vacate(
 	}
 	t.expect(moveKey(id), m.revision)
 	t.remove(moveKey(id))
-	t.put(purgeKey(id), &internalv1.PurgeRecord{
-		ShardId: present.message.GetShardId(), Epoch: at.Epoch + givenUp, Tenant: string(tenant), TenantNumber: owner.GetNumber(),
-	})
+	level := uint32(machine.LevelMoves)
+	if how.replaces {
+		level = machine.LevelRewinds
+	}
+	purge := purgeOf(refOf(tenant, owner), present.message, level)
+	purge.Epoch = at.Epoch + givenUp
+	t.put(purgeKey(id), purge)
 	return nil
 }
 

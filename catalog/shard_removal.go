@@ -139,7 +139,7 @@ func (c *Catalog) EmptyShard(ctx context.Context, id shards.ShardID, after strin
 	}
 	switch {
 	case len(found) == most: // there may be more among these
-		return after, nil
+		return found[most-1], nil
 	case !more:
 		return "", nil
 	}

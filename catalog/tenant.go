@@ -205,11 +205,14 @@ func (c *Catalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (*Tenan
 
 // DeleteTenant suspends a tenant until its grace period is over, and then has its
 // data removed. It returns tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError
-// if it is being deleted already.
+// if it is being deleted already. It refuses while the only copy of a namespace may be here that moves to another cluster.
 func (c *Catalog) DeleteTenant(ctx context.Context, id tenancy.TenantID, grace time.Duration) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
 		if r.GetState() == TenantDeleting {
 			return "", wrongState(id, r)
+		}
+		if err := c.checkAllHandedOver(ctx, id); err != nil {
+			return "", err
 		}
 		due := c.now().Add(grace)
 		r.State, r.PurgeTimeMs = TenantDeleting, uint64(due.UnixMilli())

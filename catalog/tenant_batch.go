@@ -17,7 +17,7 @@ import (
 const TenantsCreatedMax = 500
 
 // tenantsOfChangeMax is how many tenants one transaction creates: each takes up to
-// nine of its operations.
+// ten of its operations.
 const tenantsOfChangeMax = 100
 
 // NewTenant is a tenant to create.

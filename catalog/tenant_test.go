@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -121,6 +122,56 @@ func TestStatesOfATenant(t *testing.T) {
 	require.ErrorAs(t, err, new(*tenancy.WrongStateError), "its data is being removed")
 	_, err = c.APIKey(ctx, "k1")
 	require.NoError(t, err, "nobody has begun")
+}
+
+// TestTenantsAreErasedTogether as far as a transaction takes them, whatever their sizes. Those that are not due stay.
+func TestTenantsAreErasedTogether(t *testing.T) {
+	t.Parallel()
+	c, _ := newTimed(t)
+	ctx := t.Context()
+	var made []catalog.NewTenant
+	var left []tenancy.TenantID
+	for i := range 70 {
+		name := tenantID(fmt.Sprintf("t-%02d", i))
+		made, left = append(made, catalog.NewTenant{ID: name, Namespace: "default", Key: &catalog.APIKey{ID: fmt.Sprint("key-", i)}}), append(left, name)
+	}
+	c.CreateTenants(ctx, made)
+	for _, large := range left[67:] {
+		var names []string
+		for i := range 99 {
+			names = append(names, fmt.Sprint("n", i))
+		}
+		_, err := c.CreateNamespaces(ctx, large, names, tenancy.Limits{}.WithDefaults())
+		require.NoError(t, err)
+	}
+	for _, tenant := range left[1:] {
+		_, err := c.DeleteTenant(ctx, tenant, 0)
+		require.NoError(t, err)
+	}
+	var sizes []int
+	for len(left) > 1 {
+		gone, err := c.EraseTenants(ctx, left)
+		require.NoError(t, err)
+		sizes, left = append(sizes, len(gone)), slices.DeleteFunc(left, func(id tenancy.TenantID) bool { return slices.Contains(gone, id) })
+	}
+	require.Greater(t, sizes[0], 50)
+	tenants, _, err := c.ListTenants(ctx, "", 10)
+	require.NoError(t, err)
+	require.Len(t, tenants, 1)
+	_, err = c.APIKey(ctx, "key-0")
+	require.NoError(t, err)
+	_, err = c.APIKey(ctx, "key-69")
+	require.ErrorIs(t, err, tenancy.ErrUnauthenticated)
+	namespaces, err := c.CountNamespaces(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, namespaces)
+	purges, err := c.Purges(ctx, 0)
+	require.NoError(t, err)
+	require.Len(t, purges, 69+3*99)
+	require.NoError(t, c.PurgedAll(ctx, purges[1:]))
+	rest, err := c.Purges(ctx, 0)
+	require.NoError(t, err)
+	require.Equal(t, purges[:1], rest)
 }
 
 // TestEraseTenantBySlices removes a tenant with more than one slice holds, by two

@@ -34,6 +34,8 @@ type UsageRow struct {
 	// First tells that the process writes the row for the first time. What the tenant
 	// has of hours that are too old is removed with it.
 	First bool
+	// stored is what a deleted namespace has stored in the month that ends with Hour.
+	stored []*internalv1.StoredRun
 }
 
 const usagesPrefix = "usage/"
@@ -91,7 +93,7 @@ func (c *Catalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 	// With an id the host may send it again by itself.
 	txn := &flotillav1.TxnRequest{RequestId: rand.Text()}
 	for _, row := range rows {
-		value, err := proto.Marshal(&internalv1.UsageRecord{Usage: row.Usage})
+		value, err := proto.Marshal(&internalv1.UsageRecord{Usage: row.Usage, Stored: row.stored})
 		if err != nil {
 			return fmt.Errorf("encode a tenant's usage: %w", err)
 		}
@@ -137,22 +139,43 @@ func removeUsage(tenant tenancy.TenantRef, before uint64) *flotillav1.TxnOperati
 func (c *Catalog) Usage(ctx context.Context, of UsageSource, first, last uint64) (map[uint64]*flotillav1.Usage, error) {
 	byHour := make(map[uint64]*flotillav1.Usage)
 	for _, part := range of.spans(first, last) {
-		_, err := listAs(ctx, c, part.span(), func(name string, r record[*internalv1.UsageRecord]) error {
-			hour, err := usageHourOf(name)
-			if err != nil {
-				return err
-			}
-			if byHour[hour] == nil {
-				byHour[hour] = &flotillav1.Usage{}
-			}
-			AddUsage(byHour[hour], r.message.GetUsage())
-			return nil
+		_, err := listAs(ctx, c, part.withMonths().span(), func(name string, r record[*internalv1.UsageRecord]) error {
+			return part.each(name, r.message, func(start, end uint64, used *flotillav1.Usage) {
+				for hour := start; hour < end; hour++ {
+					if byHour[hour] == nil {
+						byHour[hour] = &flotillav1.Usage{}
+					}
+					AddUsage(byHour[hour], used)
+				}
+			})
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
 	return byHour, nil
+}
+
+// withMonths is the part with the rest of its last month, where rows of that month lie.
+func (s usageSpan) withMonths() usageSpan {
+	if s.of.Number != 0 {
+		s.last = min(lastHourOfMonth(s.last), usageHourMax)
+	}
+	return s
+}
+
+// each visits what a row has of the part's hours: so much was used in each of those from start on and before end.
+func (s usageSpan) each(name string, row *internalv1.UsageRecord, visit func(start, end uint64, used *flotillav1.Usage)) error {
+	for _, run := range row.GetStored() {
+		if start, end := max(run.GetStartHour(), s.first), min(run.GetEndHour(), s.last+1); start < end {
+			visit(start, end, &flotillav1.Usage{StoredByteSeconds: run.GetByteSeconds()})
+		}
+	}
+	hour, err := usageHourOf(name)
+	if err == nil && row.GetUsage() != nil && hour <= s.last {
+		visit(hour, hour+1, row.GetUsage())
+	}
+	return err
 }
 
 // span is the rows of the part.

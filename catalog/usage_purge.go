@@ -5,21 +5,38 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+	"time"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
 )
+
+// deletedBoot stands in place of a process, before a number, in the rows of what a deleted namespace has stored.
+const deletedBoot = "namespace-"
+
+// deletedOf is the namespace whose storage a row of the ledger has, by the row's name; 0 for a row of a process.
+func deletedOf(name string) tenancy.NamespaceID {
+	_, number, ok := strings.Cut(name, "/"+deletedBoot)
+	if !ok {
+		return 0
+	}
+	id, _ := strconv.ParseUint(number, 10, 64) // 0 if it is none
+	return tenancy.NamespaceID(id)
+}
 
 // keepStoredUsage writes down what a deleted namespace has stored, as its tenant's
 // usage, before the data goes and the account of it with it. Done twice it writes the
-// same; once a slice was dropped there is nothing more to ask for.
+// same rows; once a slice was dropped there is nothing more to ask for.
 func (c *Catalog) keepStoredUsage(ctx context.Context, p Purge) error {
 	now := uint64(max(c.now().UnixMilli(), 0))
-	last := now / (3600 * 1000)
+	last := now / hourMS
 	stored, err := answerAs[*internalv1.StoredUsageResponse](c.host.Query(ctx, p.Shard, p.Namespace, shards.Linearizable, &internalv1.StoredUsageRequest{
-		StartHour: last - min(last, usageHours), EndHour: last + 1, NowMs: now,
+		StartHour: last - min(last, usageHours), EndHour: last + 1, NowMs: now, Runs: true,
 	}))
 	if _, dropped := errors.AsType[*machine.WrongEpochError](err); dropped {
 		return nil
@@ -27,17 +44,45 @@ func (c *Catalog) keepStoredUsage(ctx context.Context, p Purge) error {
 	if err != nil {
 		return fmt.Errorf("read what namespace %d has stored: %w", p.Namespace, err)
 	}
-	var rows []UsageRow
-	for _, hour := range stored.GetHours() {
-		rows = append(rows, UsageRow{
-			Tenant: p.Tenant, Hour: hour.GetHour(), Boot: fmt.Sprintf("namespace-%d", p.Namespace),
-			Usage: &flotillav1.Usage{StoredByteSeconds: hour.GetByteSeconds()},
-		})
+	rowsOf, runs := rowsByHour, machine.StoredRuns(stored)
+	if p.byMonth {
+		rowsOf = rowsByMonth
 	}
-	for part := range slices.Chunk(rows, UsageRowsMax) {
+	for part := range slices.Chunk(rowsOf(UsageRow{Tenant: p.Tenant, Boot: fmt.Sprint(deletedBoot, uint64(p.Namespace))}, runs), UsageRowsMax) {
 		if err := c.WriteUsage(ctx, part); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func rowsByHour(like UsageRow, runs []*internalv1.StoredRun) (rows []UsageRow) {
+	for _, run := range runs {
+		like.Usage = &flotillav1.Usage{StoredByteSeconds: run.GetByteSeconds()}
+		for like.Hour = run.GetStartHour(); like.Hour < run.GetEndHour(); like.Hour++ {
+			rows = append(rows, like)
+		}
+	}
+	return rows
+}
+
+// rowsByMonth makes 13 rows of a year's rest, and not 8,760.
+func rowsByMonth(like UsageRow, runs []*internalv1.StoredRun) (rows []UsageRow) {
+	for _, run := range runs {
+		for start := run.GetStartHour(); start < run.GetEndHour(); start = like.Hour + 1 {
+			if last := lastHourOfMonth(start); len(rows) == 0 || like.Hour != last {
+				like.Hour = last
+				rows = append(rows, like)
+			}
+			row := &rows[len(rows)-1]
+			row.stored = append(row.stored, &internalv1.StoredRun{StartHour: start, EndHour: min(run.GetEndHour(), like.Hour+1), ByteSeconds: run.GetByteSeconds()})
+		}
+	}
+	return rows
+}
+
+// lastHourOfMonth is the last hour of the calendar month (UTC) of an hour. Both are counted since 1970.
+func lastHourOfMonth(hour uint64) uint64 {
+	year, month, _ := time.Unix(int64(hour)*3600, 0).UTC().Date()
+	return uint64(time.Date(year, month+1, 1, 0, 0, 0, 0, time.UTC).Unix())/3600 - 1
 }

@@ -18,9 +18,21 @@ import (
 )
 
 // TestUsageOutlivesTheNamespace: what a namespace has stored is billed also when it is
-// gone, and once.
+// gone, and once, at each step of its removal. A year's rest makes a row for each month, once all nodes can read those.
 func TestUsageOutlivesTheNamespace(t *testing.T) {
 	t.Parallel()
+	t.Run("by month", func(t *testing.T) {
+		t.Parallel()
+		testUsageOutlives(t, machine.LevelStoredRuns, 365*24*time.Hour, 13)
+	})
+	t.Run("by hour", func(t *testing.T) {
+		t.Parallel()
+		testUsageOutlives(t, machine.LevelStoredRuns-1, 50*time.Hour, 52)
+	})
+}
+
+func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax uint64) {
+	t.Helper()
 	shards := shardstest.Start(t, prometheus.NewRegistry(), 2)
 	shards.SetLevel(machine.Level)
 	host := catalogtest.NewHost(shards)
@@ -28,6 +40,7 @@ func TestUsageOutlivesTheNamespace(t *testing.T) {
 	catalogtest.New(t, host, 2)
 	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return now }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
+	require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: level, Version: "new"}))
 	require.NoError(t, c.CreateTenant(t.Context(), "acme"))
 	_, err = c.CreateNamespaces(t.Context(), "acme", []string{"a"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
@@ -60,28 +73,55 @@ func TestUsageOutlivesTheNamespace(t *testing.T) {
 		return err == nil && sum > 0
 	}, waitMax, waitTick)
 
+	now = now.Add(rest)
+	tenant, err := c.Tenant(t.Context(), "acme")
+	require.NoError(t, err)
+	// All of it, some hours in the middle, and some before it was made.
+	last := uint64(now.Unix()) / 3600
+	spans := [][2]uint64{{last - 9000, last}, {last - 40, last - 31}, {last - 9100, last - 9001}}
+	billed := func() (sums []uint64) {
+		for _, hours := range spans {
+			totals, err := c.UsageTotals(t.Context(), []catalog.UsageSource{tenant.Usage}, true, hours[0], hours[1])
+			require.NoError(t, err)
+			sums = append(sums, totals[0].GetStoredByteSeconds())
+		}
+		return sums
+	}
+	want := billed()
+	require.Greater(t, want[0], want[1])
+	require.Zero(t, want[1]%(10*3600))
+	require.Positive(t, want[1])
+
 	require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
+	require.Equal(t, want, billed(), "before the reaper has come")
 	purges, err := c.Purges(t.Context(), 10)
 	require.NoError(t, err)
 	require.Len(t, purges, 1)
+	late := purges[0]
+	late.Epoch = 0
+	_, err = c.DropSlice(t.Context(), late, 1)
+	require.Error(t, err)
+	require.Equal(t, want, billed(), "while both the ledger and the shard have it")
 	for more := true; more; {
 		more, err = c.DropSlice(t.Context(), purges[0], 1)
 		require.NoError(t, err)
 	}
-	usage := func() uint64 {
-		tenant, err := c.Tenant(t.Context(), "acme")
-		require.NoError(t, err)
-		hours, err := c.Usage(t.Context(), tenant.Usage, 0, 1<<30)
+	_, err = c.DropSlice(t.Context(), purges[0], 1) // a reaper that did not learn that it is done
+	require.NoError(t, err)
+	require.Equal(t, want, billed(), "once the data is gone")
+	require.NoError(t, c.Purged(t.Context(), purges[0]))
+	require.Equal(t, want, billed())
+
+	for i, span := range spans {
+		hours, err := c.Usage(t.Context(), tenant.Usage, span[0], span[1])
 		require.NoError(t, err)
 		sum := uint64(0)
 		for _, hour := range hours {
 			sum += hour.GetStoredByteSeconds()
 		}
-		return sum
+		require.Equal(t, want[i], sum)
 	}
-	kept := usage()
-	require.Positive(t, kept)
-	_, err = c.DropSlice(t.Context(), purges[0], 1) // a reaper that did not learn that it is done
+	rows, err := host.Query(t.Context(), 1, tenancy.LedgerNamespace, 0, &flotillav1.RangeRequest{CountOnly: true})
 	require.NoError(t, err)
-	require.Equal(t, kept, usage())
+	require.LessOrEqual(t, rows.(*flotillav1.RangeResponse).GetCount(), rowsMax) //nolint:forcetypeassert,errcheck // it is
 }

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 
@@ -33,97 +33,168 @@ var (
 	}
 )
 
-// UsageTotals sums up what Usage tells of tenants: of the first ones, and at least of one.
-func (c *Catalog) UsageTotals(ctx context.Context, of []UsageSource, first, last uint64) ([]*flotillav1.Usage, error) {
+// UsageTotals sums up what tenants have used in the hours from first to last, their storage included: of the first ones, and at least
+// of one. They are all present, or all removed.
+//
+// A namespace's storage is told by its shard until its data goes, and by the ledger from just before that. So the namespaces are
+// listed as they were before the ledger was read, and none is missed or counted twice.
+func (c *Catalog) UsageTotals(ctx context.Context, of []UsageSource, present bool, first, last uint64) ([]*flotillav1.Usage, error) {
+	before, err := query[*flotillav1.GetResponse](ctx, c, &flotillav1.GetRequest{Key: []byte(clusterKey)})
+	if err != nil {
+		return nil, fmt.Errorf("read the catalog's revision: %w", err)
+	}
+	t := &totalling{
+		Catalog: c, of: of, first: first, last: last, revision: before.GetRevision(),
+		deleted: make(map[tenancy.NamespaceID]uint64), dropped: make(map[tenancy.NamespaceID]int),
+	}
+	if err := t.addLedger(ctx); err != nil {
+		return nil, err
+	}
+	byShard, err := t.namespaces(ctx, present)
+	if err != nil {
+		return nil, err
+	}
+	for shard, all := range byShard {
+		slices.SortFunc(all, func(a, b totalled) int { return cmp.Compare(a.id, b.id) }) // as they lie on disk
+		for part := range slices.Chunk(all, totalledNamespacesMax) {
+			if err := t.addStored(ctx, shard, part); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return t.totals, t.addDropped(ctx)
+}
+
+// totalling is one call of UsageTotals.
+type totalling struct {
+	*Catalog
+	of                    []UsageSource
+	first, last, revision uint64
+	totals                []*flotillav1.Usage
+	// deleted is the storage that the ledger has told of deleted namespaces.
+	deleted map[tenancy.NamespaceID]uint64
+	// dropped are the deleted namespaces that neither the ledger nor their shards have told of, with the places of their tenants.
+	dropped map[tenancy.NamespaceID]int
+}
+
+// totalled is a namespace, and the place of its tenant.
+type totalled struct {
+	id      tenancy.NamespaceID
+	owner   int
+	deleted bool
+}
+
+// eachUsed visits what the ledger has of some of the tenants, in their order, and returns those that are left after too many rows.
+// deleted is the namespace whose storage a row has, or 0.
+func (t *totalling) eachUsed(ctx context.Context, tenants []int, visit func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage)) (left []int, err error) {
+	var parts []usageSpan
 	var spans []span
-	var owners []int
-	totals := make([]*flotillav1.Usage, len(of))
-	for i, source := range of {
-		totals[i] = &flotillav1.Usage{}
-		for _, part := range source.spans(first, last) {
-			spans, owners = append(spans, part.span()), append(owners, i)
+	var places []int
+	for place, owner := range tenants {
+		for _, part := range t.of[owner].spans(t.first, t.last) {
+			parts, spans, places = append(parts, part), append(spans, part.withMonths().span()), append(places, place)
 		}
 	}
 	rows, at := 0, 0
 	var row internalv1.UsageRecord
-	err := c.listEach(ctx, tenancy.LedgerNamespace, spans, func(i int, _ string, kv *flotillav1.KeyValue) error {
-		if rows++; owners[i] != at && rows > totalledRowsMax {
-			totals = totals[:owners[i]]
+	err = t.listEach(ctx, tenancy.LedgerNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
+		if rows++; places[i] != at && rows > totalledRowsMax {
+			left = tenants[places[i]:]
 			return errEnoughRows
 		}
-		at = owners[i]
-		_, err := decode("usage", kv.GetValue(), &row)
-		AddUsage(totals[at], row.GetUsage())
-		return err
+		at = places[i]
+		if _, err := decode("usage", kv.GetValue(), &row); err != nil {
+			return err
+		}
+		return parts[i].each(name, &row, func(start, end uint64, used *flotillav1.Usage) {
+			used.StoredByteSeconds *= end - start // nothing else spans hours
+			visit(tenants[at], deletedOf(name), used)
+		})
 	})
 	if errors.Is(err, errEnoughRows) {
 		err = nil
 	}
-	return totals, err
+	return left, err
 }
 
-// StoredTotals tells how much the namespaces of a page of tenants have stored in the hours from first to last, in bytes times seconds.
-func (c *Catalog) StoredTotals(ctx context.Context, page []*Tenant, first, last uint64) ([]uint64, error) {
-	type owned struct {
-		id    uint64
-		owner int
+// addLedger begins the totals, and leaves out the tenants that come after too many rows.
+func (t *totalling) addLedger(ctx context.Context) error {
+	all := make([]int, len(t.of))
+	for i := range all {
+		all[i], t.totals = i, append(t.totals, &flotillav1.Usage{})
 	}
-	totals, byShard := make([]uint64, len(page)), make(map[shards.ShardID][]owned)
+	left, err := t.eachUsed(ctx, all, func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage) {
+		if AddUsage(t.totals[owner], used); deleted != 0 {
+			t.deleted[deleted] += used.GetStoredByteSeconds()
+		}
+	})
+	t.of, t.totals = t.of[:len(all)-len(left)], t.totals[:len(all)-len(left)]
+	return err
+}
+
+// addDropped reads the ledger again for the namespaces whose data went before their shards were asked.
+func (t *totalling) addDropped(ctx context.Context) (err error) {
+	for left := slices.Compact(slices.Sorted(maps.Values(t.dropped))); len(left) > 0 && err == nil; {
+		left, err = t.eachUsed(ctx, left, func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage) {
+			if _, ok := t.dropped[deleted]; ok {
+				AddUsage(t.totals[owner], used)
+			}
+		})
+	}
+	return err
+}
+
+// namespaces lists those of the tenants' namespaces that have data, also if they were deleted.
+func (t *totalling) namespaces(ctx context.Context, present bool) (map[shards.ShardID][]totalled, error) {
+	byShard, owners := make(map[shards.ShardID][]totalled), make(map[tenancy.TenantRef]int, len(t.of))
+	for i, source := range t.of {
+		if source.Tenant.ID != "" {
+			owners[source.Tenant] = i
+		}
+	}
+	err := t.eachPurge(ctx, span{prefix: purgesPrefix, revision: t.revision}, func(p Purge) {
+		if owner, ok := owners[p.Tenant]; ok && !p.restored {
+			shard := cmp.Or(p.Then, p.Shard)
+			byShard[shard] = append(byShard[shard], totalled{p.Namespace, owner, true})
+		}
+	})
+	if err != nil || !present {
+		return byShard, err
+	}
+	spans := make([]span, len(t.of))
+	for i, source := range t.of {
+		spans[i] = span{prefix: namespacePrefix(source.Tenant.ID), revision: t.revision}
+	}
 	var r internalv1.NamespaceRecord
-	if err := c.eachNamespaceOf(ctx, page, func(owner int, kv *flotillav1.KeyValue) error {
+	return byShard, t.listEach(ctx, tenancy.SystemNamespace, spans, func(owner int, _ string, kv *flotillav1.KeyValue) error {
 		_, err := decode("namespaces", kv.GetValue(), &r)
 		shard := shards.ShardID(r.GetShardId())
-		byShard[shard] = append(byShard[shard], owned{r.GetId(), owner})
+		byShard[shard] = append(byShard[shard], totalled{tenancy.NamespaceID(r.GetId()), owner, false})
 		return err
-	}); err != nil {
-		return nil, err
-	}
-	now := uint64(c.now().UnixMilli())
-	for shard, all := range byShard {
-		for part := range slices.Chunk(all, totalledNamespacesMax) {
-			req := &internalv1.StoredTotalsRequest{StartHour: first, EndHour: last + 1, NowMs: now}
-			for _, one := range part {
-				req.NamespaceIds = append(req.NamespaceIds, one.id)
-			}
-			stored, err := answerAs[*internalv1.StoredTotalsResponse](c.host.Query(ctx, shard, 0, shards.Linearizable, req))
-			switch {
-			case err != nil:
-				return nil, fmt.Errorf("read what the namespaces of shard %d have stored: %w", shard, err)
-			case len(stored.GetGone()) > 0 || len(stored.GetByteSeconds()) != len(part):
-				return nil, errMovedMeanwhile
-			}
-			for i, byteSeconds := range stored.GetByteSeconds() {
-				totals[part[i].owner] += byteSeconds
-			}
-		}
-	}
-	return totals, nil
+	})
 }
 
-// eachNamespaceOf visits the namespaces of tenants that follow each other by name. Most lie in the same order, and are read in one go.
-// But those of "acme" come after those of every "acme-...", of which there may be any number.
-func (c *Catalog) eachNamespaceOf(ctx context.Context, page []*Tenant, visit func(owner int, kv *flotillav1.KeyValue) error) error {
-	together, inOrder := span{prefix: namespacesPrefix}, make(map[string]int, len(page))
-	var apart []span
-	var owners []int
-	for i, t := range page {
-		name := string(t.ID)
-		if i+1 == len(page) || strings.HasPrefix(string(page[i+1].ID), name+"-") {
-			apart, owners = append(apart, span{prefix: namespacePrefix(t.ID)}), append(owners, i)
-			continue
-		}
-		inOrder[name], together.after, together.before = i, cmp.Or(together.after, name+"/"), name+"0" // which follows the slash
+// addStored adds what some namespaces of a shard have stored.
+func (t *totalling) addStored(ctx context.Context, shard shards.ShardID, list []totalled) error {
+	req := &internalv1.StoredTotalsRequest{StartHour: t.first, EndHour: t.last + 1, NowMs: uint64(t.now().UnixMilli())}
+	for _, one := range list {
+		req.NamespaceIds = append(req.NamespaceIds, uint64(one.id))
 	}
-	err := c.listEach(ctx, tenancy.SystemNamespace, apart, func(i int, _ string, kv *flotillav1.KeyValue) error { return visit(owners[i], kv) })
-	if err != nil || len(inOrder) == 0 {
-		return err
+	stored, err := answerAs[*internalv1.StoredTotalsResponse](t.host.Query(ctx, shard, 0, shards.Linearizable, req))
+	if err != nil {
+		return fmt.Errorf("read what the namespaces of shard %d have stored: %w", shard, err)
 	}
-	_, err = c.list(ctx, together, func(name string, kv *flotillav1.KeyValue) error {
-		tenant, _, _ := strings.Cut(name, "/")
-		if owner, ok := inOrder[tenant]; ok {
-			return visit(owner, kv)
+	for i, byteSeconds := range stored.GetByteSeconds() {
+		one := list[i]
+		switch inLedger, told := t.deleted[one.id]; {
+		case !slices.Contains(stored.GetGone(), uint64(one.id)):
+			t.totals[one.owner].StoredByteSeconds += byteSeconds - inLedger
+		case told:
+		case one.deleted:
+			t.dropped[one.id] = one.owner
+		default:
+			return errMovedMeanwhile
 		}
-		return nil
-	})
-	return err
+	}
+	return nil
 }

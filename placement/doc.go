@@ -116,5 +116,6 @@
 // slice, under an epoch that is higher than any before, so late commands are refused.
 // Numbers are never used again. A deleted tenant first waits for its grace period. Then its
 // namespaces, keys and records go the same way, and a record under its number keeps what its final
-// bill needs. Each step may be taken twice, so the reaper may stop at any moment.
+// bill needs. Small tenants and namespaces go fifty at a time. Each step may be taken twice, so the
+// reaper may stop at any moment.
 package placement

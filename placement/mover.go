@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// moverEvery is how often the mover looks for moves.
+	// moverEvery is how often the mover looks for moves, besides whenever one has succeeded.
 	moverEvery = 500 * time.Millisecond
 	// movesAtOnce is how many namespaces move at a time.
 	movesAtOnce = 2
@@ -77,6 +77,9 @@ type Mover struct {
 	mu    sync.Mutex
 	tries map[tenancy.NamespaceID]*tries
 
+	// nudged has Run look at once.
+	nudged chan struct{}
+
 	removals removals
 	relieved time.Time // when it was looked for busy shards last
 }
@@ -91,7 +94,10 @@ type tries struct {
 
 // NewMover makes the mover of the node self.
 func NewMover(self string, leaders Leaders, moves Moves, loads *Loads, now func() time.Time, log *slog.Logger) *Mover {
-	return &Mover{self: self, leaders: leaders, moves: moves, loads: loads, now: now, log: log, tries: make(map[tenancy.NamespaceID]*tries)}
+	return &Mover{
+		self: self, leaders: leaders, moves: moves, loads: loads, now: now, log: log,
+		tries: make(map[tenancy.NamespaceID]*tries), nudged: make(chan struct{}, 1),
+	}
 }
 
 // Run works while this node leads the system shard, until ctx ends.
@@ -113,9 +119,22 @@ func (m *Mover) Run(ctx context.Context) error {
 				m.relieve(ctx, moves)
 			}
 		}
-		pause(ctx, moverEvery)
+		pause(ctx, reaperPause) // others' writes go before
+		select {
+		case <-ctx.Done():
+		case <-m.nudged:
+		case <-time.After(moverEvery):
+		}
 	}
 	return nil
+}
+
+// nudge says that there may be more to do. A small namespace moves in a fraction of moverEvery.
+func (m *Mover) nudge() {
+	select {
+	case m.nudged <- struct{}{}:
+	default:
+	}
 }
 
 // isBackup reports whether a namespace is being backed up, which is somebody else's work for as long as he goes on.
@@ -185,7 +204,11 @@ func (m *Mover) tried(id tenancy.NamespaceID, err error) {
 func (m *Mover) work(ctx context.Context, move *catalog.Move) {
 	w := &moving{Mover: m, Move: move}
 	var err error
-	defer func() { m.tried(move.Namespace, err) }()
+	defer func() {
+		if m.tried(move.Namespace, err); err == nil && move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED {
+			m.nudge()
+		}
+	}()
 	if move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING {
 		if err = w.copy(ctx); err != nil && ctx.Err() == nil && m.leads() && !errors.Is(err, catalog.ErrMoveOver) {
 			m.log.Info("a namespace does not move on", "namespace_id", uint64(move.Namespace), "err", err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -312,4 +313,72 @@ func TestMovesDoNotWaitForStuckOnes(t *testing.T) {
 		require.NoError(t, m.Run(ctx))
 		require.Less(t, time.Since(began), 2*stepTimeout)
 	})
+}
+
+// TestShardIsEmptiedWithoutWaitingBetweenMoves: at one look every moverEvery, a quarter of a million would take most of a day.
+func TestShardIsEmptiedWithoutWaitingBetweenMoves(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		ctx, stop := context.WithCancel(t.Context())
+		s := &sparse{left: 200, emptied: stop, going: make(map[tenancy.NamespaceID]bool)}
+		require.NoError(t, NewMover("here", leads("here"), s, nil, time.Now, slog.New(slog.DiscardHandler)).Run(ctx))
+		require.Less(t, time.Since(began), 20*moverEvery)
+	})
+}
+
+// sparse is a shard that is taken away, and has a namespace on every other page of names. Its moves take no time.
+type sparse struct {
+	steps
+	emptied func()
+
+	mu          sync.Mutex
+	left, pages uint64
+	going       map[tenancy.NamespaceID]bool
+}
+
+func (s *sparse) Moves(context.Context) (list []catalog.Move, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id := range s.going {
+		list = append(list, catalog.Move{Namespace: id, Record: &internalv1.NamespaceMoveRecord{State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED}})
+	}
+	return list, nil
+}
+
+func (*sparse) TakeMoveStep(context.Context, catalog.Route, *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
+	return &internalv1.MoveNamespaceResponse{}, nil
+}
+
+func (s *sparse) EndMove(_ context.Context, m *catalog.Move, _ string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.going, m.Namespace)
+	return nil
+}
+
+func (*sparse) Records(context.Context) (*catalog.Records, error) { return &catalog.Records{}, nil }
+
+func (s *sparse) Removals(context.Context) ([]catalog.Removal, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return []catalog.Removal{{Shard: 2, Record: &internalv1.ShardRecord{Namespaces: s.left + uint64(len(s.going))}}}, nil
+}
+
+func (s *sparse) EmptyShard(context.Context, shards.ShardID, string, int) (string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.left == 0 {
+		return "", nil
+	}
+	if s.pages++; s.pages%2 == 0 {
+		s.going[tenancy.NamespaceID(s.left)] = true
+		s.left--
+	}
+	return fmt.Sprint(s.pages), nil
+}
+
+func (s *sparse) DropShard(context.Context, shards.ShardID) (bool, error) {
+	s.emptied()
+	return true, nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
@@ -12,8 +14,11 @@ import (
 )
 
 const (
-	// reaperEvery is how often the reaper looks when there was nothing to do.
-	reaperEvery = 2 * time.Second
+	// reaperEvery is how often the reaper looks when there was nothing to do. After many deletions a look is slow, because the catalog keeps
+	// their tombstones for an hour. So it rests idleRest times as long as the look took, up to reaperEveryMax.
+	reaperEvery    = 2 * time.Second
+	idleRest       = 20
+	reaperEveryMax = 30 * time.Second
 	// reaperPause lies between two slices, so that others' writes go before.
 	reaperPause = 10 * time.Millisecond
 	// sliceRows is how many rows one slice removes at most: some milliseconds.
@@ -23,10 +28,13 @@ const (
 	slicesAtOnce = 50
 	// reaperTimeout bounds one slice.
 	reaperTimeout = 10 * time.Second
-	// purgesAtOnce is how many namespaces are worked on in one turn, and tenants.
-	purgesAtOnce = 16
-	// purgesSeen is among how many these are chosen, by chance: so some that cannot be
-	// removed now, because their shard has no quorum, do not keep the others.
+	// purgesAtOnce is how many tenants are erased together, and of how many namespaces the first slices are removed side by side.
+	// Together these are as large as one other slice: most namespaces need no second.
+	purgesAtOnce = 50
+	// largeAtOnce is how many namespaces get more slices in one turn. They are chosen by chance, so that some that cannot be
+	// removed now do not keep the others.
+	largeAtOnce = 16
+	// purgesSeen is how many namespaces are worked on in one turn, and tenants.
 	purgesSeen = 1000
 )
 
@@ -34,14 +42,14 @@ const (
 // the catalog.
 type Deletions interface {
 	DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error)
-	EraseTenant(ctx context.Context, tenant tenancy.TenantID) (done bool, err error)
+	EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error)
 	Purges(ctx context.Context, limit uint64) ([]catalog.Purge, error)
 	DropSlice(ctx context.Context, p catalog.Purge, rowsMax uint32) (more bool, err error)
-	Purged(ctx context.Context, p catalog.Purge) error
+	PurgedAll(ctx context.Context, list []catalog.Purge) error
 	ForgetKeyUses(ctx context.Context) (more bool, err error)
 	ForgetUsage(ctx context.Context) (more bool, err error)
 	NumberTenants(ctx context.Context) (more bool, err error)
-	IndexNamespaces(ctx context.Context) (more bool, err error)
+	Index(ctx context.Context) (more bool, err error)
 	ForgetChanges(ctx context.Context) (more bool, err error)
 }
 
@@ -65,14 +73,14 @@ func NewReaper(self string, leaders Leaders, deletions Deletions, log *slog.Logg
 // Run works while this node leads the system shard, until ctx ends.
 func (r *Reaper) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		busy := false
+		busy, began := false, time.Now()
 		if leader, _ := r.leaders.Leader(shards.SystemShard); leader == r.self {
 			busy = r.turn(ctx)
 		}
 		if busy {
 			pause(ctx, reaperPause)
 		} else {
-			pause(ctx, reaperEvery)
+			pause(ctx, min(max(reaperEvery, idleRest*time.Since(began)), reaperEveryMax))
 		}
 	}
 	return nil
@@ -80,25 +88,23 @@ func (r *Reaper) Run(ctx context.Context) error {
 
 // turn removes some slices. It reports whether there may be more.
 func (r *Reaper) turn(ctx context.Context) (busy bool) {
-	due, failed := bounded(ctx, func(ctx context.Context) ([]tenancy.TenantID, error) { return r.deletions.DueTenants(ctx, purgesSeen) })
-	for _, tenant := range someOf(due) {
-		done, err := bounded(ctx, func(ctx context.Context) (bool, error) { return r.deletions.EraseTenant(ctx, tenant) })
-		if err != nil {
-			failed = err
-			continue
-		}
-		if busy = true; done {
-			r.log.Info("tenant removed", "tenant", string(tenant))
-		}
+	purges, err := bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) { return r.deletions.Purges(ctx, purgesSeen) })
+	if err != nil {
+		r.log.Debug("deleted namespaces cannot be listed now", "err", err)
+		return false
 	}
-	if failed != nil {
-		r.log.Debug("deleted tenants cannot be removed now", "err", failed)
+	emptied, busy := r.purge(ctx, purges)
+	if emptied < purgesSeen { // else tenants would add namespaces to the list faster than they go
+		erased, err := r.erase(ctx)
+		if busy = busy || erased; err != nil {
+			r.log.Debug("deleted tenants cannot be removed now", "err", err)
+		}
 	}
 	for what, slice := range map[string]func(context.Context) (bool, error){
 		"uses of API keys that are gone": r.deletions.ForgetKeyUses,
 		"usage of tenants that are gone": r.deletions.ForgetUsage,
 		"numbers of tenants":             r.deletions.NumberTenants,
-		"the index of namespaces":        r.deletions.IndexNamespaces,
+		"the index of numbers":           r.deletions.Index,
 		"changes before old backups":     r.deletions.ForgetChanges,
 	} {
 		more, err := bounded(ctx, slice)
@@ -107,40 +113,90 @@ func (r *Reaper) turn(ctx context.Context) (busy bool) {
 		}
 		busy = busy || more
 	}
-	purges, err := bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) { return r.deletions.Purges(ctx, purgesSeen) })
-	if err != nil {
-		r.log.Debug("deleted namespaces cannot be listed now", "err", err)
-		return false
-	}
-	for _, p := range someOf(purges) {
-		if err := r.purge(ctx, p); err != nil {
-			r.log.Debug("data of a deleted namespace cannot be removed now", "namespace_id", p.Namespace, "shard_id", p.Shard, "err", err)
-			continue
-		}
-		busy = true
-	}
 	return busy
 }
 
-// someOf is up to purgesAtOnce of a list, by chance.
-func someOf[T any](list []T) []T {
-	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] }) //nolint:gosec // chance, not secrecy
-	return list[:min(len(list), purgesAtOnce)]
-}
-
-// purge removes some slices of a namespace.
-func (r *Reaper) purge(ctx context.Context, p catalog.Purge) error {
-	for range slicesAtOnce {
-		more, err := bounded(ctx, func(ctx context.Context) (bool, error) { return r.deletions.DropSlice(ctx, p, sliceRows) })
+// erase takes some tenants whose time has come from the catalog. It reports whether there may be more.
+func (r *Reaper) erase(ctx context.Context) (busy bool, err error) {
+	due, err := bounded(ctx, func(ctx context.Context) ([]tenancy.TenantID, error) { return r.deletions.DueTenants(ctx, purgesSeen) })
+	for part := range slices.Chunk(shuffled(due), purgesAtOnce) {
+		erase := func(ctx context.Context) ([]tenancy.TenantID, error) { return r.deletions.EraseTenants(ctx, part) }
+		gone, err := bounded(ctx, erase)
+		if err != nil { // so that one that always fails does not keep all others
+			part = part[:1]
+			gone, err = bounded(ctx, erase)
+		}
 		if err != nil {
-			return err
+			return busy, err
 		}
-		if !more {
-			return inTime(ctx, func(ctx context.Context) error { return r.deletions.Purged(ctx, p) })
+		for _, tenant := range gone {
+			r.log.Info("tenant removed", "tenant", string(tenant))
 		}
+		busy = true
 		pause(ctx, reaperPause)
 	}
-	return nil
+	return busy, err
+}
+
+func shuffled[T any](list []T) []T {
+	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] }) //nolint:gosec // chance, not secrecy
+	return list
+}
+
+// purge removes the first slices of namespaces, and more of some large ones. It returns how many needed only the first, and
+// whether it got on with any.
+func (r *Reaper) purge(ctx context.Context, list []catalog.Purge) (emptied int, busy bool) {
+	var large []catalog.Purge
+	for part := range slices.Chunk(shuffled(list), purgesAtOnce) {
+		empty, more := r.drop(ctx, part, sliceRows/purgesAtOnce)
+		busy, large = r.forget(ctx, empty) || busy, append(large, more...)
+		emptied += len(empty)
+	}
+	for i := range min(len(large), largeAtOnce) {
+		var empty []catalog.Purge
+		more := large[i : i+1]
+		for n := 1; n < slicesAtOnce && len(more) > 0; n++ {
+			empty, more = r.drop(ctx, more, sliceRows)
+		}
+		busy = r.forget(ctx, empty) || len(more) > 0 || busy
+	}
+	return emptied, busy
+}
+
+// drop removes a slice of each of some namespaces, side by side, and pauses. Those with which that fails are in neither list.
+func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (empty, more []catalog.Purge) {
+	var mu sync.Mutex
+	var dropping sync.WaitGroup
+	for _, p := range list {
+		dropping.Go(func() {
+			left, err := bounded(ctx, func(ctx context.Context) (bool, error) { return r.deletions.DropSlice(ctx, p, rows) })
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case err != nil:
+				r.log.Debug("data of a deleted namespace cannot be removed now", "namespace_id", p.Namespace, "shard_id", p.Shard, "err", err)
+			case left:
+				more = append(more, p)
+			default:
+				empty = append(empty, p)
+			}
+		})
+	}
+	dropping.Wait()
+	pause(ctx, reaperPause)
+	return empty, more
+}
+
+// forget tells the catalog that the data of namespaces is gone, and reports whether it has taken note of any.
+func (r *Reaper) forget(ctx context.Context, list []catalog.Purge) bool {
+	if len(list) == 0 {
+		return false
+	}
+	err := inTime(ctx, func(ctx context.Context) error { return r.deletions.PurgedAll(ctx, list) })
+	if err != nil {
+		r.log.Debug("deleted namespaces cannot be forgotten now", "err", err)
+	}
+	return err == nil
 }
 
 // inTime bounds the time of one step.

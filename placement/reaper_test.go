@@ -47,15 +47,16 @@ func (d *deletions) DueTenants(_ context.Context, limit uint64) (list []tenancy.
 	return list[:min(len(list), int(limit))], nil
 }
 
-func (d *deletions) EraseTenant(_ context.Context, tenant tenancy.TenantID) (bool, error) {
+func (d *deletions) EraseTenants(_ context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.tenants[tenant]--
-	if d.tenants[tenant] > 0 {
-		return false, nil
+	for _, tenant := range tenants {
+		if d.tenants[tenant]--; d.tenants[tenant] <= 0 {
+			delete(d.tenants, tenant)
+			gone = append(gone, tenant)
+		}
 	}
-	delete(d.tenants, tenant)
-	return true, nil
+	return gone, nil
 }
 
 func (d *deletions) Purges(_ context.Context, limit uint64) (list []catalog.Purge, err error) {
@@ -94,10 +95,12 @@ func (d *deletions) DropSlice(_ context.Context, p catalog.Purge, rows uint32) (
 	return d.purges[p.Namespace] > 0, nil
 }
 
-func (d *deletions) Purged(_ context.Context, p catalog.Purge) error {
+func (d *deletions) PurgedAll(_ context.Context, list []catalog.Purge) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	delete(d.purges, p.Namespace)
+	for _, p := range list {
+		delete(d.purges, p.Namespace)
+	}
 	return nil
 }
 
@@ -115,7 +118,7 @@ func (d *deletions) ForgetUsage(context.Context) (bool, error) { return false, n
 
 func (d *deletions) NumberTenants(context.Context) (bool, error) { return false, nil }
 
-func (d *deletions) IndexNamespaces(context.Context) (bool, error) { return false, nil }
+func (d *deletions) Index(context.Context) (bool, error) { return false, nil }
 
 func (d *deletions) ForgetChanges(context.Context) (bool, error) { return false, nil }
 

@@ -20,6 +20,8 @@ type removals struct {
 	looked time.Time
 	// after is the last namespace that was looked at, by shard.
 	after map[shards.ShardID]string
+	// left is how many namespaces each had when all names were last gone through. The next pass hurries only once that has changed.
+	left map[shards.ShardID]uint64
 }
 
 // empty has namespaces move from shards that are taken away, and drops shards that have none.
@@ -56,11 +58,16 @@ func (m *Mover) empty(ctx context.Context, moves []catalog.Move) {
 			continue
 		}
 		if r.after == nil {
-			r.after = make(map[shards.ShardID]string)
+			r.after, r.left = make(map[shards.ShardID]string), make(map[shards.ShardID]uint64)
 		}
 		r.after[id], err = bounded(ctx, func(ctx context.Context) (string, error) {
 			return m.moves.EmptyShard(ctx, id, r.after[id], room)
 		})
+		if left := removal.Record.GetNamespaces(); r.after[id] == "" {
+			r.left[id] = left
+		} else if left != r.left[id] {
+			m.nudge()
+		}
 	}
 	if err != nil {
 		m.log.Debug("shards cannot be taken away now", "err", err)

@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -31,6 +32,12 @@ type administration struct {
 	catalog *catalog.Catalog
 	kv      *route.KV
 	now     func() time.Time
+	// summing is for the usage of tenants with many namespaces.
+	summing *turns.Turns
+}
+
+func newAdministration(cat *catalog.Catalog, kv *route.KV, now func() time.Time) administration {
+	return administration{catalog: cat, kv: kv, now: now, summing: turns.New(1)}
 }
 
 func (a *administration) createNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string) ([]*flotillav1.Namespace, error) {

@@ -108,11 +108,7 @@ func (h *operatorHandler) restored(ctx context.Context, name string, encoded []b
 }
 
 func backupState(field string, encoded []byte) (*internalv1.BackupState, error) {
-	state := &internalv1.BackupState{}
-	if proto.Unmarshal(encoded, state) != nil {
-		return nil, &mvcc.InvalidError{Field: field, Message: "is none that reading the backup has answered"}
-	}
-	return state, nil
+	return decodeAnswered(field, encoded, &internalv1.BackupState{})
 }
 
 // restoredParts reads what is said of a restore whose parts are there.

@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,9 +21,11 @@ import (
 
 const (
 	// billedMax is how many tenants a page has at most, and billedNamespacesMax after how many namespaces it ends.
-	billedMax           = 2000
+	billedMax           = 5000
 	billedNamespacesMax = 20_000
-	// removedToken begins the page tokens of tenants that were removed, before a number. No name has it.
+	// billedAtOnce is how many parts of a page are summed up side by side. Each waits for its shards about half of the time.
+	billedAtOnce = 4
+	// removedToken begins the page tokens of tenants that were removed, before a number.
 	removedToken = "#"
 )
 
@@ -31,51 +35,55 @@ func (h *operatorHandler) ListUsage(ctx context.Context, req *adminv1.ListUsageR
 	if err != nil {
 		return nil, err
 	}
+	text, removed := strings.CutPrefix(req.GetPageToken(), removedToken)
+	after, err := strconv.ParseUint(cmp.Or(text, "0"), 10, 64)
+	if err != nil {
+		return nil, &mvcc.InvalidError{Field: "page_token", Message: "must be from the answer before"}
+	}
+	if !removed {
+		return h.billPresent(ctx, tenancy.TenantNumber(after), first, last)
+	}
 	if err := h.catalog.RequireLevel(ctx, machine.LevelPacks); err != nil {
 		return nil, err
 	}
-	if text, removed := strings.CutPrefix(req.GetPageToken(), removedToken); removed {
-		after, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			return nil, &mvcc.InvalidError{Field: "page_token", Message: "must be from the answer before"}
-		}
-		return h.billRemoved(ctx, tenancy.TenantNumber(after), first, last)
-	}
-	if _, err := page(0, req.GetPageToken()); err != nil {
-		return nil, err
-	}
-	return h.billPresent(ctx, tenancy.TenantID(req.GetPageToken()), first, last)
+	return h.billRemoved(ctx, tenancy.TenantNumber(after), first, last)
 }
 
 // billPresent answers with a page of the tenants that exist.
-func (h *operatorHandler) billPresent(ctx context.Context, after tenancy.TenantID, first, last uint64) (*adminv1.ListUsageResponse, error) {
-	tenants, more, err := h.catalog.ListTenants(ctx, after, billedMax)
+func (h *operatorHandler) billPresent(ctx context.Context, after tenancy.TenantNumber, first, last uint64) (*adminv1.ListUsageResponse, error) {
+	tenants, next, err := h.catalog.ListTenantsByNumber(ctx, after, billedMax)
 	if err != nil {
 		return nil, err
 	}
-	fit := 0
-	for namespaces := uint64(0); fit < len(tenants) && namespaces < billedNamespacesMax; fit++ {
-		namespaces += tenants[fit].Namespaces
+	var fit []catalog.UsageSource
+	for namespaces := uint64(0); len(fit) < len(tenants) && namespaces < billedNamespacesMax; {
+		t := tenants[len(fit)]
+		fit, namespaces = append(fit, t.Usage), namespaces+t.Namespaces
 	}
-	halves := [2][]*catalog.Tenant{tenants[:(fit+1)/2], tenants[(fit+1)/2 : fit]}
-	var sums [2][]*flotillav1.Usage
+	parts := slices.Collect(slices.Chunk(fit, len(fit)/billedAtOnce+1))
+	sums := make([][]*flotillav1.Usage, len(parts))
 	var reading errgroup.Group
-	for i := range halves {
+	for i := range parts {
 		reading.Go(func() (err error) {
-			sums[i], err = h.totalsOf(ctx, halves[i], first, last)
+			sums[i], err = h.catalog.UsageTotals(ctx, parts[i], true, first, last)
 			return err
 		})
 	}
 	if err := reading.Wait(); err != nil {
-		return nil, err //nolint:wrapcheck // that of totalsOf
+		return nil, err //nolint:wrapcheck // that of UsageTotals
 	}
-	totals := sums[0]
-	if len(totals) == len(halves[0]) {
-		totals = append(totals, sums[1]...)
+	var totals []*flotillav1.Usage
+	for i, sum := range sums {
+		if totals = append(totals, sum...); len(sum) < len(parts[i]) {
+			break
+		}
 	}
 	response := &adminv1.ListUsageResponse{NextPageToken: removedToken + "0"}
-	if more || len(totals) < len(tenants) {
-		response.NextPageToken = string(tenants[len(totals)-1].ID)
+	if len(totals) < len(tenants) {
+		next = tenants[len(totals)-1].Number
+	}
+	if next != 0 {
+		response.NextPageToken = strconv.FormatUint(uint64(next), 10)
 	}
 	for i, total := range totals {
 		addUsed(response, &adminv1.TenantUsage{Tenant: string(tenants[i].ID), Number: uint64(tenants[i].Number), Plan: tenants[i].Plan, Total: total})
@@ -83,25 +91,7 @@ func (h *operatorHandler) billPresent(ctx context.Context, after tenancy.TenantI
 	return response, nil
 }
 
-// totalsOf sums up the usage of the first of some tenants. The ledger is read first: a namespace is in there only once it is not listed
-// any more, so it is never counted twice.
-func (h *operatorHandler) totalsOf(ctx context.Context, tenants []*catalog.Tenant, first, last uint64) ([]*flotillav1.Usage, error) {
-	sources := make([]catalog.UsageSource, len(tenants))
-	for i, t := range tenants {
-		sources[i] = t.Usage
-	}
-	totals, err := h.catalog.UsageTotals(ctx, sources, first, last)
-	if err != nil {
-		return nil, err
-	}
-	stored, err := h.catalog.StoredTotals(ctx, tenants[:len(totals)], first, last)
-	for i, byteSeconds := range stored {
-		totals[i].StoredByteSeconds += byteSeconds
-	}
-	return totals, err
-}
-
-// billRemoved answers with a page of the tenants that are gone. What they stored is in the ledger.
+// billRemoved answers with a page of the tenants that are gone.
 func (h *operatorHandler) billRemoved(ctx context.Context, after tenancy.TenantNumber, first, last uint64) (*adminv1.ListUsageResponse, error) {
 	tenants, more, err := h.catalog.ListRemovedTenants(ctx, after, billedMax)
 	if err != nil {
@@ -113,7 +103,7 @@ func (h *operatorHandler) billRemoved(ctx context.Context, after tenancy.TenantN
 			sources[i] = t.Usage
 		}
 	}
-	totals, err := h.catalog.UsageTotals(ctx, sources, first, last)
+	totals, err := h.catalog.UsageTotals(ctx, sources, false, first, last)
 	if err != nil {
 		return nil, err
 	}

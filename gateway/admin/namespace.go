@@ -72,7 +72,7 @@ func (h *operatorHandler) SendNamespace(ctx context.Context, req *adminv1.SendNa
 	var only *catalog.Backup
 	if req.GetMove() != "" {
 		if move, err = catalog.ParseBackup(req.GetMove()); err != nil {
-			return nil, &mvcc.InvalidError{Field: "move", Message: "is not what the beginning of the move has answered"}
+			return nil, &mvcc.InvalidError{Field: "move", Message: "is not the id of a move"}
 		}
 		only = &move
 	}

@@ -20,7 +20,7 @@ import (
 // which it does.
 func TenantHandler(kv *route.KV, cat *catalog.Catalog, auth *intercept.Authenticator, options connect.HandlerOption) (path string, handler http.Handler) {
 	return flotillav1connect.NewTenantServiceHandler(
-		&tenantHandler{auth: auth, administration: administration{catalog: cat, kv: kv, now: time.Now}},
+		&tenantHandler{auth: auth, administration: newAdministration(cat, kv, time.Now)},
 		options, connect.WithInterceptors(administrators(kv.Meter())),
 	)
 }

@@ -26,7 +26,7 @@ const (
 // decodeAnswered reads what an earlier call has answered.
 func decodeAnswered[M proto.Message](field string, encoded []byte, into M) (M, error) {
 	if proto.Unmarshal(encoded, into) != nil {
-		return into, &mvcc.InvalidError{Field: field, Message: "is none that the cluster has answered"}
+		return into, &mvcc.InvalidError{Field: field, Message: "is not a value that this cluster returned"}
 	}
 	return into, nil
 }

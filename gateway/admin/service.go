@@ -64,7 +64,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	}
 	return adminv1connect.NewAdminServiceHandler(
 		&operatorHandler{
-			administration: administration{catalog: cfg.Catalog, kv: cfg.KV, now: cfg.Now},
+			administration: newAdministration(cfg.Catalog, cfg.KV, cfg.Now),
 			steering:       placement.NewSteering(cfg.Catalog, cfg.Loads, cfg.Now), leader: cfg.Leader, policy: cfg.Policy,
 			loads: cfg.Loads, shortenLog: cfg.ShortenLog, inspect: cfg.Inspect, clusterID: cfg.ClusterID,
 		},

@@ -13,6 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -78,6 +79,12 @@ func (a *administration) usageOf(ctx context.Context, tenant *catalog.Tenant, re
 	first, last, err := usageHours(req, now)
 	if err != nil {
 		return nil, err
+	}
+	if tenant.Namespaces > usageNamespacesOfPage { // it takes a second for 100,000, and counts as one act
+		if err := a.summing.Take(ctx, tenant.ID, shards.SystemShard); err != nil {
+			return nil, err
+		}
+		defer a.summing.End(tenant.ID)
 	}
 	// That of this node is to be fresh; what cannot be written now will be.
 	_ = a.kv.Meter().Flush(ctx, tenant.Usage.Tenant)

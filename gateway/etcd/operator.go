@@ -99,7 +99,7 @@ func (s *Server) answerOperator(ctx context.Context, o *catalog.Operator, req an
 		return nil, notForOperators(method)
 	}
 	if o.Role < least {
-		return nil, status.Errorf(codes.PermissionDenied, "flotilla: %s takes the role %s, and the operator %s has the role %s",
+		return nil, status.Errorf(codes.PermissionDenied, "flotilla: %s needs the role %s, and the operator %s has the role %s",
 			procedure, catalog.RoleName(least), o.Name, catalog.RoleName(o.Role))
 	}
 	ctx, cancel := context.WithTimeout(ctx, intercept.TimeoutMax)

@@ -183,7 +183,7 @@ func (s *authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGran
 		case !ok:
 			return unmapped("a permission on one key, or on a range that is not a prefix,", "grant it with --prefix")
 		case len(prefix) > grantedBytesMax:
-			return status.Errorf(codes.InvalidArgument, "flotilla: the prefix of a permission takes up to %d bytes", grantedBytesMax)
+			return status.Errorf(codes.InvalidArgument, "flotilla: the prefix of a permission can have at most %d bytes", grantedBytesMax)
 		}
 		return c.GrantEtcdPermission(ctx, cut(r.GetName()), &internalv1.EtcdPermission{
 			Prefix: prefix, Read: p.GetPermType() != authpb.Permission_WRITE, Write: p.GetPermType() != authpb.Permission_READ,
@@ -217,7 +217,7 @@ func cut(name string) string { return name[:min(len(name), catalog.EtcdNameBytes
 // checkName refuses a new name that could not be shown as it is.
 func checkName(what, name string) error {
 	if len(name) > catalog.EtcdNameBytesMax || !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return status.Errorf(codes.InvalidArgument, "flotilla: the name of a %s takes up to %d bytes of printable text", what, catalog.EtcdNameBytesMax)
+		return status.Errorf(codes.InvalidArgument, "flotilla: the name of a %s can have at most %d bytes of printable text", what, catalog.EtcdNameBytesMax)
 	}
 	return nil
 }

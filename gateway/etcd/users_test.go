@@ -192,3 +192,24 @@ func TestPasswords(t *testing.T) {
 	require.ErrorIs(t, put("/a/k"), rpctypes.ErrGRPCInvalidAuthToken)
 	require.NoError(t, p.connect("a").put(t, "/a/k"), "its certificate still works")
 }
+
+// TestRevokedSecretStaysRevoked though a user's key is derived from its password, and the user gets a new one.
+func TestRevokedSecretStaysRevoked(t *testing.T) {
+	t.Parallel()
+	p, ctx := newPlatform(t), t.Context()
+	p.root.setUp(t, "a", "a")
+	keyID := func() string { return p.tenantOf("a").EtcdUser.GetKeyId() }
+	_, _, err := p.catalog.RotateAPIKey(ctx, keyID(), catalog.APIKey{ID: "successor", Tenant: "a"}, 0)
+	require.ErrorContains(t, err, "cannot be rotated")
+
+	require.NoError(t, p.catalog.RevokeAPIKey(ctx, "a", keyID()))
+	must(t)(p.root.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: "secret"}))
+	leaked, err := p.catalog.APIKey(ctx, keyID())
+	require.NoError(t, err, "a new password makes a new key")
+
+	require.NoError(t, p.catalog.RevokeAPIKey(ctx, "a", keyID()))
+	must(t)(p.root.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "a", Role: "a"}))
+	renewed, err := p.catalog.APIKey(ctx, keyID())
+	require.NoError(t, err)
+	require.NotEqual(t, leaked.SecretHash, renewed.SecretHash)
+}

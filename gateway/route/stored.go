@@ -8,6 +8,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -17,7 +18,8 @@ import (
 func (kv *KV) StoredUsage(
 	ctx context.Context, tenant tenancy.TenantID, shard shards.ShardID, namespaces []tenancy.NamespaceID, first, last uint64, now time.Time,
 ) (map[uint64]uint64, error) {
-	byHour := make(map[uint64]uint64)
+	// steps has the difference between each hour and the one before. A decrease wraps around, and the sums are right all the same.
+	steps := make([]uint64, last+2-first)
 	var failed error
 	batch := &shards.QueryBatch{
 		Tenant: tenant, Consistency: shards.Linearizable, Queries: make([]shards.Query, len(namespaces)),
@@ -27,18 +29,25 @@ func (kv *KV) StoredUsage(
 				failed = err
 				return
 			}
-			for _, hour := range answer.GetHours() {
-				byHour[hour.GetHour()] += hour.GetByteSeconds()
+			for _, run := range machine.StoredRuns(answer) {
+				steps[run.GetStartHour()-first] += run.GetByteSeconds()
+				steps[run.GetEndHour()-first] -= run.GetByteSeconds()
 			}
 		},
 	}
 	for i, ns := range namespaces {
 		batch.Queries[i] = shards.Query{Namespace: ns, Request: &internalv1.StoredUsageRequest{
-			StartHour: first, EndHour: last + 1, NowMs: uint64(max(now.UnixMilli(), 0)),
+			StartHour: first, EndHour: last + 1, NowMs: uint64(max(now.UnixMilli(), 0)), Runs: true,
 		}}
 	}
 	if err := kv.router.QueryBatch(ctx, shard, batch); err != nil {
 		return nil, err
+	}
+	byHour, stored := make(map[uint64]uint64), uint64(0)
+	for i, step := range steps {
+		if stored += step; stored != 0 {
+			byHour[first+uint64(i)] = stored
+		}
 	}
 	return byHour, failed
 }

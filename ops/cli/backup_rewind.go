@@ -22,7 +22,8 @@ backups at PLACE. Without --at or --revision that is the newest backup.
 Its callers stay connected, and see all of it change in one step. Every key
 gets a new revision, and watches are told to start over. What was written since
 the moment is deleted, and so is the history: make a backup first. If the
-command ends early, nothing has changed. It takes an owner's credential.`,
+command ends early, either nothing or everything has changed: run it again. It
+needs an owner's credential.`,
 		Example: `  $ flotilla backup rewind acme/live --at 3m
   $ flotilla backup rewind acme/live backups --at 2h --or-earlier`,
 		Args: args(cobra.RangeArgs(1, 2)),

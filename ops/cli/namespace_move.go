@@ -37,9 +37,9 @@ credential of each cluster.`,
 	var prepare, undo, force bool
 	f := cmd.Flags()
 	f.StringVar(&to.context, "to-context", "", "the other cluster: see 'flotilla context list'")
-	f.StringVar(&to.opsURL, "to-ops-url", "", "base URL of the operators' port of the other cluster; several by comma")
+	f.StringVar(&to.opsURL, "to-ops-url", "", "base URL of the operators' port of the other cluster; separate several with commas")
 	f.StringVar(&to.tokenFile, "to-operator-token-file", "", "file with an owner's credential of the other cluster")
-	f.StringVar(&to.caFile, "to-ca-file", "", "authority in PEM that the other cluster's certificate is of (default: this machine's)")
+	f.StringVar(&to.caFile, "to-ca-file", "", "authority in PEM that signed the other cluster's certificate (default: this machine's)")
 	f.StringVar(&move.Address, "address", "", "where this cluster tells callers that the namespace is (default: the id of the other cluster)")
 	f.BoolVar(&move.WithoutKeys, "without-keys", false, "go on although the other cluster has a tenant of this name that lacks API keys of this one")
 	f.BoolVar(&prepare, "prepare", false, "only make the tenant there, and reserve the name")

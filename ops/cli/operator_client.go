@@ -160,14 +160,17 @@ func adminCommand(env *Env, opts *adminOptions, cmd *cobra.Command, do func(ctx 
 	return withClient(env, cmd, opts.connect, do)
 }
 
-// withClient has a command do one thing with a client, in a minute at most.
+// callTime is how long a command may take that does one thing.
+const callTime = time.Minute
+
+// withClient has a command do one thing with a client, within callTime.
 func withClient[C any](env *Env, cmd *cobra.Command, connect func(*cobra.Command, *Env) (C, error), do func(context.Context, C, []string) error) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		client, err := connect(cmd, env)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(cmd.Context(), callTime)
 		defer cancel()
 		return do(ctx, client, args)
 	}

@@ -77,6 +77,8 @@ func newTenantListCommand(env *Env) *cobra.Command {
 		}
 		bar, listed := newProgressBar(env), 0
 		list, err := allPages(func(token string) ([]*adminv1.Tenant, string, error) {
+			ctx, cancel := context.WithTimeout(cmd.Context(), callTime) // for each page: there may be millions
+			defer cancel()
 			page, err := client.ListTenants(ctx, &adminv1.ListTenantsRequest{PageToken: token})
 			listed += len(page.GetTenants())
 			bar.count(listed, "tenants")

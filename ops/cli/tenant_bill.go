@@ -33,7 +33,8 @@ as an invoice needs them. Requests of the last ten seconds may be missing.`,
 	}
 	cmd.Flags().StringVar(&month, "month", "", "the month, such as 2026-11; default this one, until now")
 	cmd.Flags().BoolVar(&asCSV, "csv", false, "print comma-separated values, line by line as they come")
-	return adminCommand(env, opts, cmd, func(ctx context.Context, client adminClient, _ []string) error {
+	return adminCommand(env, opts, cmd, func(_ context.Context, client adminClient, _ []string) error {
+		ctx := cmd.Context() // callTime is for each page
 		when, err := monthOf(month, time.Now())
 		if err != nil {
 			return usageError{err}
@@ -66,7 +67,7 @@ func monthOf(text string, now time.Time) (*flotillav1.GetUsageRequest, error) {
 	}
 	start, err := time.Parse("2006-1", text)
 	if err != nil || start.Unix() < 0 || start.After(now) {
-		return nil, fmt.Errorf("--month is %q, and takes a year and a month that has begun, such as %s", text, now.UTC().Format("2006-01"))
+		return nil, fmt.Errorf("--month is %q: give the current month or an earlier one, such as %s", text, now.UTC().Format("2006-01"))
 	}
 	return &flotillav1.GetUsageRequest{StartTime: timestamppb.New(start), EndTime: timestamppb.New(start.AddDate(0, 1, 0).Add(-time.Second))}, nil
 }
@@ -97,7 +98,9 @@ func printBillCSV(ctx context.Context, env *Env, client adminClient, when *floti
 func eachBilled(ctx context.Context, env *Env, client adminClient, when *flotillav1.GetUsageRequest, visit func(*adminv1.TenantUsage) error) error {
 	bar, billed := newProgressBar(env), make(map[uint64]bool)
 	for token, tries := "", 1; ; {
-		page, err := client.ListUsage(ctx, &adminv1.ListUsageRequest{Usage: when, PageToken: token})
+		limited, cancel := context.WithTimeout(ctx, callTime)
+		page, err := client.ListUsage(limited, &adminv1.ListUsageRequest{Usage: when, PageToken: token})
+		cancel()
 		if connect.CodeOf(err) == connect.CodeUnavailable && connect.IsWireError(err) && tries < billTries {
 			select {
 			case <-ctx.Done():

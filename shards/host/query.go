@@ -138,7 +138,7 @@ func (v *View) answer(q *shards.Query, interrupted func() error) (proto.Message,
 	case *internalv1.StoredUsageRequest:
 		return machine.StoredUsage(v.rows, q.Namespace, req)
 	case *internalv1.StoredTotalsRequest:
-		return machine.StoredTotals(v.rows, req)
+		return machine.StoredTotals(v.rows, interrupted, req)
 	case *internalv1.ChangedRequest:
 		return machine.Changed(v.rows, req)
 	case *internalv1.ExportSmall:

@@ -45,7 +45,18 @@ func (s *shard) stored(ns tenancy.NamespaceID, start, end, nowMS uint64) map[uin
 		hours[h.GetHour()] = h.GetByteSeconds()
 	}
 	require.Len(s.t, hours, len(response.GetHours()))
-	totals, err := machine.StoredTotals(view, &internalv1.StoredTotalsRequest{NamespaceIds: []uint64{uint64(ns)}, StartHour: start, EndHour: end, NowMs: nowMS})
+	inRuns, err := machine.StoredUsage(view, ns, &internalv1.StoredUsageRequest{StartHour: start, EndHour: end, NowMs: nowMS, Runs: true})
+	require.NoError(s.t, err)
+	for _, answer := range []*internalv1.StoredUsageResponse{response, inRuns} {
+		same := map[uint64]uint64{}
+		for _, run := range machine.StoredRuns(answer) {
+			for hour := run.GetStartHour(); hour < run.GetEndHour(); hour++ {
+				same[hour] += run.GetByteSeconds()
+			}
+		}
+		require.Equal(s.t, hours, same)
+	}
+	totals, err := machine.StoredTotals(view, s.t.Context().Err, &internalv1.StoredTotalsRequest{NamespaceIds: []uint64{uint64(ns)}, StartHour: start, EndHour: end, NowMs: nowMS})
 	require.NoError(s.t, err)
 	sum := uint64(0)
 	for _, byteSeconds := range hours {

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -85,7 +86,7 @@ func (m *Machine) dropRows(b Batch, ns *namespace, budget int) (removed uint64, 
 	}
 	removed = uint64(len(names))
 	for budget -= len(names); budget > 0 && ns.drop.GetAgeBucket() != noBucket; budget-- {
-		next, found, err := dropAge(b, ns.id, ns.drop.GetAgeBucket())
+		next, found, err := m.dropAge(b, ns.id, ns.drop.GetAgeBucket())
 		if err != nil {
 			return 0, err
 		}
@@ -155,9 +156,10 @@ func (m *Machine) dropLease(b Batch, name leaseName) error {
 
 // dropAge removes the namespace's row of ages in a bucket, if it has one, and
 // returns the next bucket in which there may be one, 0 for none.
-func dropAge(b Batch, ns tenancy.NamespaceID, bucket uint64) (next uint64, found bool, err error) {
+func (m *Machine) dropAge(b Batch, ns tenancy.NamespaceID, bucket uint64) (next uint64, found bool, err error) {
 	own := AppendAgeKey(nil, bucket, ns)
-	first, err := keysIn(b, TableAges, shardRows, own, nil, 1)
+	from := slices.MaxFunc([][]byte{own, m.backlog.oldest.key()}, bytes.Compare) // before that the search would step over removed rows alone
+	first, err := keysIn(b, TableAges, shardRows, from, nil, 1)
 	if err != nil || len(first) == 0 {
 		return 0, false, err
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"cmp"
 	"container/heap"
+	"errors"
 	"slices"
 
 	"github.com/flotillakv/flotilla/tenancy"
@@ -55,26 +56,37 @@ func newLeaseTable() *leaseTable {
 // load reads the table from the rows. clock tells by how much the clock of a namespace is ahead of the shard's, and
 // whether its leases rest.
 func (t *leaseTable) load(rows Rows, clock func(tenancy.NamespaceID) (ahead int64, rests bool, err error)) error {
-	err := eachRow(rows, TableLeases, shardRows, nil, nil, func(key, row []byte) error {
-		ns, id, err := DecodeLeaseKey(key)
-		if err != nil {
+	defer heap.Init(&t.queue)
+	for from := []byte(nil); ; {
+		err := eachRow(rows, TableLeases, shardRows, from, nil, func(key, row []byte) error {
+			ns, id, err := DecodeLeaseKey(key)
+			if err != nil {
+				return err
+			}
+			ahead, rests, err := clock(ns)
+			if err != nil {
+				return err
+			}
+			if rests {
+				from = LeaseKey(ns+1, 0)
+				return errLeasesRest
+			}
+			l, err := DecodeLease(row)
+			if err != nil {
+				return err
+			}
+			l.DeadlineMS -= uint64(ahead)
+			t.queue = append(t.queue, t.take(leaseName{ns, id}, l))
+			return nil
+		})
+		if !errors.Is(err, errLeasesRest) {
 			return err
 		}
-		l, err := DecodeLease(row)
-		if err != nil {
-			return err
-		}
-		ahead, rests, err := clock(ns)
-		if err != nil || rests {
-			return err
-		}
-		l.DeadlineMS -= uint64(ahead)
-		t.queue = append(t.queue, t.take(leaseName{ns, id}, l))
-		return nil
-	})
-	heap.Init(&t.queue)
-	return err
+	}
 }
+
+// errLeasesRest has load go on with the next namespace, so that a start does not read the leases of all that sleep.
+var errLeasesRest = errors.New("the leases of a namespace rest")
 
 // find returns a lease, nil if there is none. It is valid until the next add;
 // its deadline may only be moved forward.

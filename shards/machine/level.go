@@ -83,6 +83,9 @@ const LevelEtcdUsers = 9
 // LevelPacks is from which level on shards take marks and export many namespaces at once, and the catalog finds namespaces by number.
 const LevelPacks = 9
 
+// LevelStoredRuns is from which level on the ledger has one row a month of what a deleted namespace has stored, and not one an hour.
+const LevelStoredRuns = 9
+
 // LevelValuesApart is from which level on nodes keep values apart from keys on disk. Versions before it cannot open
 // such a store, and are not let in.
 const LevelValuesApart = 9

@@ -57,3 +57,18 @@ func TestSleepingLeasesDoNotEnd(t *testing.T) {
 		})
 	}
 }
+
+// TestStartPassesOverSleepingLeases, and finds those of the namespaces before and after.
+func TestStartPassesOverSleepingLeases(t *testing.T) {
+	t.Parallel()
+	s := levelled(t)
+	m := &mover{t: t, from: s, epoch: 1, now: 100_000}
+	for id := range int64(3) {
+		require.NoError(t, m.do(s, grant(moving-1, 1+id, time.Hour)).Err)
+		require.NoError(t, m.do(s, grant(moving, 1+id, time.Hour)).Err)
+		require.NoError(t, m.do(s, grant(moving+1, 1+id, time.Hour)).Err)
+	}
+	m.step(s, 1, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_SLEEP, Sleep: 1})
+	s.load()
+	require.Equal(t, 6, s.machine.Leases())
+}

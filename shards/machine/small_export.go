@@ -30,13 +30,6 @@ func ExportSmall(from Stored, req *internalv1.ExportSmall) (*internalv1.ExportSm
 		return nil, &mvcc.InvalidError{Field: "epochs", Message: "takes one for each namespace"}
 	}
 	s := smallExport{from: from, asked: req.GetNamespaceIds()}
-	first, err := keysIn(from, TableAges, shardRows, nil, nil, 1)
-	if err != nil {
-		return nil, err
-	}
-	if s.firstBucket = noBucket; len(first) > 0 {
-		s.firstBucket = binary.BigEndian.Uint64(first[0])
-	}
 	response := &internalv1.ExportSmallResponse{}
 	for i := 0; i < len(s.asked) && s.read < smallAnswerBytes; i++ {
 		small, err := s.one(tenancy.NamespaceID(s.asked[i]), req.GetEpochs()[i])
@@ -51,8 +44,8 @@ func ExportSmall(from Stored, req *internalv1.ExportSmall) (*internalv1.ExportSm
 type smallExport struct {
 	from  Stored
 	asked []uint64
-	// firstBucket is the oldest bucket of ages that the shard has.
-	firstBucket uint64
+	// firstBucket is the oldest bucket of ages that the shard has; nil until it is needed, as the search steps over all rows that were removed.
+	firstBucket *uint64
 	// timers are the keys of the timers of the namespaces that are asked for; nil until one of them may have any.
 	timers map[tenancy.NamespaceID][][]byte
 	// read is how many bytes were read.
@@ -142,7 +135,12 @@ func (s *smallExport) addAges(e *export) error {
 		return nil
 	}
 	newest := (&namespace{ageBucket: e.state.GetAgeBucket(), historySeconds: e.state.GetHistorySeconds()}).agedIn()
-	for bucket := newest + 1; bucket >= s.firstBucket && bucket != math.MaxUint64 && !e.full(); bucket-- {
+	for bucket := newest + 1; bucket != math.MaxUint64 && !e.full(); bucket-- {
+		if bucket+1 < newest { // most have what they need in the newest buckets
+			if first, err := s.oldestBucket(); err != nil || bucket < first {
+				return err
+			}
+		}
 		key := AppendAgeKey(nil, bucket, e.id)
 		value, ok, err := s.from.Row(TableAges, shardRows, key)
 		if err != nil {
@@ -157,6 +155,19 @@ func (s *smallExport) addAges(e *export) error {
 		}
 	}
 	return nil
+}
+
+func (s *smallExport) oldestBucket() (uint64, error) {
+	if s.firstBucket == nil {
+		first, err := keysIn(s.from, TableAges, shardRows, nil, nil, 1)
+		if err != nil {
+			return 0, err
+		}
+		if s.firstBucket = new(uint64(noBucket)); len(first) > 0 {
+			*s.firstBucket = binary.BigEndian.Uint64(first[0])
+		}
+	}
+	return *s.firstBucket, nil
 }
 
 // AppendRow appends a row after its length, as backups have it.

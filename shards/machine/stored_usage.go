@@ -25,8 +25,14 @@ func StoredUsage(rows Rows, ns tenancy.NamespaceID, req *internalv1.StoredUsageR
 	}
 	response := &internalv1.StoredUsageResponse{}
 	u.tell = func(start, end, byteSeconds uint64) {
-		for hour := start; hour < end && byteSeconds > 0; hour++ {
-			response.Hours = append(response.Hours, &internalv1.StoredUsageHour{Hour: hour, ByteSeconds: byteSeconds})
+		switch {
+		case start >= end || byteSeconds == 0:
+		case req.GetRuns():
+			response.Runs = append(response.Runs, &internalv1.StoredRun{StartHour: start, EndHour: end, ByteSeconds: byteSeconds})
+		default:
+			for hour := start; hour < end; hour++ {
+				response.Hours = append(response.Hours, &internalv1.StoredUsageHour{Hour: hour, ByteSeconds: byteSeconds})
+			}
 		}
 	}
 	if err := u.of(rows, ns); err != nil {
@@ -35,14 +41,27 @@ func StoredUsage(rows Rows, ns tenancy.NamespaceID, req *internalv1.StoredUsageR
 	return response, nil
 }
 
+// StoredRuns are the runs of an answer of StoredUsage, also of one that has hours.
+func StoredRuns(response *internalv1.StoredUsageResponse) []*internalv1.StoredRun {
+	runs := response.GetRuns()
+	for _, hour := range response.GetHours() {
+		runs = append(runs, &internalv1.StoredRun{StartHour: hour.GetHour(), EndHour: hour.GetHour() + 1, ByteSeconds: hour.GetByteSeconds()})
+	}
+	return runs
+}
+
 // StoredTotals answers with the sums of what StoredUsage tells of some namespaces. Hours in which one rests cost nothing.
-func StoredTotals(rows Rows, req *internalv1.StoredTotalsRequest) (*internalv1.StoredTotalsResponse, error) {
+// It asks interrupted before each namespace, and ends with its error.
+func StoredTotals(rows Rows, interrupted func() error, req *internalv1.StoredTotalsRequest) (*internalv1.StoredTotalsResponse, error) {
 	u, err := newStoredUsage(rows, req.GetStartHour(), req.GetEndHour(), req.GetNowMs())
 	if err != nil {
 		return nil, err
 	}
 	response := &internalv1.StoredTotalsResponse{ByteSeconds: make([]uint64, len(req.GetNamespaceIds()))}
 	for i, id := range req.GetNamespaceIds() {
+		if err := interrupted(); err != nil {
+			return nil, err
+		}
 		u.tell = func(start, end, byteSeconds uint64) {
 			response.ByteSeconds[i] += (max(end, start) - start) * byteSeconds
 		}

@@ -152,6 +152,6 @@ func TestBillHasEveryTenantThatUsedAnything(t *testing.T) {
 	for _, wrong := range []string{"11/2026", "2026-13", "9999-01", "1969-12"} {
 		result := node.Home.Run(t, "tenant", "bill", "--month", wrong)
 		require.Equal(t, usage, result.Code)
-		require.Contains(t, result.Stderr, "takes a year and a month")
+		require.Contains(t, result.Stderr, "give the current month or an earlier one")
 	}
 }

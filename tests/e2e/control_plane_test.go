@@ -233,6 +233,7 @@ func TestNamespaceMovesBetweenClusters(t *testing.T) {
 		require.ErrorContains(t, err, "the command has died", step)
 		if step == "SEND_STEP_COMMIT" {
 			require.Contains(t, operate(t, nodes[at], failed, "namespace delete --tenant acme default --yes"), "is not finished", "it is the only copy")
+			require.Contains(t, operate(t, nodes[at], failed, "tenant delete acme --yes"), "is not finished")
 			operate(t, nodes[at], done, "namespace move acme/default --undo --force")
 			servedBy(at)
 			_, err = moveOf(at, diesAfter(step)).Run(ctx)
@@ -248,6 +249,7 @@ func TestNamespaceMovesBetweenClusters(t *testing.T) {
 		}
 		_, err = moveOf(at).Run(ctx)
 		require.NoError(t, err, step)
+		require.ErrorContains(t, moveOf(at).Prepare(ctx), "nothing to prepare")
 		at = 1 - at
 		servedBy(at)
 	}

@@ -488,29 +488,29 @@ func (x *ChangedPlace) GetFrom() []byte {
 	return nil
 }
 
-// NamespaceName is a record of the index of namespaces.
-type NamespaceName struct {
+// IndexRecord is a record of the index of namespaces, or of that of tenants.
+type IndexRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// TENANT/NAMESPACE.
+	// TENANT/NAMESPACE, or TENANT.
 	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *NamespaceName) Reset() {
-	*x = NamespaceName{}
+func (x *IndexRecord) Reset() {
+	*x = IndexRecord{}
 	mi := &file_flotilla_internal_v1_pack_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *NamespaceName) String() string {
+func (x *IndexRecord) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*NamespaceName) ProtoMessage() {}
+func (*IndexRecord) ProtoMessage() {}
 
-func (x *NamespaceName) ProtoReflect() protoreflect.Message {
+func (x *IndexRecord) ProtoReflect() protoreflect.Message {
 	mi := &file_flotilla_internal_v1_pack_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -522,12 +522,12 @@ func (x *NamespaceName) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use NamespaceName.ProtoReflect.Descriptor instead.
-func (*NamespaceName) Descriptor() ([]byte, []int) {
+// Deprecated: Use IndexRecord.ProtoReflect.Descriptor instead.
+func (*IndexRecord) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_pack_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *NamespaceName) GetName() string {
+func (x *IndexRecord) GetName() string {
 	if x != nil {
 		return x.Name
 	}
@@ -861,8 +861,8 @@ const file_flotilla_internal_v1_pack_proto_rawDesc = "" +
 	"\fChangedPlace\x12\x19\n" +
 	"\bshard_id\x18\x01 \x01(\x04R\ashardId\x12\x18\n" +
 	"\acatalog\x18\x02 \x01(\bR\acatalog\x12\x12\n" +
-	"\x04from\x18\x03 \x01(\fR\x04from\"#\n" +
-	"\rNamespaceName\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\fR\x04from\"!\n" +
+	"\vIndexRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"J\n" +
 	"\vExportSmall\x12#\n" +
 	"\rnamespace_ids\x18\x01 \x03(\x04R\fnamespaceIds\x12\x16\n" +
@@ -908,7 +908,7 @@ var file_flotilla_internal_v1_pack_proto_goTypes = []any{
 	(*ChangedRequest)(nil),       // 5: flotilla.internal.v1.ChangedRequest
 	(*ChangedResponse)(nil),      // 6: flotilla.internal.v1.ChangedResponse
 	(*ChangedPlace)(nil),         // 7: flotilla.internal.v1.ChangedPlace
-	(*NamespaceName)(nil),        // 8: flotilla.internal.v1.NamespaceName
+	(*IndexRecord)(nil),          // 8: flotilla.internal.v1.IndexRecord
 	(*ExportSmall)(nil),          // 9: flotilla.internal.v1.ExportSmall
 	(*ExportSmallResponse)(nil),  // 10: flotilla.internal.v1.ExportSmallResponse
 	(*SmallNamespace)(nil),       // 11: flotilla.internal.v1.SmallNamespace

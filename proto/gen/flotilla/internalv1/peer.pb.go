@@ -1225,7 +1225,9 @@ type StoredUsageRequest struct {
 	// How late it is, in milliseconds since 1970: the present hour is answered until
 	// then, and later ones are not. 0 is the shard's time, which stands still while
 	// nothing is written to it.
-	NowMs         uint64 `protobuf:"varint,3,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
+	NowMs uint64 `protobuf:"varint,3,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
+	// Asks for runs in place of hours. Earlier versions answer with hours all the same.
+	Runs          bool `protobuf:"varint,4,opt,name=runs,proto3" json:"runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1281,11 +1283,20 @@ func (x *StoredUsageRequest) GetNowMs() uint64 {
 	return 0
 }
 
+func (x *StoredUsageRequest) GetRuns() bool {
+	if x != nil {
+		return x.Runs
+	}
+	return false
+}
+
 // StoredUsageResponse is the hours in which the namespace held anything.
 type StoredUsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In their order.
-	Hours         []*StoredUsageHour `protobuf:"bytes,1,rep,name=hours,proto3" json:"hours,omitempty"`
+	Hours []*StoredUsageHour `protobuf:"bytes,1,rep,name=hours,proto3" json:"hours,omitempty"`
+	// The same, if runs were asked for.
+	Runs          []*StoredRun `protobuf:"bytes,2,rep,name=runs,proto3" json:"runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1323,6 +1334,13 @@ func (*StoredUsageResponse) Descriptor() ([]byte, []int) {
 func (x *StoredUsageResponse) GetHours() []*StoredUsageHour {
 	if x != nil {
 		return x.Hours
+	}
+	return nil
+}
+
+func (x *StoredUsageResponse) GetRuns() []*StoredRun {
+	if x != nil {
+		return x.Runs
 	}
 	return nil
 }
@@ -2704,14 +2722,16 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03ids\x18\x02 \x03(\x03R\x03ids\x12\x1f\n" +
 	"\vttl_seconds\x18\x03 \x03(\x03R\n" +
-	"ttlSeconds\"e\n" +
+	"ttlSeconds\"y\n" +
 	"\x12StoredUsageRequest\x12\x1d\n" +
 	"\n" +
 	"start_hour\x18\x01 \x01(\x04R\tstartHour\x12\x19\n" +
 	"\bend_hour\x18\x02 \x01(\x04R\aendHour\x12\x15\n" +
-	"\x06now_ms\x18\x03 \x01(\x04R\x05nowMs\"R\n" +
+	"\x06now_ms\x18\x03 \x01(\x04R\x05nowMs\x12\x12\n" +
+	"\x04runs\x18\x04 \x01(\bR\x04runs\"\x87\x01\n" +
 	"\x13StoredUsageResponse\x12;\n" +
-	"\x05hours\x18\x01 \x03(\v2%.flotilla.internal.v1.StoredUsageHourR\x05hours\"H\n" +
+	"\x05hours\x18\x01 \x03(\v2%.flotilla.internal.v1.StoredUsageHourR\x05hours\x123\n" +
+	"\x04runs\x18\x02 \x03(\v2\x1f.flotilla.internal.v1.StoredRunR\x04runs\"H\n" +
 	"\x0fStoredUsageHour\x12\x12\n" +
 	"\x04hour\x18\x01 \x01(\x04R\x04hour\x12!\n" +
 	"\fbyte_seconds\x18\x02 \x01(\x04R\vbyteSeconds\"h\n" +
@@ -2898,28 +2918,29 @@ var file_flotilla_internal_v1_peer_proto_goTypes = []any{
 	(*ChangedRequest)(nil),             // 31: flotilla.internal.v1.ChangedRequest
 	(*ExportSmall)(nil),                // 32: flotilla.internal.v1.ExportSmall
 	(*StoredTotalsRequest)(nil),        // 33: flotilla.internal.v1.StoredTotalsRequest
-	(*v1.GetResponse)(nil),             // 34: flotilla.v1.GetResponse
-	(*v1.PutResponse)(nil),             // 35: flotilla.v1.PutResponse
-	(*v1.RangeResponse)(nil),           // 36: flotilla.v1.RangeResponse
-	(*v1.DeleteResponse)(nil),          // 37: flotilla.v1.DeleteResponse
-	(*v1.TxnResponse)(nil),             // 38: flotilla.v1.TxnResponse
-	(*v1.CompactResponse)(nil),         // 39: flotilla.v1.CompactResponse
-	(*v1.GrantLeaseResponse)(nil),      // 40: flotilla.v1.GrantLeaseResponse
-	(*v1.KeepAliveResponse)(nil),       // 41: flotilla.v1.KeepAliveResponse
-	(*v1.RevokeLeaseResponse)(nil),     // 42: flotilla.v1.RevokeLeaseResponse
-	(*v1.GetLeaseResponse)(nil),        // 43: flotilla.v1.GetLeaseResponse
-	(*v1.ListLeasesResponse)(nil),      // 44: flotilla.v1.ListLeasesResponse
-	(*NamespaceState)(nil),             // 45: flotilla.internal.v1.NamespaceState
-	(*DropNamespaceSliceResponse)(nil), // 46: flotilla.internal.v1.DropNamespaceSliceResponse
-	(*CallAnswer)(nil),                 // 47: flotilla.internal.v1.CallAnswer
-	(*ExportNamespaceResponse)(nil),    // 48: flotilla.internal.v1.ExportNamespaceResponse
-	(*MoveNamespaceResponse)(nil),      // 49: flotilla.internal.v1.MoveNamespaceResponse
-	(*ChangedResponse)(nil),            // 50: flotilla.internal.v1.ChangedResponse
-	(*ExportSmallResponse)(nil),        // 51: flotilla.internal.v1.ExportSmallResponse
-	(*StoredTotalsResponse)(nil),       // 52: flotilla.internal.v1.StoredTotalsResponse
-	(*SetMarkResponse)(nil),            // 53: flotilla.internal.v1.SetMarkResponse
-	(*v1.Error)(nil),                   // 54: flotilla.v1.Error
-	(*v1.Event)(nil),                   // 55: flotilla.v1.Event
+	(*StoredRun)(nil),                  // 34: flotilla.internal.v1.StoredRun
+	(*v1.GetResponse)(nil),             // 35: flotilla.v1.GetResponse
+	(*v1.PutResponse)(nil),             // 36: flotilla.v1.PutResponse
+	(*v1.RangeResponse)(nil),           // 37: flotilla.v1.RangeResponse
+	(*v1.DeleteResponse)(nil),          // 38: flotilla.v1.DeleteResponse
+	(*v1.TxnResponse)(nil),             // 39: flotilla.v1.TxnResponse
+	(*v1.CompactResponse)(nil),         // 40: flotilla.v1.CompactResponse
+	(*v1.GrantLeaseResponse)(nil),      // 41: flotilla.v1.GrantLeaseResponse
+	(*v1.KeepAliveResponse)(nil),       // 42: flotilla.v1.KeepAliveResponse
+	(*v1.RevokeLeaseResponse)(nil),     // 43: flotilla.v1.RevokeLeaseResponse
+	(*v1.GetLeaseResponse)(nil),        // 44: flotilla.v1.GetLeaseResponse
+	(*v1.ListLeasesResponse)(nil),      // 45: flotilla.v1.ListLeasesResponse
+	(*NamespaceState)(nil),             // 46: flotilla.internal.v1.NamespaceState
+	(*DropNamespaceSliceResponse)(nil), // 47: flotilla.internal.v1.DropNamespaceSliceResponse
+	(*CallAnswer)(nil),                 // 48: flotilla.internal.v1.CallAnswer
+	(*ExportNamespaceResponse)(nil),    // 49: flotilla.internal.v1.ExportNamespaceResponse
+	(*MoveNamespaceResponse)(nil),      // 50: flotilla.internal.v1.MoveNamespaceResponse
+	(*ChangedResponse)(nil),            // 51: flotilla.internal.v1.ChangedResponse
+	(*ExportSmallResponse)(nil),        // 52: flotilla.internal.v1.ExportSmallResponse
+	(*StoredTotalsResponse)(nil),       // 53: flotilla.internal.v1.StoredTotalsResponse
+	(*SetMarkResponse)(nil),            // 54: flotilla.internal.v1.SetMarkResponse
+	(*v1.Error)(nil),                   // 55: flotilla.v1.Error
+	(*v1.Event)(nil),                   // 56: flotilla.v1.Event
 }
 var file_flotilla_internal_v1_peer_proto_depIdxs = []int32{
 	2,  // 0: flotilla.internal.v1.AwaitRequest.waits:type_name -> flotilla.internal.v1.PeerWait
@@ -2943,44 +2964,45 @@ var file_flotilla_internal_v1_peer_proto_depIdxs = []int32{
 	32, // 18: flotilla.internal.v1.PeerQuery.export_small:type_name -> flotilla.internal.v1.ExportSmall
 	33, // 19: flotilla.internal.v1.PeerQuery.stored_totals:type_name -> flotilla.internal.v1.StoredTotalsRequest
 	15, // 20: flotilla.internal.v1.StoredUsageResponse.hours:type_name -> flotilla.internal.v1.StoredUsageHour
-	17, // 21: flotilla.internal.v1.ExchangeResponse.answers:type_name -> flotilla.internal.v1.PeerAnswer
-	18, // 22: flotilla.internal.v1.PeerAnswer.error:type_name -> flotilla.internal.v1.PeerError
-	34, // 23: flotilla.internal.v1.PeerAnswer.get:type_name -> flotilla.v1.GetResponse
-	35, // 24: flotilla.internal.v1.PeerAnswer.put:type_name -> flotilla.v1.PutResponse
-	36, // 25: flotilla.internal.v1.PeerAnswer.range:type_name -> flotilla.v1.RangeResponse
-	37, // 26: flotilla.internal.v1.PeerAnswer.delete:type_name -> flotilla.v1.DeleteResponse
-	38, // 27: flotilla.internal.v1.PeerAnswer.txn:type_name -> flotilla.v1.TxnResponse
-	39, // 28: flotilla.internal.v1.PeerAnswer.compact:type_name -> flotilla.v1.CompactResponse
-	40, // 29: flotilla.internal.v1.PeerAnswer.grant_lease:type_name -> flotilla.v1.GrantLeaseResponse
-	41, // 30: flotilla.internal.v1.PeerAnswer.keep_alive:type_name -> flotilla.v1.KeepAliveResponse
-	42, // 31: flotilla.internal.v1.PeerAnswer.revoke_lease:type_name -> flotilla.v1.RevokeLeaseResponse
-	43, // 32: flotilla.internal.v1.PeerAnswer.get_lease:type_name -> flotilla.v1.GetLeaseResponse
-	44, // 33: flotilla.internal.v1.PeerAnswer.list_leases:type_name -> flotilla.v1.ListLeasesResponse
-	45, // 34: flotilla.internal.v1.PeerAnswer.state:type_name -> flotilla.internal.v1.NamespaceState
-	12, // 35: flotilla.internal.v1.PeerAnswer.lease_ttls:type_name -> flotilla.internal.v1.LeaseTTLsResponse
-	18, // 36: flotilla.internal.v1.PeerAnswer.failed:type_name -> flotilla.internal.v1.PeerError
-	46, // 37: flotilla.internal.v1.PeerAnswer.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSliceResponse
-	14, // 38: flotilla.internal.v1.PeerAnswer.stored_usage:type_name -> flotilla.internal.v1.StoredUsageResponse
-	9,  // 39: flotilla.internal.v1.PeerAnswer.history:type_name -> flotilla.internal.v1.HistoryResponse
-	47, // 40: flotilla.internal.v1.PeerAnswer.call:type_name -> flotilla.internal.v1.CallAnswer
-	48, // 41: flotilla.internal.v1.PeerAnswer.export_namespace:type_name -> flotilla.internal.v1.ExportNamespaceResponse
-	49, // 42: flotilla.internal.v1.PeerAnswer.move_namespace:type_name -> flotilla.internal.v1.MoveNamespaceResponse
-	50, // 43: flotilla.internal.v1.PeerAnswer.changed:type_name -> flotilla.internal.v1.ChangedResponse
-	51, // 44: flotilla.internal.v1.PeerAnswer.export_small:type_name -> flotilla.internal.v1.ExportSmallResponse
-	52, // 45: flotilla.internal.v1.PeerAnswer.stored_totals:type_name -> flotilla.internal.v1.StoredTotalsResponse
-	53, // 46: flotilla.internal.v1.PeerAnswer.set_mark:type_name -> flotilla.internal.v1.SetMarkResponse
-	0,  // 47: flotilla.internal.v1.PeerError.kind:type_name -> flotilla.internal.v1.PeerErrorKind
-	54, // 48: flotilla.internal.v1.PeerError.refusal:type_name -> flotilla.v1.Error
-	20, // 49: flotilla.internal.v1.WatchRequest.open:type_name -> flotilla.internal.v1.WatchOpen
-	21, // 50: flotilla.internal.v1.WatchRequest.begin:type_name -> flotilla.internal.v1.WatchBegin
-	23, // 51: flotilla.internal.v1.WatchResponse.answers:type_name -> flotilla.internal.v1.WatchAnswer
-	18, // 52: flotilla.internal.v1.WatchAnswer.error:type_name -> flotilla.internal.v1.PeerError
-	55, // 53: flotilla.internal.v1.WatchAnswer.events:type_name -> flotilla.v1.Event
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	34, // 21: flotilla.internal.v1.StoredUsageResponse.runs:type_name -> flotilla.internal.v1.StoredRun
+	17, // 22: flotilla.internal.v1.ExchangeResponse.answers:type_name -> flotilla.internal.v1.PeerAnswer
+	18, // 23: flotilla.internal.v1.PeerAnswer.error:type_name -> flotilla.internal.v1.PeerError
+	35, // 24: flotilla.internal.v1.PeerAnswer.get:type_name -> flotilla.v1.GetResponse
+	36, // 25: flotilla.internal.v1.PeerAnswer.put:type_name -> flotilla.v1.PutResponse
+	37, // 26: flotilla.internal.v1.PeerAnswer.range:type_name -> flotilla.v1.RangeResponse
+	38, // 27: flotilla.internal.v1.PeerAnswer.delete:type_name -> flotilla.v1.DeleteResponse
+	39, // 28: flotilla.internal.v1.PeerAnswer.txn:type_name -> flotilla.v1.TxnResponse
+	40, // 29: flotilla.internal.v1.PeerAnswer.compact:type_name -> flotilla.v1.CompactResponse
+	41, // 30: flotilla.internal.v1.PeerAnswer.grant_lease:type_name -> flotilla.v1.GrantLeaseResponse
+	42, // 31: flotilla.internal.v1.PeerAnswer.keep_alive:type_name -> flotilla.v1.KeepAliveResponse
+	43, // 32: flotilla.internal.v1.PeerAnswer.revoke_lease:type_name -> flotilla.v1.RevokeLeaseResponse
+	44, // 33: flotilla.internal.v1.PeerAnswer.get_lease:type_name -> flotilla.v1.GetLeaseResponse
+	45, // 34: flotilla.internal.v1.PeerAnswer.list_leases:type_name -> flotilla.v1.ListLeasesResponse
+	46, // 35: flotilla.internal.v1.PeerAnswer.state:type_name -> flotilla.internal.v1.NamespaceState
+	12, // 36: flotilla.internal.v1.PeerAnswer.lease_ttls:type_name -> flotilla.internal.v1.LeaseTTLsResponse
+	18, // 37: flotilla.internal.v1.PeerAnswer.failed:type_name -> flotilla.internal.v1.PeerError
+	47, // 38: flotilla.internal.v1.PeerAnswer.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSliceResponse
+	14, // 39: flotilla.internal.v1.PeerAnswer.stored_usage:type_name -> flotilla.internal.v1.StoredUsageResponse
+	9,  // 40: flotilla.internal.v1.PeerAnswer.history:type_name -> flotilla.internal.v1.HistoryResponse
+	48, // 41: flotilla.internal.v1.PeerAnswer.call:type_name -> flotilla.internal.v1.CallAnswer
+	49, // 42: flotilla.internal.v1.PeerAnswer.export_namespace:type_name -> flotilla.internal.v1.ExportNamespaceResponse
+	50, // 43: flotilla.internal.v1.PeerAnswer.move_namespace:type_name -> flotilla.internal.v1.MoveNamespaceResponse
+	51, // 44: flotilla.internal.v1.PeerAnswer.changed:type_name -> flotilla.internal.v1.ChangedResponse
+	52, // 45: flotilla.internal.v1.PeerAnswer.export_small:type_name -> flotilla.internal.v1.ExportSmallResponse
+	53, // 46: flotilla.internal.v1.PeerAnswer.stored_totals:type_name -> flotilla.internal.v1.StoredTotalsResponse
+	54, // 47: flotilla.internal.v1.PeerAnswer.set_mark:type_name -> flotilla.internal.v1.SetMarkResponse
+	0,  // 48: flotilla.internal.v1.PeerError.kind:type_name -> flotilla.internal.v1.PeerErrorKind
+	55, // 49: flotilla.internal.v1.PeerError.refusal:type_name -> flotilla.v1.Error
+	20, // 50: flotilla.internal.v1.WatchRequest.open:type_name -> flotilla.internal.v1.WatchOpen
+	21, // 51: flotilla.internal.v1.WatchRequest.begin:type_name -> flotilla.internal.v1.WatchBegin
+	23, // 52: flotilla.internal.v1.WatchResponse.answers:type_name -> flotilla.internal.v1.WatchAnswer
+	18, // 53: flotilla.internal.v1.WatchAnswer.error:type_name -> flotilla.internal.v1.PeerError
+	56, // 54: flotilla.internal.v1.WatchAnswer.events:type_name -> flotilla.v1.Event
+	55, // [55:55] is the sub-list for method output_type
+	55, // [55:55] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_peer_proto_init() }

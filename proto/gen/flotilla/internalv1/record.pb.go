@@ -2675,6 +2675,8 @@ type PurgeRecord struct {
 	RestoreUntilMs uint64 `protobuf:"varint,6,opt,name=restore_until_ms,json=restoreUntilMs,proto3" json:"restore_until_ms,omitempty"`
 	// How long ago its backup was made when the restore began, in age buckets: its history is as old afterwards as it was then.
 	RestedBuckets uint64 `protobuf:"varint,7,opt,name=rested_buckets,json=restedBuckets,proto3" json:"rested_buckets,omitempty"`
+	// What it has stored goes into the ledger by month: see UsageRecord.stored. It is decided once, so that a second attempt writes the same rows.
+	StoredByMonth bool `protobuf:"varint,8,opt,name=stored_by_month,json=storedByMonth,proto3" json:"stored_by_month,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2756,6 +2758,13 @@ func (x *PurgeRecord) GetRestedBuckets() uint64 {
 		return x.RestedBuckets
 	}
 	return 0
+}
+
+func (x *PurgeRecord) GetStoredByMonth() bool {
+	if x != nil {
+		return x.StoredByMonth
+	}
+	return false
 }
 
 // NamespaceMoveRecord is a namespace that moves from one shard to another, that is backed up, or that was restored, in
@@ -2976,7 +2985,10 @@ func (x *AuditRecord) GetEntry() *v11.AuditEntry {
 type UsageRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What was counted.
-	Usage         *v1.Usage `protobuf:"bytes,1,opt,name=usage,proto3" json:"usage,omitempty"`
+	Usage *v1.Usage `protobuf:"bytes,1,opt,name=usage,proto3" json:"usage,omitempty"`
+	// What a namespace that was deleted has stored in a calendar month, in place of usage. The row lies
+	// under the month's last hour, with "namespace-<number>" for a boot id.
+	Stored        []*StoredRun `protobuf:"bytes,2,rep,name=stored,proto3" json:"stored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3018,6 +3030,77 @@ func (x *UsageRecord) GetUsage() *v1.Usage {
 	return nil
 }
 
+func (x *UsageRecord) GetStored() []*StoredRun {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+// StoredRun is some hours in a row, in each of which a namespace stored as much.
+type StoredRun struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first hour, counted since 1970.
+	StartHour uint64 `protobuf:"varint,1,opt,name=start_hour,json=startHour,proto3" json:"start_hour,omitempty"`
+	// The hour after the last.
+	EndHour uint64 `protobuf:"varint,2,opt,name=end_hour,json=endHour,proto3" json:"end_hour,omitempty"`
+	// The bytes that it held, times the seconds that it did, in one of them.
+	ByteSeconds   uint64 `protobuf:"varint,3,opt,name=byte_seconds,json=byteSeconds,proto3" json:"byte_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredRun) Reset() {
+	*x = StoredRun{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredRun) ProtoMessage() {}
+
+func (x *StoredRun) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
+func (*StoredRun) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *StoredRun) GetStartHour() uint64 {
+	if x != nil {
+		return x.StartHour
+	}
+	return 0
+}
+
+func (x *StoredRun) GetEndHour() uint64 {
+	if x != nil {
+		return x.EndHour
+	}
+	return 0
+}
+
+func (x *StoredRun) GetByteSeconds() uint64 {
+	if x != nil {
+		return x.ByteSeconds
+	}
+	return 0
+}
+
 // ShardRecord is a shard in the catalog: shards/<id>.
 type ShardRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3031,7 +3114,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3043,7 +3126,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3056,7 +3139,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -3088,7 +3171,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3183,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3196,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -3159,13 +3242,15 @@ type ClusterRecord struct {
 	Pause *PlacementPause `protobuf:"bytes,7,opt,name=pause,proto3" json:"pause,omitempty"`
 	// Every namespace can be found by its number.
 	NamespacesIndexed bool `protobuf:"varint,10,opt,name=namespaces_indexed,json=namespacesIndexed,proto3" json:"namespaces_indexed,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Every tenant can be found by its number.
+	TenantsIndexed bool `protobuf:"varint,11,opt,name=tenants_indexed,json=tenantsIndexed,proto3" json:"tenants_indexed,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +3262,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +3275,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -3249,6 +3334,13 @@ func (x *ClusterRecord) GetNamespacesIndexed() bool {
 	return false
 }
 
+func (x *ClusterRecord) GetTenantsIndexed() bool {
+	if x != nil {
+		return x.TenantsIndexed
+	}
+	return false
+}
+
 // PlacementPause says who wants placement to move nothing, and why.
 type PlacementPause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3266,7 +3358,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3278,7 +3370,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3291,7 +3383,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -3366,7 +3458,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3378,7 +3470,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3391,7 +3483,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -3514,7 +3606,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3618,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3631,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -3585,7 +3677,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3597,7 +3689,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3610,7 +3702,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -3674,7 +3766,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3686,7 +3778,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3699,7 +3791,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -3756,7 +3848,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3768,7 +3860,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3781,7 +3873,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -3834,7 +3926,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +3938,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +3951,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -4078,7 +4170,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"m\n" +
 	"\rIssuersRecord\x12-\n" +
 	"\aissuers\x18\x01 \x03(\v2\x13.flotilla.v1.IssuerR\aissuers\x12-\n" +
-	"\x12keeping_namespaces\x18\x02 \x03(\tR\x11keepingNamespaces\"\xf0\x01\n" +
+	"\x12keeping_namespaces\x18\x02 \x03(\tR\x11keepingNamespaces\"\x98\x02\n" +
 	"\vPurgeRecord\x12\x19\n" +
 	"\bshard_id\x18\x01 \x01(\x04R\ashardId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -4086,7 +4178,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\rtenant_number\x18\x04 \x01(\x04R\ftenantNumber\x12\"\n" +
 	"\rcopy_shard_id\x18\x05 \x01(\x04R\vcopyShardId\x12(\n" +
 	"\x10restore_until_ms\x18\x06 \x01(\x04R\x0erestoreUntilMs\x12%\n" +
-	"\x0erested_buckets\x18\a \x01(\x04R\rrestedBuckets\"\xd7\x03\n" +
+	"\x0erested_buckets\x18\a \x01(\x04R\rrestedBuckets\x12&\n" +
+	"\x0fstored_by_month\x18\b \x01(\bR\rstoredByMonth\"\xd7\x03\n" +
 	"\x13NamespaceMoveRecord\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\"\n" +
@@ -4105,9 +4198,15 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"request_id\x18\r \x01(\tR\trequestId\x12B\n" +
 	"\tdeparture\x18\x0e \x01(\x0e2$.flotilla.internal.v1.DepartureStageR\tdeparture\"B\n" +
 	"\vAuditRecord\x123\n" +
-	"\x05entry\x18\x01 \x01(\v2\x1d.flotilla.admin.v1.AuditEntryR\x05entry\"7\n" +
+	"\x05entry\x18\x01 \x01(\v2\x1d.flotilla.admin.v1.AuditEntryR\x05entry\"p\n" +
 	"\vUsageRecord\x12(\n" +
-	"\x05usage\x18\x01 \x01(\v2\x12.flotilla.v1.UsageR\x05usage\"k\n" +
+	"\x05usage\x18\x01 \x01(\v2\x12.flotilla.v1.UsageR\x05usage\x127\n" +
+	"\x06stored\x18\x02 \x03(\v2\x1f.flotilla.internal.v1.StoredRunR\x06stored\"h\n" +
+	"\tStoredRun\x12\x1d\n" +
+	"\n" +
+	"start_hour\x18\x01 \x01(\x04R\tstartHour\x12\x19\n" +
+	"\bend_hour\x18\x02 \x01(\x04R\aendHour\x12!\n" +
+	"\fbyte_seconds\x18\x03 \x01(\x04R\vbyteSeconds\"k\n" +
 	"\vShardRecord\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x01 \x01(\x04R\n" +
@@ -4118,7 +4217,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x01(\x04R\n" +
-	"namespaces\"\xd6\x02\n" +
+	"namespaces\"\xff\x02\n" +
 	"\rClusterRecord\x12*\n" +
 	"\x11next_namespace_id\x18\x01 \x01(\x04R\x0fnextNamespaceId\x12\x1d\n" +
 	"\n" +
@@ -4129,7 +4228,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x10tenants_numbered\x18\x06 \x01(\bR\x0ftenantsNumbered\x12:\n" +
 	"\x05pause\x18\a \x01(\v2$.flotilla.internal.v1.PlacementPauseR\x05pause\x12-\n" +
 	"\x12namespaces_indexed\x18\n" +
-	" \x01(\bR\x11namespacesIndexed\"k\n" +
+	" \x01(\bR\x11namespacesIndexed\x12'\n" +
+	"\x0ftenants_indexed\x18\v \x01(\bR\x0etenantsIndexed\"k\n" +
 	"\x0ePlacementPause\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
@@ -4236,7 +4336,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -4273,22 +4373,23 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*NamespaceMoveRecord)(nil), // 32: flotilla.internal.v1.NamespaceMoveRecord
 	(*AuditRecord)(nil),         // 33: flotilla.internal.v1.AuditRecord
 	(*UsageRecord)(nil),         // 34: flotilla.internal.v1.UsageRecord
-	(*ShardRecord)(nil),         // 35: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 36: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 37: flotilla.internal.v1.ClusterRecord
-	(*PlacementPause)(nil),      // 38: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 39: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 40: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 41: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 42: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 43: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 44: flotilla.internal.v1.ReplicaRecord
-	(*v1.Limits)(nil),           // 45: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 46: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 47: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 48: flotilla.v1.Issuer
-	(*v11.AuditEntry)(nil),      // 49: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 50: flotilla.v1.Usage
+	(*StoredRun)(nil),           // 35: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 36: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 37: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 38: flotilla.internal.v1.ClusterRecord
+	(*PlacementPause)(nil),      // 39: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 40: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 41: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 42: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 43: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 44: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 45: flotilla.internal.v1.ReplicaRecord
+	(*v1.Limits)(nil),           // 46: flotilla.v1.Limits
+	(*v1.Permission)(nil),       // 47: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 48: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 49: flotilla.v1.Issuer
+	(*v11.AuditEntry)(nil),      // 50: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 51: flotilla.v1.Usage
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	11, // 0: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
@@ -4298,7 +4399,7 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	13, // 4: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	13, // 5: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	14, // 6: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	45, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	46, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
 	1,  // 8: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
 	21, // 9: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 10: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
@@ -4306,25 +4407,26 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	19, // 12: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
 	18, // 13: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
 	24, // 14: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
-	46, // 15: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	47, // 16: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	48, // 17: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	47, // 15: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	48, // 16: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	49, // 17: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
 	3,  // 18: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
 	2,  // 19: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	49, // 20: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	50, // 21: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	36, // 22: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	38, // 23: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	4,  // 24: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	40, // 25: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	44, // 26: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	42, // 27: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	5,  // 28: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	50, // 20: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	51, // 21: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	35, // 22: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	37, // 23: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	39, // 24: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	4,  // 25: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	41, // 26: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	45, // 27: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	43, // 28: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	5,  // 29: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -4340,7 +4442,7 @@ func file_flotilla_internal_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -77,7 +77,7 @@ func (x *ListUsageRequest) GetPageToken() string {
 	return ""
 }
 
-// ListUsageResponse is a page of tenants: first those that exist, by name, then those that were removed, by number. Tenants that have
+// ListUsageResponse is a page of tenants: first those that exist, then those that were removed, each by number. Tenants that have
 // used nothing are left out, so a page may be empty.
 type ListUsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`

@@ -43,7 +43,7 @@ export const ListUsageRequestSchema: GenMessage<ListUsageRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_bill, 0);
 
 /**
- * ListUsageResponse is a page of tenants: first those that exist, by name, then those that were removed, by number. Tenants that have
+ * ListUsageResponse is a page of tenants: first those that exist, then those that were removed, each by number. Tenants that have
  * used nothing are left out, so a page may be empty.
  *
  * @generated from message flotilla.admin.v1.ListUsageResponse
