@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync/atomic"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -18,16 +17,21 @@ import (
 // newFlotillaCluster describes a cluster of `flotilla serve` with its default
 // settings, all but the addresses.
 func newFlotillaCluster(o *options, path, dir string) (*side, error) {
-	const perNode = 5
-	addresses, err := freeAddresses(perNode * o.nodes)
+	addresses, err := freeAddresses(addressesPerNode * o.nodes)
 	if err != nil {
 		return nil, err
 	}
+	return newFlotillaClusterAt(o, path, dir, addresses), nil
+}
+
+const addressesPerNode = 5
+
+func newFlotillaClusterAt(o *options, path, dir string, addresses []string) *side {
 	var members []*server
 	var apis, etcds, operators []string
 	for i := range o.nodes {
 		own := filepath.Join(dir, strconv.Itoa(i))
-		a := addresses[perNode*i:]
+		a := addresses[addressesPerNode*i:]
 		args := []string{
 			"serve", "--node-name", fmt.Sprintf("n%d", i), "--data-dir", filepath.Join(own, "data"), "--log-level", "warn",
 			"--listen-api", a[0], "--listen-etcd", a[1], "--listen-ops", a[2], "--listen-peer", a[3], "--listen-raft", a[4],
@@ -65,8 +69,7 @@ func newFlotillaCluster(o *options, path, dir string) (*side, error) {
 				return nil, err
 			}
 			if o.api == apiEtcd {
-				id, _, _ := strings.Cut(strings.TrimPrefix(info.APIKey, "flk_"), "_")
-				return connectEtcdAs(id, info.APIKey, etcds...)
+				return connectEtcdAs(keyID(info.APIKey), info.APIKey, etcds...)
 			}
 			// Each client begins at the next node.
 			first := int(opened.Add(1)-1) % len(apis)
@@ -78,7 +81,7 @@ func newFlotillaCluster(o *options, path, dir string) (*side, error) {
 			return newFlotillaTarget(client, info.Namespace), nil
 		},
 		profileURL: func() (string, error) { return leaderProfileURL(operators) },
-	}, nil
+	}
 }
 
 // probeReplicated succeeds once every shard has so many voters.

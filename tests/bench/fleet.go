@@ -2,9 +2,13 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -21,8 +25,9 @@ import (
 const (
 	fleetKeys = 10
 	// fleetSome is how many tenants change between two backups, call at once, and are deleted.
-	fleetSome = 1000
-	fleetMin  = 10 * fleetSome
+	fleetSome      = 1000
+	fleetMin       = 10 * fleetSome
+	fleetStateFile = "state.json"
 )
 
 // fleetResult is what a cluster with some number of tenants takes, step by step.
@@ -48,39 +53,34 @@ func (f fleetFigure) String() string {
 // fleet is a cluster with many tenants.
 type fleet struct {
 	*bench
+	fleetState
+	home     string
 	nodes    []*server
-	place    string
 	token    string
 	operator adminv1connect.AdminServiceClient
 	// kv has a client for each node.
-	kv []flotillav1connect.KVServiceClient
-	// secrets are the API keys of the tenants, by their numbers.
-	secrets []string
-	// empty is the memory of a node without tenants.
-	empty  int64
+	kv     []flotillav1connect.KVServiceClient
 	result *fleetResult
 }
 
-// measureFleet measures what operators do with a cluster of many tenants, and with a tenth of them.
+// fleetState is what a later run needs to go on with a cluster.
+type fleetState struct {
+	Addresses []string `json:"addresses"`
+	// Secrets are the API keys of the tenants, by their numbers. Deleted ones have none.
+	Secrets []string `json:"secrets"`
+	// Written is how many of the tenants have their keys.
+	Written int `json:"written"`
+	// Empty is the memory of a node without tenants.
+	Empty int64 `json:"empty"`
+}
+
+// measureFleet measures what operators do with a cluster of many tenants, and with one of a tenth of them.
 func (b *bench) measureFleet(ctx context.Context) error {
-	s, err := b.makeSide("fleet", b.opts.flotillaPath, newFlotillaCluster)
-	if err != nil {
-		return err
-	}
-	defer s.close()
-	if _, err := s.server.start(ctx); err != nil {
-		return err
-	}
-	f := &fleet{bench: b, nodes: s.server.members(), place: filepath.Join(s.dir, "backups")}
-	if err := f.connect(); err != nil {
-		return err
-	}
 	for _, tenants := range []int{b.opts.fleet / 10, b.opts.fleet} {
+		f := &fleet{bench: b, home: filepath.Join(cmp.Or(b.opts.fleetDir, b.dir), fmt.Sprintf("fleet-%d-on-%d", tenants, b.opts.nodes))}
 		f.result = &fleetResult{Tenants: tenants}
-		for _, step := range []func(context.Context) error{f.grow, f.list, f.bill, f.backUp, f.move, f.revoke, f.restart, f.wake, f.expire} {
-			if err := step(ctx); err != nil {
-				return fmt.Errorf("with %d tenants: %w", tenants, err)
-			}
+		if err := f.measure(ctx); err != nil {
+			return fmt.Errorf("with %d tenants: %w", tenants, err)
 		}
 		b.report.Fleet = append(b.report.Fleet, *f.result)
 	}
@@ -88,7 +88,74 @@ func (b *bench) measureFleet(ctx context.Context) error {
 	return nil
 }
 
-func (f *fleet) connect() (err error) {
+func (f *fleet) measure(ctx context.Context) (err error) {
+	if err := f.load(); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.save()) }()
+	cluster := newFlotillaClusterAt(&f.opts, f.opts.flotillaPath, f.home, f.Addresses).server
+	defer cluster.stop()
+	if err := f.start(ctx, cluster); err != nil {
+		return err
+	}
+	for _, step := range []func(context.Context) error{f.grow, f.list, f.bill, f.backUp, f.move, f.revoke, f.restart, f.wake, f.empty, f.expire, f.large} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// start starts the nodes. The others join only once the first one has all tenants: that takes half the time where they share a machine.
+func (f *fleet) start(ctx context.Context, cluster *server) error {
+	waiting := cluster.members()
+	if _, err := os.Stat(filepath.Join(f.home, "1")); err != nil {
+		if _, err := f.startNode(ctx, cluster); err != nil {
+			return err
+		}
+		if err := f.connect(waiting[:1]); err != nil {
+			return err
+		}
+		if err := f.grow(ctx); err != nil {
+			return err
+		}
+		waiting = waiting[1:]
+	}
+	f.progress.say("wait until all nodes have all shards")
+	for _, node := range waiting {
+		if err := node.launch(); err != nil {
+			return err
+		}
+	}
+	if err := cluster.waitReady(ctx); err != nil {
+		return fmt.Errorf("%w\n%s", err, cluster.logTail())
+	}
+	return f.connect(cluster.members())
+}
+
+// load reads what an earlier run has left, if there was one.
+func (f *fleet) load() error {
+	data, err := os.ReadFile(filepath.Join(f.home, fleetStateFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		f.Addresses, err = freeAddresses(addressesPerNode * f.opts.nodes)
+		return errors.Join(err, os.MkdirAll(f.home, 0o700))
+	}
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, &f.fleetState)
+}
+
+func (f *fleet) save() error {
+	data, err := json.Marshal(f.fleetState)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(f.home, fleetStateFile), data, 0o600)
+}
+
+func (f *fleet) connect(nodes []*server) (err error) {
+	f.nodes, f.kv = nodes, nil
 	data := filepath.Join(f.nodes[0].dir, "data")
 	token, err := os.ReadFile(filepath.Join(data, "operator.token"))
 	if err != nil {
@@ -103,7 +170,9 @@ func (f *fleet) connect() (err error) {
 	for _, node := range f.nodes {
 		f.kv = append(f.kv, flotillav1connect.NewKVServiceClient(&http.Client{Transport: &http.Transport{Protocols: protocols}}, urlOf(node, "--listen-api")))
 	}
-	f.empty, err = f.largest()
+	if f.Empty == 0 {
+		f.Empty, err = f.largest()
+	}
 	return err
 }
 
@@ -132,7 +201,7 @@ func (f *fleet) note(what string, value float64, unit string) {
 
 func (f *fleet) noteMemory(what string) error {
 	most, err := f.largest()
-	f.note(what, float64(most-f.empty)/float64(f.result.Tenants), "B")
+	f.note(what, float64(most-f.Empty)/float64(f.result.Tenants), "B")
 	return err
 }
 
@@ -155,7 +224,7 @@ func tenantName(number int) string { return fmt.Sprintf("t-%08x", uint32(number)
 
 // someTenants are the numbers of fleetSome tenants that exist.
 func (f *fleet) someTenants() []int {
-	return slices.DeleteFunc(rand.Perm(len(f.secrets)), func(i int) bool { return f.secrets[i] == "" })[:fleetSome]
+	return slices.DeleteFunc(rand.Perm(len(f.Secrets)), func(i int) bool { return f.Secrets[i] == "" })[:fleetSome]
 }
 
 func (r *report) printFleet(out io.Writer) {

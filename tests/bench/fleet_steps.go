@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,7 +23,7 @@ import (
 
 // as is a context for the calls of a tenant.
 func (f *fleet) as(ctx context.Context, tenant int) context.Context {
-	return (&spreadKeys{secrets: f.secrets}).as(ctx, tenant)
+	return (&spreadKeys{secrets: f.Secrets}).as(ctx, tenant)
 }
 
 // write writes all keys of a tenant. It tries again while the cluster has more to do than it takes on.
@@ -50,8 +51,13 @@ func persist(ctx context.Context, try func() error) error {
 
 // grow creates the tenants that are missing, and writes their keys.
 func (f *fleet) grow(ctx context.Context) error {
-	first, n := len(f.secrets), f.result.Tenants-len(f.secrets)
-	f.secrets = append(f.secrets, make([]string, n)...)
+	first, n := len(f.Secrets), f.result.Tenants
+	for _, secret := range f.Secrets {
+		if secret != "" {
+			n--
+		}
+	}
+	f.Secrets = append(f.Secrets, make([]string, n)...)
 	f.progress.begin("create tenants", n, "tenants")
 	err := inParallel(ctx, tenantCreators, (n+tenantsPerCall-1)/tenantsPerCall, func(ctx context.Context, call int) error {
 		list := make([]*adminv1.NewTenant, min(tenantsPerCall, n-call*tenantsPerCall))
@@ -59,19 +65,29 @@ func (f *fleet) grow(ctx context.Context) error {
 			list[i] = &adminv1.NewTenant{Name: tenantName(first + call*tenantsPerCall + i), Plan: "unlimited"}
 		}
 		keys, err := createTenants(ctx, f.operator, list...)
-		copy(f.secrets[first+call*tenantsPerCall:], keys)
+		copy(f.Secrets[first+call*tenantsPerCall:], keys)
 		f.progress.add(len(list))
 		return err
 	})
 	if f.progress.end(); err != nil {
 		return err
 	}
-	f.progress.begin("write their keys", n, "tenants")
+	f.progress.begin("write their keys", len(f.Secrets)-f.Written, "tenants")
 	defer f.progress.end()
-	return inParallel(ctx, tenantCallers, n, func(ctx context.Context, i int) error {
-		defer f.progress.add(1)
-		return f.write(ctx, first+i)
-	})
+	for f.Written < len(f.Secrets) { // in parts, so that an interrupted run loses little
+		part := min(fleetMin, len(f.Secrets)-f.Written)
+		if err := inParallel(ctx, tenantCallers, part, func(ctx context.Context, i int) error {
+			defer f.progress.add(1)
+			if f.Secrets[f.Written+i] == "" {
+				return nil
+			}
+			return f.write(ctx, f.Written+i)
+		}); err != nil {
+			return err
+		}
+		f.Written += part
+	}
+	return nil
 }
 
 // list reads pages from all over the list of tenants.
@@ -92,28 +108,29 @@ func (f *fleet) list(ctx context.Context) error {
 
 func (f *fleet) bill(ctx context.Context) error {
 	output, err := f.command(ctx, "the bill", "tenant", "bill", "--csv")
-	if billed := strings.Count(output, "\nt-"); err == nil && billed != f.result.Tenants {
+	if billed := strings.Count(output, "\nt-"); err == nil && billed < f.result.Tenants {
 		return fmt.Errorf("the bill has %d tenants", billed)
 	}
 	return err
 }
 
 func (f *fleet) backUp(ctx context.Context) error {
-	if err := os.RemoveAll(f.place); err != nil {
+	place := filepath.Join(f.home, "backups")
+	if err := os.RemoveAll(place); err != nil {
 		return err
 	}
-	if _, err := f.command(ctx, "a backup", "backup", "create", "--all", f.place); err != nil {
+	if _, err := f.command(ctx, "a backup", "backup", "create", "--all", place); err != nil {
 		return err
 	}
 	some := f.someTenants()
 	if err := inParallel(ctx, tenantCallers, len(some), func(ctx context.Context, i int) error { return f.write(ctx, some[i]) }); err != nil {
 		return err
 	}
-	output, err := f.command(ctx, "a backup when a thousand have changed", "backup", "create", "--all", "--incremental", f.place)
+	output, err := f.command(ctx, "a backup when a thousand have changed", "backup", "create", "--all", "--incremental", place)
 	if err != nil || !strings.Contains(output, fmt.Sprintf(" %d namespaces changed", fleetSome)) {
 		return errors.Join(err, fmt.Errorf("the backup says: %s", output))
 	}
-	_, err = f.command(ctx, "restoring one", "backup", "restore", f.place, fmt.Sprint("copy-", f.result.Tenants), "--from", tenantName(some[0]), "--api-keys", "new")
+	_, err = f.command(ctx, "restoring one", "backup", "restore", place, fmt.Sprint("copy-", time.Now().Unix()), "--from", tenantName(some[0]), "--api-keys", "new")
 	return err
 }
 
@@ -124,6 +141,31 @@ func (f *fleet) move(ctx context.Context) error {
 	if err != nil {
 		_, err = f.command(ctx, "moving one", "placement", "move-namespace", name, "3", "--wait", "--yes")
 	}
+	return err
+}
+
+// empty has a shard taken away until a thousand of its namespaces have moved, and then keeps it.
+func (f *fleet) empty(ctx context.Context) error {
+	began := time.Now()
+	if _, err := f.operator.RemoveShard(ctx, &adminv1.RemoveShardRequest{Shard: loadedShard}); err != nil {
+		return err
+	}
+	f.progress.begin("empty a shard", fleetSome, "namespaces")
+	for moved := uint64(0); moved < fleetSome; <-time.After(200 * time.Millisecond) {
+		placed, err := f.operator.GetPlacement(ctx, &adminv1.GetPlacementRequest{})
+		if err != nil {
+			return err
+		}
+		for _, shard := range placed.GetShards() {
+			if r := shard.GetRemoval(); r != nil {
+				f.progress.add(int(r.GetNamespaces() - r.GetLeft() - moved))
+				moved = r.GetNamespaces() - r.GetLeft()
+			}
+		}
+	}
+	f.progress.end()
+	f.note("moving a thousand", time.Since(began).Seconds(), "s")
+	_, err := f.operator.KeepShard(ctx, &adminv1.KeepShardRequest{Shard: loadedShard})
 	return err
 }
 
@@ -139,12 +181,12 @@ func (f *fleet) revoke(ctx context.Context) error {
 			return err
 		}
 	}
-	id, _, _ := strings.Cut(strings.TrimPrefix(f.secrets[tenant], "flk_"), "_")
-	if _, err := f.operator.CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: tenantName(tenant)}); err != nil { // the last one stays
+	next, err := f.operator.CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: tenantName(tenant)}) // the last one stays
+	if err != nil {
 		return err
 	}
 	began := time.Now()
-	if _, err := f.operator.RevokeAPIKey(ctx, &adminv1.RevokeAPIKeyRequest{Tenant: tenantName(tenant), Id: id}); err != nil {
+	if _, err := f.operator.RevokeAPIKey(ctx, &adminv1.RevokeAPIKeyRequest{Tenant: tenantName(tenant), Id: keyID(f.Secrets[tenant])}); err != nil {
 		return err
 	}
 	for node := range f.nodes {
@@ -158,7 +200,7 @@ func (f *fleet) revoke(ctx context.Context) error {
 		}
 	}
 	f.note("revoking a key", time.Since(began).Seconds(), "s")
-	f.secrets[tenant] = ""
+	f.Secrets[tenant] = next.GetSecret()
 	return nil
 }
 
@@ -177,7 +219,7 @@ func (f *fleet) restart(ctx context.Context) error {
 	defer callers.Wait()
 	defer over.Store(true)
 	for _, tenant := range f.someTenants()[:16] {
-		client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: f.secrets[tenant]})
+		client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: f.Secrets[tenant]})
 		if err != nil {
 			return err
 		}
@@ -209,7 +251,7 @@ func (f *fleet) restart(ctx context.Context) error {
 }
 
 // restartNode stops a node in order, and tells how long it takes from its start until it is ready.
-func (*fleet) restartNode(ctx context.Context, node *server) (time.Duration, error) {
+func (f *fleet) restartNode(ctx context.Context, node *server) (time.Duration, error) {
 	if err := node.process.Signal(syscall.SIGTERM); err != nil {
 		return 0, err
 	}
@@ -218,6 +260,10 @@ func (*fleet) restartNode(ctx context.Context, node *server) (time.Duration, err
 		return 0, ctx.Err()
 	case <-node.exited:
 	}
+	return f.startNode(ctx, node)
+}
+
+func (*fleet) startNode(ctx context.Context, node *server) (time.Duration, error) {
 	began := time.Now()
 	if err := node.launch(); err != nil {
 		return 0, err
@@ -253,16 +299,55 @@ func (f *fleet) expire(ctx context.Context) error {
 		return err
 	}
 	for _, tenant := range some {
-		if err := persist(ctx, func() error {
-			if _, err := f.operator.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: tenantName(tenant)}); connect.CodeOf(err) != connect.CodeNotFound {
-				return errors.Join(errors.New("a deleted tenant stays"), err)
-			}
-			return nil
-		}); err != nil {
+		if err := f.awaitGone(ctx, tenantName(tenant)); err != nil {
 			return err
 		}
-		f.secrets[tenant] = ""
+		f.Secrets[tenant] = ""
 	}
 	f.note("removing a thousand", time.Since(began).Seconds(), "s")
+	return nil
+}
+
+func (f *fleet) awaitGone(ctx context.Context, tenant string) error {
+	return persist(ctx, func() error {
+		if _, err := f.operator.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: tenant}); connect.CodeOf(err) != connect.CodeNotFound {
+			return errors.Join(errors.New("a deleted tenant stays"), err)
+		}
+		return nil
+	})
+}
+
+// large makes one tenant with a tenth as many namespaces as there are tenants, and removes it again.
+func (f *fleet) large(ctx context.Context) error {
+	const perCall = 100
+	name, namespaces, began := fmt.Sprint("large-", time.Now().Unix()), f.result.Tenants/10, time.Now()
+	if _, err := createTenants(ctx, f.operator, &adminv1.NewTenant{Name: name, Plan: "unlimited"}); err != nil {
+		return err
+	}
+	f.progress.begin("create the namespaces of one tenant", namespaces, "namespaces")
+	for first := 0; first < namespaces; first += perCall {
+		req := &adminv1.CreateNamespacesRequest{Tenant: name}
+		for i := first; i < min(first+perCall, namespaces); i++ {
+			req.Names = append(req.Names, namespaceName(i))
+		}
+		if _, err := f.operator.CreateNamespaces(ctx, req); err != nil {
+			return err
+		}
+		f.progress.add(len(req.GetNames()))
+	}
+	f.progress.end()
+	f.note("one tenant with a tenth as many namespaces: creating them", time.Since(began).Seconds(), "s")
+	if _, err := f.command(ctx, "its usage", "tenant", "usage", name); err != nil {
+		return err
+	}
+	began = time.Now()
+	if _, err := f.operator.DeleteTenant(ctx, &adminv1.DeleteTenantRequest{Tenant: name, Grace: durationpb.New(0)}); err != nil {
+		return err
+	}
+	f.progress.say("remove that tenant")
+	if err := f.awaitGone(ctx, name); err != nil {
+		return err
+	}
+	f.note("removing it", time.Since(began).Seconds(), "s")
 	return nil
 }

@@ -97,6 +97,11 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 			return err
 		}
 	}
+	if opts.events > 0 {
+		if err := b.measureEvents(ctx); err != nil {
+			return err
+		}
+	}
 	if opts.compaction > 0 {
 		if err := b.measureCompaction(ctx); err != nil {
 			return err

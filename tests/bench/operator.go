@@ -46,3 +46,9 @@ func createTenants(ctx context.Context, operator adminv1connect.AdminServiceClie
 	}
 	return keys, nil
 }
+
+// keyID is the public part of an API key.
+func keyID(secret string) string {
+	id, _, _ := strings.Cut(strings.TrimPrefix(secret, "flk_"), "_")
+	return id
+}

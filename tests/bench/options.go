@@ -43,6 +43,7 @@ type options struct {
 	namespaces  int
 	leases      int
 	compaction  int
+	events      int
 	leaseTime   time.Duration
 	waiters     int
 	queues      bool
@@ -51,6 +52,7 @@ type options struct {
 	services    int
 	tenants     int
 	fleet       int
+	fleetDir    string
 	tenantKeys  int
 	neighbours  time.Duration
 	steady      time.Duration
@@ -98,11 +100,13 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.StringVar(&o.cgroup, "cgroup", "", "directory of a cgroup (v1 memory or v2) in which to make one per server")
 	f.DurationVar(&o.syncDelay, "sync-delay", 0, "hold up each sync to disk of the servers for so long, such as 2ms, as the volumes of clouds do")
 	f.BoolVar(&o.restart, "restart", false, "kill -9 the preloaded servers at the end and time how soon they serve again")
+	f.IntVar(&o.events, "events", 0, "also measure what a quiet tenant notices of a control plane that lists so many events each second")
 	f.IntVar(&o.compaction, "compaction", 0, "also measure a node with so many namespaces that are each compacted by their own caller, under load")
 	f.IntVar(&o.namespaces, "namespaces", 0, "also measure a node with so many namespaces of 10 keys")
 	f.IntVar(&o.tenants, "tenants", 0, "also measure a node with so many tenants, each with a namespace and a key")
 	f.DurationVar(&o.neighbours, "neighbours", 0, "also measure for so long what a quiet tenant notices of two loud ones, and as long alone, in slices of some seconds")
 	f.IntVar(&o.fleet, "fleet", 0, "also list, bill, back up and restart a cluster of -nodes with so many tenants, and with a tenth of them")
+	f.StringVar(&o.fleetDir, "fleet-dir", "", "keep the clusters of -fleet in this `directory`, so that the next run need not fill them again")
 	f.IntVar(&o.tenantKeys, "tenant-keys", 0, "with -tenants, also write so many keys to each, and compare calls to them with calls to as many keys of one tenant")
 	f.DurationVar(&o.steady, "steady", 0, "also put keys for so long at half of the rate that each server can take, and note the longest waits")
 	f.BoolVar(&o.steadyAlone, "steady-alone", false, "make the load of -steady for Flotilla only")

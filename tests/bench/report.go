@@ -40,6 +40,7 @@ type report struct {
 	Memory     []memoryRow         `json:"memory,omitempty"`
 	Restart    *both[restarted]    `json:"restart,omitempty"`
 	Namespaces *namespacesResult   `json:"namespaces,omitempty"`
+	Events     *eventsResult       `json:"events,omitempty"`
 	Compaction *compactionResult   `json:"compaction,omitempty"`
 	Leases     *leasesResult       `json:"leases,omitempty"`
 	Waiters    *waitersResult      `json:"waiters,omitempty"`
