@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -73,6 +74,10 @@ func startFlotilla(ctx context.Context, s *site) (*system, error) {
 func startCluster(ctx context.Context, s *site, name string, nodes int) (*cluster, error) {
 	c, certificate := &cluster{site: s}, s.authority.server
 	var first string
+	slow := "500ms"
+	if s.profile != "" {
+		slow = "50ms"
+	}
 	for i := range nodes {
 		node := fmt.Sprintf("%s-%d", name, i)
 		data, etcd, ops, peer := filepath.Join(s.dir, node), s.address(ctx), s.address(ctx), s.address(ctx)
@@ -83,7 +88,7 @@ func startCluster(ctx context.Context, s *site, name string, nodes int) (*cluste
 		p, err := s.start(node, s.command(ctx, filepath.Join(s.bin, "flotilla"), "serve", role, "--node-name", node, "--data-dir", data,
 			"--listen-api", s.address(ctx), "--listen-etcd", etcd, "--listen-ops", ops, "--listen-peer", peer, "--listen-raft", s.address(ctx),
 			"--etcd-cert-file", certificate.Cert, "--etcd-key-file", certificate.Key, "--etcd-client-ca-file", certificate.CA,
-			"--etcd-watch-progress-interval", progressInterval))
+			"--etcd-watch-progress-interval", progressInterval, "--slow-operation", slow))
 		if err != nil {
 			return nil, err
 		}
@@ -119,6 +124,29 @@ func (c *cluster) replicated(ctx context.Context, voters int) error {
 		}
 	}
 	return nil
+}
+
+// saveProfile profiles the first node for the least time of a phase.
+func (c *cluster) saveProfile(ctx context.Context, name string) error {
+	token, err := os.ReadFile(c.tokenFile)
+	if err != nil {
+		return err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("%s/debug/pprof/profile?seconds=%.0f", c.opsURL, c.phase.Seconds()-1), nil)
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	profile, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode != http.StatusOK {
+		return errors.Join(err, fmt.Errorf("profile: %s: %.200s", response.Status, profile))
+	}
+	return errors.Join(os.MkdirAll(c.profile, 0o700), os.WriteFile(filepath.Join(c.profile, name+".pprof"), profile, 0o600))
 }
 
 // operate runs a command as the cluster's operator, who would have a machine of their own.

@@ -20,6 +20,9 @@ import (
 	"k8s.io/klog/v2"
 )
 
+// callersBytes is how much memory the callers may take before they collect within a phase.
+const callersBytes = 3 << 30
+
 type options struct {
 	systems                         string
 	planes, nodes, objects, watches int
@@ -28,6 +31,7 @@ type options struct {
 	rate                            uint64
 	phase, compact, limit           time.Duration
 	bin, apiServer, kine, postgres  string
+	profile                         string
 	build, suite, keep              bool
 }
 
@@ -51,6 +55,7 @@ func parseOptions() (*options, error) {
 	flag.StringVar(&o.kine, "kine", "kine", "the program kine")
 	flag.StringVar(&o.postgres, "postgres", "", "directory of PostgreSQL's programs (default: Debian's)")
 	flag.BoolVar(&o.suite, "suite", true, "run Kubernetes' storage suite on Flotilla meanwhile")
+	flag.StringVar(&o.profile, "profile", "", "write a CPU profile of Flotilla's first node for each phase into this `directory`, and have the nodes log operations from 50 ms on")
 	flag.BoolVar(&o.keep, "keep", false, "keep the servers' data and logs")
 	flag.Parse()
 	if o.apiServer == "" {
@@ -73,7 +78,6 @@ func main() {
 	var logging flag.FlagSet
 	klog.InitFlags(&logging)
 	_ = logging.Set("stderrthreshold", "FATAL") // failed calls are counted and reported
-	debug.SetGCPercent(400)                     // the callers' collections would count as the servers' latency
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx)
@@ -92,6 +96,9 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// A collection holds up the callers for a tenth of a second, which would count as the servers' latency. So they collect between phases.
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(callersBytes)
 	names := slices.DeleteFunc(strings.Split(o.systems, ","), func(name string) bool { return name == "" })
 	if err := build(ctx, o); err != nil {
 		return err

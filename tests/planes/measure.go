@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -200,10 +201,21 @@ func (r *runner) disturb(ctx context.Context, name string, flooded int, meanwhil
 
 // during has calls count in a phase, for a time and until meanwhile has returned.
 func (r *runner) during(ctx context.Context, p *phase, least time.Duration, meanwhile func()) error {
+	runtime.GC()
+	wait(ctx, time.Second) // for the calls that it has held up
 	say("%s: %s", r.result.name, p.name)
 	before, err := usageOf(r.servers)
 	if err != nil {
 		return err
+	}
+	var profiling sync.WaitGroup
+	defer profiling.Wait()
+	if r.profile != "" && r.platform != nil {
+		profiling.Go(func() {
+			if err := r.platform.saveProfile(ctx, fmt.Sprint("phase-", len(r.result.phases))); err != nil {
+				r.result.note("", err)
+			}
+		})
 	}
 	began := time.Now()
 	r.current.Store(p)
