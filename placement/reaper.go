@@ -72,6 +72,7 @@ func NewReaper(self string, leaders Leaders, deletions Deletions, log *slog.Logg
 
 // Run works while this node leads the system shard, until ctx ends.
 func (r *Reaper) Run(ctx context.Context) error {
+	var before time.Duration // that the last look took: one slow look alone may be a change of leaders
 	for ctx.Err() == nil {
 		busy, began := false, time.Now()
 		if leader, _ := r.leaders.Leader(shards.SystemShard); leader == r.self {
@@ -80,7 +81,9 @@ func (r *Reaper) Run(ctx context.Context) error {
 		if busy {
 			pause(ctx, reaperPause)
 		} else {
-			pause(ctx, min(max(reaperEvery, idleRest*time.Since(began)), reaperEveryMax))
+			took := time.Since(began)
+			pause(ctx, min(max(reaperEvery, idleRest*min(took, before)), reaperEveryMax))
+			before = took
 		}
 	}
 	return nil
