@@ -69,7 +69,7 @@ func (b *bench) measureEvents(ctx context.Context) error {
 		if tenants[i], err = connectEtcdAs(keyID(secret), secret, ports...); err != nil {
 			return err
 		}
-		defer tenants[i].Close()
+		defer func() { _ = tenants[i].Close() }() // of no interest: the server ends as well
 	}
 	loud, quiet := tenants[0], tenants[1]
 	if err := preload(ctx, &side{name: "events", clients: []target{loud}}, newData(b.opts.events, b.opts.valueBytes), b.progress); err != nil {
