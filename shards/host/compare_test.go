@@ -119,9 +119,11 @@ func TestReplicaOfAnotherHistoryServesNothing(t *testing.T) {
 				require.ErrorAs(t, err, new(*shards.NotLeaderError))
 			}
 			for _, h := range []*host.Host{n1, n2} {
+				require.Eventually(t, func() bool { // one that has heard only from the third one is split, until it compares again
+					status, _ := h.ShardStatus(dataShard)
+					return status.Verdict == shards.VerdictAgrees
+				}, waitMax, 10*time.Millisecond)
 				require.Equal(t, "new", g.get(h, "invoice/0"))
-				status, _ := h.ShardStatus(dataShard)
-				require.Equal(t, shards.VerdictAgrees, status.Verdict)
 			}
 		})
 	}
