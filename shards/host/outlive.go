@@ -31,9 +31,12 @@ type Copy struct {
 	Written time.Time
 }
 
-// replayMax is how long Inspect waits for changes of members at the end of the log to be applied:
-// those that were refused never are.
-const replayMax = time.Second
+const (
+	// lastChangeMax is how long Inspect waits for the last change of members in the log to be applied: one that was refused never is.
+	lastChangeMax = 10 * time.Second
+	// replayBytes is how much of the log is read at a time.
+	replayBytes = 4 << 20
+)
 
 // Inspect tells what this node's replica has, once it has applied what it knows to be committed. It
 // is for a node that reaches no others.
@@ -56,51 +59,92 @@ func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 	if c.Term, err = reader.Term(last); err != nil {
 		return Copy{}, fmt.Errorf("read the end of the log of shard %d: %w", id, err)
 	}
-	command, change, err := lastCommitted(reader, first, min(state.Commit, last))
+	end, err := readReplay(reader, first, min(state.Commit, last))
 	if err != nil {
 		return Copy{}, fmt.Errorf("read the log of shard %d: %w", id, err)
 	}
-	for began := time.Now(); ; {
-		info, ok := h.groupHere(id)
-		if ok && s.replica.AppliedIndex() >= command && (info.ConfigChangeIndex >= change || time.Since(began) > replayMax) {
-			for replica, node := range info.Replicas {
-				if replica == s.replicaID {
-					c.Votes = true
-				} else {
-					c.Others = append(c.Others, node)
-				}
-			}
-			slices.Sort(c.Others)
-			break
-		}
-		if ctx.Err() != nil {
-			return Copy{}, fmt.Errorf("wait for shard %d to apply its log: %w", id, context.Cause(ctx))
-		}
-		pause(ctx, h.cfg.RTT)
+	info, err := h.awaitReplay(ctx, s, end)
+	if err != nil {
+		return Copy{}, err
 	}
+	for replica, node := range info.Replicas {
+		if replica == s.replicaID {
+			c.Votes = true
+		} else {
+			c.Others = append(c.Others, node)
+		}
+	}
+	slices.Sort(c.Others)
 	if ms := s.replica.TimeMS(); ms != 0 {
 		c.Written = time.UnixMilli(int64(ms)).UTC()
 	}
 	return c, nil
 }
 
-// lastCommitted finds the last command up to an index of the log, and the last change of members
-// behind it; 0 is none.
-func lastCommitted(log dragonboat.ReadonlyLogReader, first, committed uint64) (command, change uint64, err error) {
-	for index := committed; index >= first && index > 0; index-- {
-		entries, err := log.Entries(index, index+1, 1)
+// A replay is how far a replica comes when it applies what its log has committed. The state may be there from the start, as it is
+// on disk, but the engine learns the members anew from the log.
+type replay struct {
+	// command is the index of the last command; 0 is none.
+	command uint64
+	// members is the index of the last change of members that is known to have been made, as it began the group or a later change
+	// names it as the one before. changed says that there is such a later one, which was made unless the engine refused it.
+	members uint64
+	changed bool
+}
+
+// readReplay reads a log from first up to committed.
+func readReplay(log dragonboat.ReadonlyLogReader, first, committed uint64) (r replay, err error) {
+	for next := max(first, 1); next <= committed; {
+		entries, err := log.Entries(next, committed+1, replayBytes)
+		if first, _ := log.GetRange(); err != nil && first > next { // the engine has applied them, and shortened the log
+			next = first
+			continue
+		}
+		if err != nil || len(entries) == 0 {
+			return r, err
+		}
+		for i := range entries {
+			if err := r.add(&entries[i]); err != nil {
+				return r, err
+			}
+		}
+		next += uint64(len(entries))
+	}
+	return r, nil
+}
+
+func (r *replay) add(entry *raftpb.Entry) error {
+	if entry.Type != raftpb.ConfigChangeEntry {
+		if len(entry.Cmd) > 0 {
+			r.command = entry.Index
+		}
+		return nil
+	}
+	var change raftpb.ConfigChange
+	if err := change.Unmarshal(entry.Cmd); err != nil {
+		return fmt.Errorf("entry %d: %w", entry.Index, err)
+	}
+	switch {
+	case change.Initialize:
+		r.members, r.changed = entry.Index, false
+	case change.ConfigChangeId >= r.members: // else another change came first, and this one was refused
+		r.members, r.changed = change.ConfigChangeId, true
+	}
+	return nil
+}
+
+// awaitReplay waits until a replica has come as far as its log goes, and returns its group.
+func (h *Host) awaitReplay(ctx context.Context, s *shard, end replay) (dragonboat.ShardInfo, error) {
+	for behind := time.Now(); ctx.Err() == nil; pause(ctx, h.cfg.RTT) {
+		info, ok := h.groupHere(s.id)
 		switch {
-		case err != nil:
-			return 0, 0, err
-		case len(entries) == 0:
-			return 0, change, nil
-		case entries[0].Type == raftpb.ConfigChangeEntry:
-			change = max(change, index)
-		case len(entries[0].Cmd) > 0:
-			return index, change, nil
+		case !ok || s.replica.AppliedIndex() < end.command || info.ConfigChangeIndex < end.members:
+			behind = time.Now()
+		case !end.changed || info.ConfigChangeIndex > end.members || time.Since(behind) > lastChangeMax:
+			return info, nil
 		}
 	}
-	return 0, change, nil
+	return dragonboat.ShardInfo{}, fmt.Errorf("wait for shard %d to apply its log: %w", s.id, context.Cause(ctx))
 }
 
 // groupHere is what this node's replica knows of its group, without asking anybody.

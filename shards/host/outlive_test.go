@@ -1,6 +1,7 @@
 package host_test
 
 import (
+	"bytes"
 	"fmt"
 	"log/slog"
 	"testing"
@@ -17,12 +18,17 @@ import (
 // survive starts a node of a group that was stopped, with a stand-in for the others.
 func (g *group) survive(id string) (*host.Host, *host.StandIn) {
 	g.t.Helper()
+	return g.surviveWithLog(id, slog.DiscardHandler)
+}
+
+func (g *group) surviveWithLog(id string, log slog.Handler) (*host.Host, *host.StandIn) {
+	g.t.Helper()
 	m, standIn := g.members[id], &host.StandIn{}
 	var err error
 	m.store, err = store.Open(store.Config{Dir: m.dir + "/state"})
 	require.NoError(g.t, err)
 	m.host, err = host.Start(g.t.Context(), host.Config{NodeID: nodeID(id), Dir: m.dir + "/raft", Transport: standIn},
-		m.store, m.markers, prometheus.NewRegistry(), slog.New(slog.DiscardHandler), func(err error) { g.t.Errorf("%s halted: %v", id, err) })
+		m.store, m.markers, prometheus.NewRegistry(), slog.New(log), func(err error) { g.t.Errorf("%s halted: %v", id, err) })
 	require.NoError(g.t, err)
 	return m.host, standIn
 }
@@ -96,4 +102,32 @@ func TestReplicaThatWasSentNothing(t *testing.T) {
 	found, err := h.Inspect(g.ctx(), dataShard)
 	require.NoError(t, err)
 	require.Equal(t, host.Copy{Shard: dataShard, Replica: 2}, found)
+}
+
+// slowReplay is a log that holds up the engine at each change of members, as a busy machine may.
+type slowReplay struct{}
+
+func (slowReplay) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("applied ADD")) {
+		<-time.After(50 * time.Millisecond)
+	}
+	return len(line), nil
+}
+
+// After a start the state on disk has the last write already, while the engine still learns the members from the log.
+func TestReplicaIsInspectedOnceItsMembersAreReplayed(t *testing.T) { //nolint:paralleltest // the engine has one log for the process
+	g := newGroup(t, host.Config{})
+	n1, n2, n3 := g.three()
+	g.put([]*host.Host{n1, n2, n3}, "key", "kept")
+	require.NoError(t, n3.Current(g.ctx(), dataShard))
+	for _, id := range []string{"01", "02", "03"} {
+		g.stop(id)
+	}
+
+	h, _ := g.surviveWithLog("03", slog.NewTextHandler(slowReplay{}, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	require.NoError(t, h.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 3}))
+	found, err := h.Inspect(g.ctx(), dataShard)
+	require.NoError(t, err)
+	require.True(t, found.Votes)
+	require.Equal(t, []string{nodeID("01"), nodeID("02")}, found.Others)
 }
