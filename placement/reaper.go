@@ -38,21 +38,6 @@ const (
 	purgesSeen = 1000
 )
 
-// Deletions are the records of what is deleted, and the ways to remove it; they are
-// the catalog.
-type Deletions interface {
-	DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error)
-	EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error)
-	Purges(ctx context.Context, limit uint64) ([]catalog.Purge, error)
-	DropSlice(ctx context.Context, p catalog.Purge, rowsMax uint32) (more bool, err error)
-	PurgedAll(ctx context.Context, list []catalog.Purge) error
-	ForgetKeyUses(ctx context.Context) (more bool, err error)
-	ForgetUsage(ctx context.Context) (more bool, err error)
-	NumberTenants(ctx context.Context) (more bool, err error)
-	Index(ctx context.Context) (more bool, err error)
-	ForgetChanges(ctx context.Context) (more bool, err error)
-}
-
 // Reaper removes what was deleted: tenants whose grace period is over, the data of
 // namespaces, a slice at a time, when API keys were used that are gone, and what tenants
 // have used that are gone for long. It works on the node that leads the system shard. Each
@@ -61,13 +46,13 @@ type Deletions interface {
 type Reaper struct {
 	self      string
 	leaders   Leaders
-	deletions Deletions
+	deletions bulkDeletions
 	log       *slog.Logger
 }
 
 // NewReaper makes the reaper of the node self.
 func NewReaper(self string, leaders Leaders, deletions Deletions, log *slog.Logger) *Reaper {
-	return &Reaper{self: self, leaders: leaders, deletions: deletions, log: log}
+	return &Reaper{self: self, leaders: leaders, deletions: inBulk(deletions), log: log}
 }
 
 // Run works while this node leads the system shard, until ctx ends.
@@ -97,7 +82,8 @@ func (r *Reaper) turn(ctx context.Context) (busy bool) {
 		return false
 	}
 	emptied, busy := r.purge(ctx, purges)
-	if emptied < purgesSeen { // else tenants would add namespaces to the list faster than they go
+	// While small namespaces fill the list, tenants would add to it faster than it empties. Large or stuck ones keep no tenant waiting.
+	if len(purges) < purgesSeen || emptied < purgesSeen/2 {
 		erased, err := r.erase(ctx)
 		if busy = busy || erased; err != nil {
 			r.log.Debug("deleted tenants cannot be removed now", "err", err)

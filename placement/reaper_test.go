@@ -3,6 +3,7 @@ package placement
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -32,6 +33,9 @@ type deletions struct {
 	slices map[tenancy.NamespaceID]int
 }
 
+// stuckTenant can never be erased.
+const stuckTenant = "stuck"
+
 var errDown = errors.New("the shard cannot be reached")
 
 func (d *deletions) DueTenants(_ context.Context, limit uint64) (list []tenancy.TenantID, err error) {
@@ -47,16 +51,17 @@ func (d *deletions) DueTenants(_ context.Context, limit uint64) (list []tenancy.
 	return list[:min(len(list), int(limit))], nil
 }
 
-func (d *deletions) EraseTenants(_ context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error) {
+func (d *deletions) EraseTenant(_ context.Context, tenant tenancy.TenantID) (done bool, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, tenant := range tenants {
-		if d.tenants[tenant]--; d.tenants[tenant] <= 0 {
-			delete(d.tenants, tenant)
-			gone = append(gone, tenant)
-		}
+	if tenant == stuckTenant {
+		return false, errDown
 	}
-	return gone, nil
+	if d.tenants[tenant]--; d.tenants[tenant] <= 0 {
+		delete(d.tenants, tenant)
+		return true, nil
+	}
+	return false, nil
 }
 
 func (d *deletions) Purges(_ context.Context, limit uint64) (list []catalog.Purge, err error) {
@@ -95,12 +100,10 @@ func (d *deletions) DropSlice(_ context.Context, p catalog.Purge, rows uint32) (
 	return d.purges[p.Namespace] > 0, nil
 }
 
-func (d *deletions) PurgedAll(_ context.Context, list []catalog.Purge) error {
+func (d *deletions) Purged(_ context.Context, p catalog.Purge) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, p := range list {
-		delete(d.purges, p.Namespace)
-	}
+	delete(d.purges, p.Namespace)
 	return nil
 }
 
@@ -117,10 +120,6 @@ func (d *deletions) ForgetKeyUses(context.Context) (bool, error) {
 func (d *deletions) ForgetUsage(context.Context) (bool, error) { return false, nil }
 
 func (d *deletions) NumberTenants(context.Context) (bool, error) { return false, nil }
-
-func (d *deletions) Index(context.Context) (bool, error) { return false, nil }
-
-func (d *deletions) ForgetChanges(context.Context) (bool, error) { return false, nil }
 
 func (d *deletions) left() (tenants, namespaces int) {
 	d.mu.Lock()
@@ -242,5 +241,87 @@ func TestReaperPassesOverWhatCannotBeReached(t *testing.T) {
 		_, namespaces = d.left()
 		require.Zero(t, namespaces)
 		stop()
+	})
+}
+
+// atomicErasing fails to erase any tenant of a list if it fails with one, as a transaction does.
+type atomicErasing struct{ oneByOne }
+
+func (d atomicErasing) EraseTenants(ctx context.Context, tenants []tenancy.TenantID) ([]tenancy.TenantID, error) {
+	if slices.Contains(tenants, stuckTenant) {
+		return nil, errDown
+	}
+	return d.oneByOne.EraseTenants(ctx, tenants)
+}
+
+func TestTenantThatCannotBeErasedKeepsNoOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeletions()
+		d.tenants[stuckTenant] = 1
+		for i := range 20 {
+			d.tenants[tenancy.TenantID(fmt.Sprint("tenant-", i))] = 1
+		}
+		stop := reap(t, &leading{node: "a"}, atomicErasing{oneByOne{d}}, "a")
+		<-time.After(10 * time.Minute)
+		stop()
+		require.Equal(t, map[tenancy.TenantID]int{stuckTenant: 1}, d.tenants)
+	})
+}
+
+func TestTenantsWaitOnlyWhileSmallNamespacesFillTheList(t *testing.T) {
+	t.Parallel()
+	small := func() *deletions { return newDeletions(make([]int, 2*purgesSeen)...) }
+	for name, c := range map[string]struct {
+		deletions func() *deletions
+		waits     bool
+	}{
+		"small ones":           {small, true},
+		"one of them is large": {func() *deletions { d := small(); d.purges[1] = 1000; return d }, true},
+		"some are stuck":       {func() *deletions { d := small(); d.down[2] = true; return d }, true},
+		"all are stuck":        {func() *deletions { d := small(); d.down[2], d.down[3] = true, true; return d }, false},
+		"all are large":        {func() *deletions { return newDeletions(slices.Repeat([]int{1000}, purgesSeen)...) }, false},
+		"few":                  {func() *deletions { return newDeletions(1, 1) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := c.deletions()
+				d.tenants["acme"] = 1
+				NewReaper("a", &leading{node: "a"}, d, slog.New(slog.DiscardHandler)).turn(t.Context())
+				require.Equal(t, c.waits, len(d.tenants) == 1)
+			})
+		})
+	}
+}
+
+// slowLooks takes its time to say that nothing is deleted, and notes when it was asked.
+type slowLooks struct {
+	*deletions
+
+	takes []time.Duration
+	at    []time.Time
+}
+
+func (d *slowLooks) Purges(context.Context, uint64) ([]catalog.Purge, error) {
+	d.at = append(d.at, time.Now())
+	if len(d.at) <= len(d.takes) {
+		<-time.After(d.takes[len(d.at)-1])
+	}
+	return nil, nil
+}
+
+func TestReaperRestsLongerAfterTwoSlowLooks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := &slowLooks{deletions: newDeletions(), takes: []time.Duration{time.Second, time.Second, 5 * time.Second, 5 * time.Second, 0}}
+		stop := reap(t, &leading{node: "a"}, d, "a")
+		<-time.After(5 * time.Minute)
+		stop()
+		var rests []time.Duration
+		for i, took := range d.takes {
+			rests = append(rests, d.at[i+1].Sub(d.at[i])-took)
+		}
+		require.Equal(t, []time.Duration{reaperEvery, 20 * time.Second, 20 * time.Second, reaperEveryMax, reaperEvery}, rests)
 	})
 }

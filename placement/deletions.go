@@ -1,0 +1,68 @@
+package placement
+
+import (
+	"context"
+
+	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// Deletions are the records of what is deleted, and the ways to remove it; they are
+// the catalog.
+type Deletions interface {
+	DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error)
+	EraseTenant(ctx context.Context, tenant tenancy.TenantID) (done bool, err error)
+	Purges(ctx context.Context, limit uint64) ([]catalog.Purge, error)
+	DropSlice(ctx context.Context, p catalog.Purge, rowsMax uint32) (more bool, err error)
+	Purged(ctx context.Context, p catalog.Purge) error
+	ForgetKeyUses(ctx context.Context) (more bool, err error)
+	ForgetUsage(ctx context.Context) (more bool, err error)
+	NumberTenants(ctx context.Context) (more bool, err error)
+}
+
+// bulkDeletions are Deletions that remove many in one step, and keep the indexes of a large cluster.
+type bulkDeletions interface {
+	Deletions
+	EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error)
+	PurgedAll(ctx context.Context, list []catalog.Purge) error
+	Index(ctx context.Context) (more bool, err error)
+	ForgetChanges(ctx context.Context) (more bool, err error)
+}
+
+var _ bulkDeletions = (*catalog.Catalog)(nil)
+
+func inBulk(d Deletions) bulkDeletions {
+	if bulk, ok := d.(bulkDeletions); ok {
+		return bulk
+	}
+	return oneByOne{d}
+}
+
+// oneByOne makes bulkDeletions of others, which have no indexes.
+type oneByOne struct{ Deletions }
+
+func (d oneByOne) EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error) {
+	for _, tenant := range tenants {
+		done, err := d.EraseTenant(ctx, tenant)
+		if err != nil {
+			return gone, err
+		}
+		if done {
+			gone = append(gone, tenant)
+		}
+	}
+	return gone, nil
+}
+
+func (d oneByOne) PurgedAll(ctx context.Context, list []catalog.Purge) error {
+	for _, p := range list {
+		if err := d.Purged(ctx, p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (oneByOne) Index(context.Context) (more bool, err error) { return false, nil }
+
+func (oneByOne) ForgetChanges(context.Context) (more bool, err error) { return false, nil }
