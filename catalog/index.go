@@ -3,7 +3,6 @@ package catalog
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -90,41 +89,6 @@ func (c *Catalog) indexSome(ctx context.Context, cluster record[*internalv1.Clus
 		c.indexed = last
 	}
 	return err
-}
-
-// ListTenantsByNumber lists tenants in the order in which they were created, up to limit of them after a number. next is the number to go on
-// after; 0 at the end. In this order their data lies on disk too, mostly: by name, each tenant of a large cluster costs a read of its own.
-func (c *Catalog) ListTenantsByNumber(ctx context.Context, after tenancy.TenantNumber, limit uint64) (list []*Tenant, next tenancy.TenantNumber, err error) {
-	cluster, err := c.levelled(ctx, machine.LevelPacks)
-	if err != nil {
-		return nil, 0, err
-	}
-	if !cluster.GetTenantsIndexed() {
-		return nil, 0, errNotIndexed
-	}
-	var names []tenancy.TenantID
-	var numbers []uint64
-	part := span{prefix: tenantNumbersPrefix, after: strings.TrimPrefix(tenantNumberKey(after), tenantNumbersPrefix), limit: limit}
-	more, err := listAs(ctx, c, part, func(key string, r record[*internalv1.IndexRecord]) error {
-		number, err := strconv.ParseUint(key, 16, 64)
-		names, numbers = append(names, tenancy.TenantID(r.message.GetName())), append(numbers, number)
-		return err
-	})
-	if err != nil {
-		return nil, 0, err
-	}
-	records, err := readEach[internalv1.TenantRecord](ctx, c, names, tenantKey)
-	for i := 0; i < len(records) && err == nil; i++ {
-		if r := records[i].message; r.GetNumber() == numbers[i] { // else it is gone, and another one may have its name
-			var t *Tenant
-			t, err = tenantOf(names[i], r)
-			list = append(list, t)
-		}
-	}
-	if more {
-		next = tenancy.TenantNumber(numbers[len(numbers)-1])
-	}
-	return list, next, err
 }
 
 // namesOf finds TENANT/NAMESPACE for those of some numbers that have one. A namespace that was deleted keeps it until its data is gone.

@@ -265,13 +265,9 @@ func TestTenantsAreListedByNumber(t *testing.T) {
 		}},
 	})
 	require.NoError(t, err)
-	_, _, err = m.ListTenantsByNumber(ctx, 0, 5)
+	_, _, err = m.BillPresent(ctx, 0, 5, 0, 0)
 	require.ErrorContains(t, err, "still indexing")
-	for more := true; more; {
-		more, err = m.NumberTenants(ctx)
-		require.NoError(t, err)
-	}
-	m.index()
+	m.prepareBills()
 	_, err = m.DeleteTenant(ctx, "t-1", 0)
 	require.NoError(t, err)
 	_, err = m.EraseTenant(ctx, "t-1")
@@ -279,11 +275,11 @@ func TestTenantsAreListedByNumber(t *testing.T) {
 	require.NoError(t, m.CreateTenant(ctx, "t-1"))
 	var names []string
 	for after, more := tenancy.TenantNumber(0), true; more; more = after != 0 {
-		var page []*catalog.Tenant
-		page, after, err = m.ListTenantsByNumber(ctx, after, 5)
+		var page []catalog.Billed
+		page, after, err = m.BillPresent(ctx, after, 5, 0, 0)
 		require.NoError(t, err)
-		for _, tenant := range page {
-			names = append(names, string(tenant.ID))
+		for _, b := range page {
+			names = append(names, string(b.Tenant.ID))
 		}
 	}
 	require.Equal(t, "t-0 t-2 t-3 t-4 t-5 t-6 t-7 t-8 t-9 t-10 t-11 t-1", strings.Join(names, " "))

@@ -45,9 +45,14 @@ func (c *Catalog) readAll(
 
 // readEach reads the records of a list of things, whose keys keyOf tells. The message of one that does not exist is empty.
 func readEach[R any, M pointer[R], T any](ctx context.Context, c *Catalog, of []T, keyOf func(T) string) ([]record[M], error) {
+	return readEachAt[R, M](ctx, c, 0, of, keyOf)
+}
+
+// readEachAt is readEach as of a revision; 0 is the newest.
+func readEachAt[R any, M pointer[R], T any](ctx context.Context, c *Catalog, revision uint64, of []T, keyOf func(T) string) ([]record[M], error) {
 	reads, records := make([]*flotillav1.TxnOperation, len(of)), make([]record[M], len(of))
 	for i := range of {
-		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Get{Get: &flotillav1.GetRequest{Key: []byte(keyOf(of[i]))}}}
+		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Get{Get: &flotillav1.GetRequest{Key: []byte(keyOf(of[i])), Revision: revision}}}
 	}
 	return records, c.readAll(ctx, tenancy.SystemNamespace, reads, func(i int, answer *flotillav1.TxnOperationResponse) (err error) {
 		kv := answer.GetGet().GetKv()

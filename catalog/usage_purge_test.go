@@ -81,19 +81,26 @@ func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax u
 	spans := [][2]uint64{{last - 9000, last}, {last - 40, last - 31}, {last - 9100, last - 9001}}
 	billed := func() (sums []uint64) {
 		for _, hours := range spans {
-			totals, err := c.UsageTotals(t.Context(), []catalog.UsageSource{tenant.Usage}, true, hours[0], hours[1])
+			page, _, err := c.BillPresent(t.Context(), tenant.Number-1, 1, hours[0], hours[1])
 			require.NoError(t, err)
-			sums = append(sums, totals[0].GetStoredByteSeconds())
+			sums = append(sums, page[0].Total.GetStoredByteSeconds())
 		}
 		return sums
 	}
+	if level < machine.LevelStoredRuns { // it is deleted before the upgrade, and billed after it
+		require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
+		require.NoError(t, c.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "newer"}))
+	}
+	marked{Catalog: c, t: t}.prepareBills()
 	want := billed()
 	require.Greater(t, want[0], want[1])
 	require.Zero(t, want[1]%(10*3600))
 	require.Positive(t, want[1])
 
-	require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
-	require.Equal(t, want, billed(), "before the reaper has come")
+	if level >= machine.LevelStoredRuns {
+		require.NoError(t, c.DeleteNamespaces(t.Context(), "acme", []string{"a"}))
+		require.Equal(t, want, billed(), "before the reaper has come")
+	}
 	purges, err := c.Purges(t.Context(), 10)
 	require.NoError(t, err)
 	require.Len(t, purges, 1)

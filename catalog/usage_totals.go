@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// totalledRowsMax is how many rows of the ledger one call sums up, and then the rest of the tenant that it is at.
+	// totalledRowsMax is how many rows of the ledger one part of a page sums up, and then the rest of the tenant that it is at.
 	totalledRowsMax = 200_000
 	// totalledNamespacesMax is of how many namespaces a shard is asked at once.
 	totalledNamespacesMax = 1000
@@ -33,48 +33,72 @@ var (
 	}
 )
 
-// UsageTotals sums up what tenants have used in the hours from first to last, their storage included: of the first ones, and at least
-// of one. They are all present, or all removed.
+// totals sums up what tenants have used in the hours from first to last.
 //
 // A namespace's storage is told by its shard until its data goes, and by the ledger from just before that. So the namespaces are
-// listed as they were before the ledger was read, and none is missed or counted twice.
-func (c *Catalog) UsageTotals(ctx context.Context, of []UsageSource, present bool, first, last uint64) ([]*flotillav1.Usage, error) {
+// listed as they were before the ledger is read, and none is missed or counted twice.
+type totals struct {
+	*Catalog
+	first, last uint64
+	// revision is as of which the namespaces are listed, and purges are those that were deleted then and still had data.
+	revision uint64
+	purges   map[tenancy.TenantRef][]Purge
+}
+
+func (c *Catalog) beginTotals(ctx context.Context, first, last uint64) (*totals, error) {
 	before, err := query[*flotillav1.GetResponse](ctx, c, &flotillav1.GetRequest{Key: []byte(clusterKey)})
 	if err != nil {
 		return nil, fmt.Errorf("read the catalog's revision: %w", err)
 	}
-	t := &totalling{
-		Catalog: c, of: of, first: first, last: last, revision: before.GetRevision(),
-		deleted: make(map[tenancy.NamespaceID]uint64), dropped: make(map[tenancy.NamespaceID]int),
-	}
-	if err := t.addLedger(ctx); err != nil {
-		return nil, err
-	}
-	byShard, err := t.namespaces(ctx, present)
+	t := &totals{Catalog: c, first: first, last: last, revision: before.GetRevision(), purges: make(map[tenancy.TenantRef][]Purge)}
+	return t, c.eachPurge(ctx, span{prefix: purgesPrefix, revision: t.revision}, func(p Purge) {
+		if !p.restored && p.Tenant.ID != "" {
+			t.purges[p.Tenant] = append(t.purges[p.Tenant], p)
+		}
+	})
+}
+
+// sumUp gives the first tenants of a list their totals, at least one, and returns these.
+func (t *totals) sumUp(ctx context.Context, list []Billed) ([]Billed, error) {
+	err := inParts(list, func(part []Billed) error {
+		return (&totalling{totals: t, of: part, deleted: make(map[tenancy.NamespaceID]uint64), dropped: make(map[tenancy.NamespaceID]int)}).run(ctx)
+	})
 	if err != nil {
 		return nil, err
+	}
+	if end := slices.IndexFunc(list, func(b Billed) bool { return b.Total == nil }); end >= 0 {
+		return list[:end], nil
+	}
+	return list, nil
+}
+
+// totalling sums up a part of the tenants.
+type totalling struct {
+	*totals
+	of []Billed
+	// deleted is the storage that the ledger has told of deleted namespaces.
+	deleted map[tenancy.NamespaceID]uint64
+	// dropped are the deleted namespaces that neither the ledger nor their shards have told of, with the places of their tenants.
+	dropped map[tenancy.NamespaceID]int
+}
+
+func (t *totalling) run(ctx context.Context) error {
+	if err := t.addLedger(ctx); err != nil {
+		return err
+	}
+	byShard, err := t.namespaces(ctx)
+	if err != nil {
+		return err
 	}
 	for shard, all := range byShard {
 		slices.SortFunc(all, func(a, b totalled) int { return cmp.Compare(a.id, b.id) }) // as they lie on disk
 		for part := range slices.Chunk(all, totalledNamespacesMax) {
 			if err := t.addStored(ctx, shard, part); err != nil {
-				return nil, err
+				return err
 			}
 		}
 	}
-	return t.totals, t.addDropped(ctx)
-}
-
-// totalling is one call of UsageTotals.
-type totalling struct {
-	*Catalog
-	of                    []UsageSource
-	first, last, revision uint64
-	totals                []*flotillav1.Usage
-	// deleted is the storage that the ledger has told of deleted namespaces.
-	deleted map[tenancy.NamespaceID]uint64
-	// dropped are the deleted namespaces that neither the ledger nor their shards have told of, with the places of their tenants.
-	dropped map[tenancy.NamespaceID]int
+	return t.addDropped(ctx)
 }
 
 // totalled is a namespace, and the place of its tenant.
@@ -91,7 +115,7 @@ func (t *totalling) eachUsed(ctx context.Context, tenants []int, visit func(owne
 	var spans []span
 	var places []int
 	for place, owner := range tenants {
-		for _, part := range t.of[owner].spans(t.first, t.last) {
+		for _, part := range t.of[owner].source.spans(t.first, t.last) {
 			parts, spans, places = append(parts, part), append(spans, part.withMonths().span()), append(places, place)
 		}
 	}
@@ -121,14 +145,17 @@ func (t *totalling) eachUsed(ctx context.Context, tenants []int, visit func(owne
 func (t *totalling) addLedger(ctx context.Context) error {
 	all := make([]int, len(t.of))
 	for i := range all {
-		all[i], t.totals = i, append(t.totals, &flotillav1.Usage{})
+		all[i], t.of[i].Total = i, &flotillav1.Usage{}
 	}
 	left, err := t.eachUsed(ctx, all, func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage) {
-		if AddUsage(t.totals[owner], used); deleted != 0 {
+		if AddUsage(t.of[owner].Total, used); deleted != 0 {
 			t.deleted[deleted] += used.GetStoredByteSeconds()
 		}
 	})
-	t.of, t.totals = t.of[:len(all)-len(left)], t.totals[:len(all)-len(left)]
+	for _, owner := range left {
+		t.of[owner].Total = nil
+	}
+	t.of = t.of[:len(all)-len(left)]
 	return err
 }
 
@@ -137,7 +164,7 @@ func (t *totalling) addDropped(ctx context.Context) (err error) {
 	for left := slices.Compact(slices.Sorted(maps.Values(t.dropped))); len(left) > 0 && err == nil; {
 		left, err = t.eachUsed(ctx, left, func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage) {
 			if _, ok := t.dropped[deleted]; ok {
-				AddUsage(t.totals[owner], used)
+				AddUsage(t.of[owner].Total, used)
 			}
 		})
 	}
@@ -145,31 +172,46 @@ func (t *totalling) addDropped(ctx context.Context) (err error) {
 }
 
 // namespaces lists those of the tenants' namespaces that have data, also if they were deleted.
-func (t *totalling) namespaces(ctx context.Context, present bool) (map[shards.ShardID][]totalled, error) {
-	byShard, owners := make(map[shards.ShardID][]totalled), make(map[tenancy.TenantRef]int, len(t.of))
-	for i, source := range t.of {
-		if source.Tenant.ID != "" {
-			owners[source.Tenant] = i
-		}
+func (t *totalling) namespaces(ctx context.Context) (map[shards.ShardID][]totalled, error) {
+	byShard := make(map[shards.ShardID][]totalled)
+	add := func(owner int, r *internalv1.NamespaceRecord) {
+		shard := shards.ShardID(r.GetShardId())
+		byShard[shard] = append(byShard[shard], totalled{tenancy.NamespaceID(r.GetId()), owner, false})
 	}
-	err := t.eachPurge(ctx, span{prefix: purgesPrefix, revision: t.revision}, func(p Purge) {
-		if owner, ok := owners[p.Tenant]; ok && !p.restored {
+	var single, others []int
+	for owner, b := range t.of {
+		for _, p := range t.purges[b.source.Tenant] {
 			shard := cmp.Or(p.Then, p.Shard)
 			byShard[shard] = append(byShard[shard], totalled{p.Namespace, owner, true})
 		}
-	})
-	if err != nil || !present {
-		return byShard, err
+		if b.namespaces == 1 {
+			single = append(single, owner)
+		} else if b.namespaces > 1 {
+			others = append(others, owner)
+		}
 	}
-	spans := make([]span, len(t.of))
-	for i, source := range t.of {
-		spans[i] = span{prefix: namespacePrefix(source.Tenant.ID), revision: t.revision}
+	// Most tenants have only the namespace that they began with. To read a key costs a part of what a range does, which no filter of the store helps.
+	defaults, err := readEachAt[internalv1.NamespaceRecord](ctx, t.Catalog, t.revision, single, func(owner int) string {
+		return namespaceKey(t.of[owner].Tenant.ID, tenancy.DefaultNamespace)
+	})
+	if err != nil {
+		return nil, err
+	}
+	for i, r := range defaults {
+		if r.exists() {
+			add(single[i], r.message)
+		} else {
+			others = append(others, single[i])
+		}
+	}
+	spans := make([]span, len(others))
+	for i, owner := range others {
+		spans[i] = span{prefix: namespacePrefix(t.of[owner].Tenant.ID), revision: t.revision}
 	}
 	var r internalv1.NamespaceRecord
-	return byShard, t.listEach(ctx, tenancy.SystemNamespace, spans, func(owner int, _ string, kv *flotillav1.KeyValue) error {
+	return byShard, t.listEach(ctx, tenancy.SystemNamespace, spans, func(i int, _ string, kv *flotillav1.KeyValue) error {
 		_, err := decode("namespaces", kv.GetValue(), &r)
-		shard := shards.ShardID(r.GetShardId())
-		byShard[shard] = append(byShard[shard], totalled{tenancy.NamespaceID(r.GetId()), owner, false})
+		add(others[i], &r)
 		return err
 	})
 }
@@ -188,7 +230,7 @@ func (t *totalling) addStored(ctx context.Context, shard shards.ShardID, list []
 		one := list[i]
 		switch inLedger, told := t.deleted[one.id]; {
 		case !slices.Contains(stored.GetGone(), uint64(one.id)):
-			t.totals[one.owner].StoredByteSeconds += byteSeconds - inLedger
+			t.of[one.owner].Total.StoredByteSeconds += byteSeconds - inLedger
 		case told:
 		case one.deleted:
 			t.dropped[one.id] = one.owner
