@@ -299,7 +299,7 @@ func (f *fleet) expire(ctx context.Context) error {
 		return err
 	}
 	for _, tenant := range some {
-		if err := f.awaitGone(ctx, tenantName(tenant)); err != nil {
+		if err := f.awaitGone(ctx, tenantName(tenant), 1, func(int) {}); err != nil {
 			return err
 		}
 		f.Secrets[tenant] = ""
@@ -308,13 +308,23 @@ func (f *fleet) expire(ctx context.Context) error {
 	return nil
 }
 
-func (f *fleet) awaitGone(ctx context.Context, tenant string) error {
-	return persist(ctx, func() error {
-		if _, err := f.operator.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: tenant}); connect.CodeOf(err) != connect.CodeNotFound {
-			return errors.Join(errors.New("a deleted tenant stays"), err)
+// awaitGone waits until a deleted tenant is gone, for as long as its namespaces get fewer. gone is told how many have gone since its last call.
+func (f *fleet) awaitGone(ctx context.Context, tenant string, namespaces int, gone func(int)) error {
+	for exists := true; exists; {
+		if err := persist(ctx, func() error {
+			found, err := f.operator.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: tenant})
+			left := int(found.GetTenant().GetNamespaces())
+			if exists = connect.CodeOf(err) != connect.CodeNotFound; exists && (err != nil || left >= namespaces) {
+				return errors.Join(errors.New("a deleted tenant stays"), err)
+			}
+			gone(namespaces - left)
+			namespaces = left
+			return nil
+		}); err != nil {
+			return err
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // large makes one tenant with a tenth as many namespaces as there are tenants, and removes it again.
@@ -344,8 +354,9 @@ func (f *fleet) large(ctx context.Context) error {
 	if _, err := f.operator.DeleteTenant(ctx, &adminv1.DeleteTenantRequest{Tenant: name, Grace: durationpb.New(0)}); err != nil {
 		return err
 	}
-	f.progress.say("remove that tenant")
-	if err := f.awaitGone(ctx, name); err != nil {
+	f.progress.begin("remove that tenant", namespaces+1, "namespaces") // and its default one
+	err := f.awaitGone(ctx, name, namespaces+1, f.progress.add)
+	if f.progress.end(); err != nil {
 		return err
 	}
 	f.note("removing it", time.Since(began).Seconds(), "s")
