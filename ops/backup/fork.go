@@ -66,6 +66,9 @@ func (c *Carrier) stageFork(
 	return r, was, r.align(ctx, r, was, end.Keys)
 }
 
+// clocksApartMax is how far a moment may lie ahead of the cluster's clock and still mean now.
+const clocksApartMax = 5 * time.Second
+
 // forkPoint is when a namespace had the keys that are wanted: a revision of it, or a time if that is 0. The zero time is now.
 type forkPoint struct {
 	of       string
@@ -102,6 +105,8 @@ func (p forkPoint) among(end *End, oldest uint64) (revision uint64, err error) {
 		return 0, noHistoryError{fmt.Errorf("%s has no history from revision %d: it goes back to revision %d", p.of, p.revision, oldest)}
 	case p.revision > 0:
 		return p.revision, nil
+	case p.at.Sub(end.Time) > clocksApartMax: // such as a local time with a Z: to rewind to now would only delete the history
+		return 0, fmt.Errorf("%s is still to come: it is %s on the cluster", p.at.UTC().Format(time.RFC3339), end.Time.UTC().Format(time.RFC3339))
 	case p.at.IsZero() || !p.at.Before(end.Time):
 		return end.Revision, nil
 	}

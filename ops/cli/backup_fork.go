@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -29,6 +30,9 @@ left out.`,
 		toTenant, toNamespace, err := namespaceArg(args[1])
 		if err != nil {
 			return err
+		}
+		if toTenant == tenant && toNamespace == namespace {
+			return usageError{errors.New("the fork needs a name of its own: 'backup rewind' brings a namespace back in place")}
 		}
 		client, err := opts.connect(cmd, env)
 		if err != nil {

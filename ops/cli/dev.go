@@ -225,6 +225,10 @@ func printDev(env *Env, info tenantInfo, dataDir, header string) error {
 	if len(info.SQSURLs) > 0 {
 		sqs = "  SQS        %[11]s   ('key create --aws' gives a pair)\n"
 	}
+	var trust string // likewise
+	if strings.HasPrefix(info.EtcdURL, "https://") {
+		trust = " --cacert=CA-FILE"
+	}
 	err := sayf(env.Out, `flotilla is ready
 
   API        %[8]s
@@ -241,7 +245,7 @@ In another terminal:
   curl -H @%[9]s -X PUT --data-binary hello $FLOTILLA_API_URL/v1/kv/greeting
   curl -H @%[9]s $FLOTILLA_API_URL/v1/kv/greeting
   %[10]s kv get greeting
-  etcdctl --endpoints=%[7]s get greeting
+  etcdctl --endpoints=%[7]s`+trust+` get greeting
 
 Ctrl-C stops it.
 `, info.APIURL, info.OpsURL, info.Tenant, info.Namespace, key, dataDir, etcds, apis, shellWord(header), calledAs(os.Args[0]), strings.Join(info.SQSURLs, ","))

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/csv"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -35,6 +36,12 @@ as an invoice needs them. Requests of the last ten seconds may be missing.`,
 	cmd.Flags().BoolVar(&asCSV, "csv", false, "print comma-separated values, line by line as they come")
 	return adminCommand(env, opts, cmd, func(_ context.Context, client adminClient, _ []string) error {
 		ctx := cmd.Context() // callTime is for each page
+		if asCSV && opts.output.json() {
+			return usageError{errors.New("--csv and -o json are two formats: give one")}
+		}
+		if !cmd.Flags().Changed("month") {
+			month = time.Now().UTC().Format("2006-01")
+		}
 		when, err := monthOf(month, time.Now())
 		if err != nil {
 			return usageError{err}
@@ -60,11 +67,8 @@ as an invoice needs them. Requests of the last ten seconds may be missing.`,
 	})
 }
 
-// monthOf is the hours of a month; "" is the present one.
+// monthOf is the hours of a month.
 func monthOf(text string, now time.Time) (*flotillav1.GetUsageRequest, error) {
-	if text == "" {
-		text = now.UTC().Format("2006-01")
-	}
 	start, err := time.Parse("2006-1", text)
 	if err != nil || start.Unix() < 0 || start.After(now) {
 		return nil, fmt.Errorf("--month is %q: give the current month or an earlier one, such as %s", text, now.UTC().Format("2006-01"))

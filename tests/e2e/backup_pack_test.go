@@ -149,7 +149,8 @@ func TestBillHasEveryTenantThatUsedAnything(t *testing.T) {
 	require.Equal(t, want, billed)
 	require.Contains(t, run("tenant bill"), "left (number ")
 	require.Equal(t, "[]\n", run("tenant bill --month 2020-2 -o json"))
-	for _, wrong := range []string{"11/2026", "2026-13", "9999-01", "1969-12"} {
+	require.Contains(t, node.Home.Run(t, "tenant", "bill", "--csv", "-o", "json").Stderr, "two formats")
+	for _, wrong := range []string{"", "11/2026", "2026-13", "9999-01", "1969-12"} {
 		result := node.Home.Run(t, "tenant", "bill", "--month", wrong)
 		require.Equal(t, usage, result.Code)
 		require.Contains(t, result.Stderr, "give the current month or an earlier one")
