@@ -20,7 +20,7 @@ const (
 	// billedNamespacesOfTenant ends a page of a bill early: it has so many namespaces for each tenant that was asked for, and those of one more tenant.
 	billedNamespacesOfTenant = 4
 	// billedAtOnce is how many parts of a page are read side by side. Each waits for its shards about half of the time.
-	billedAtOnce = 4
+	billedAtOnce = 8
 )
 
 // Billed is a line of a bill: what a tenant has used in some hours, its storage included.
@@ -49,8 +49,10 @@ func (c *Catalog) BillPresent(ctx context.Context, after tenancy.TenantNumber, l
 	if err != nil {
 		return nil, 0, err
 	}
+	var beside errgroup.Group // after many deletions it steps over many tombstones
+	beside.Go(func() error { return t.listPurges(ctx) })
 	listed, more, err := c.numberedTenants(ctx, after, limit, t.revision)
-	if err != nil {
+	if err := cmp.Or(beside.Wait(), err); err != nil {
 		return nil, 0, err
 	}
 	fit := 0
@@ -78,6 +80,9 @@ func (c *Catalog) BillRemoved(ctx context.Context, after tenancy.TenantNumber, l
 		}
 	}
 	t, err := c.beginTotals(ctx, first, last)
+	if err == nil {
+		err = t.listPurges(ctx)
+	}
 	if err != nil {
 		return nil, 0, err
 	}

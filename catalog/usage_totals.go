@@ -19,7 +19,7 @@ import (
 
 const (
 	// totalledRowsMax is how many rows of the ledger one part of a page sums up, and then the rest of the tenant that it is at.
-	totalledRowsMax = 200_000
+	totalledRowsMax = 100_000
 	// totalledNamespacesMax is of how many namespaces a shard is asked at once.
 	totalledNamespacesMax = 1000
 )
@@ -50,8 +50,12 @@ func (c *Catalog) beginTotals(ctx context.Context, first, last uint64) (*totals,
 	if err != nil {
 		return nil, fmt.Errorf("read the catalog's revision: %w", err)
 	}
-	t := &totals{Catalog: c, first: first, last: last, revision: before.GetRevision(), purges: make(map[tenancy.TenantRef][]Purge)}
-	return t, c.eachPurge(ctx, span{prefix: purgesPrefix, revision: t.revision}, func(p Purge) {
+	return &totals{Catalog: c, first: first, last: last, revision: before.GetRevision(), purges: make(map[tenancy.TenantRef][]Purge)}, nil
+}
+
+// listPurges comes before sumUp.
+func (t *totals) listPurges(ctx context.Context) error {
+	return t.eachPurge(ctx, span{prefix: purgesPrefix, revision: t.revision}, func(p Purge) {
 		if !p.restored && p.Tenant.ID != "" {
 			t.purges[p.Tenant] = append(t.purges[p.Tenant], p)
 		}

@@ -15,7 +15,7 @@ import (
 
 const (
 	// billedMax is how many tenants a page has at most.
-	billedMax = 5000
+	billedMax = 10_000
 	// removedToken begins the page tokens of tenants that were removed, before a number. They come after those that exist.
 	removedToken = "#"
 )

@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -100,34 +101,55 @@ func printBillCSV(ctx context.Context, env *Env, client adminClient, when *floti
 
 // eachBilled goes through the tenants that have used anything. One that is removed meanwhile comes only once.
 func eachBilled(ctx context.Context, env *Env, client adminClient, when *flotillav1.GetUsageRequest, visit func(*adminv1.TenantUsage) error) error {
-	bar, billed := newProgressBar(env), make(map[uint64]bool)
-	for token, tries := "", 1; ; {
-		limited, cancel := context.WithTimeout(ctx, callTime)
-		page, err := client.ListUsage(limited, &adminv1.ListUsageRequest{Usage: when, PageToken: token})
-		cancel()
-		if connect.CodeOf(err) == connect.CodeUnavailable && connect.IsWireError(err) && tries < billTries {
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Duration(tries) * 100 * time.Millisecond):
-			}
-			tries++
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		for _, t := range page.GetTenants() {
-			if t.GetRemoved() && billed[t.GetNumber()] {
-				continue
-			}
-			billed[t.GetNumber()] = true
-			if err := visit(t); err != nil {
+	work, ctx := errgroup.WithContext(ctx)
+	pages := make(chan []*adminv1.TenantUsage) // the cluster sums up the next one while one is printed
+	work.Go(func() error {
+		defer close(pages)
+		for token, more := "", true; more; more = token != "" {
+			page, err := billPage(ctx, client, &adminv1.ListUsageRequest{Usage: when, PageToken: token})
+			if err != nil {
 				return err
 			}
+			select {
+			case pages <- page.GetTenants():
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			token = page.GetNextPageToken()
 		}
-		if token, tries = page.GetNextPageToken(), 1; token == "" {
-			return nil
+		return nil
+	})
+	work.Go(func() error {
+		bar, billed := newProgressBar(env), make(map[uint64]bool)
+		for page := range pages {
+			for _, t := range page {
+				if t.GetRemoved() && billed[t.GetNumber()] {
+					continue
+				}
+				billed[t.GetNumber()] = true
+				if err := visit(t); err != nil {
+					return err
+				}
+			}
+			bar.count(len(billed), "tenants")
 		}
-		bar.count(len(billed), "tenants")
+		return nil
+	})
+	return work.Wait()
+}
+
+// billPage asks for a page, up to billTries times.
+func billPage(ctx context.Context, client adminClient, req *adminv1.ListUsageRequest) (*adminv1.ListUsageResponse, error) {
+	for tries := 1; ; tries++ {
+		limited, cancel := context.WithTimeout(ctx, callTime)
+		page, err := client.ListUsage(limited, req)
+		cancel()
+		if connect.CodeOf(err) != connect.CodeUnavailable || !connect.IsWireError(err) || tries == billTries {
+			return page, err
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Duration(tries) * 100 * time.Millisecond):
+		}
 	}
 }
