@@ -98,8 +98,11 @@ func (f *fleet) measure(ctx context.Context) (err error) {
 	if err := f.start(ctx, cluster); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{f.grow, f.list, f.bill, f.backUp, f.move, f.revoke, f.restart, f.wake, f.empty, f.expire, f.large} {
-		if err := step(ctx); err != nil {
+	if err := f.grow(ctx); err != nil {
+		return err
+	}
+	for name := range strings.SplitSeq(f.opts.fleetSteps, ",") {
+		if err := fleetSteps()[name](f, ctx); err != nil {
 			return err
 		}
 	}

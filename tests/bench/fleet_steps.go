@@ -21,6 +21,16 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
+// fleetStepNames are all steps, in their usual order.
+const fleetStepNames = "list,bill,backup,move,revoke,restart,wake,empty,expire,large"
+
+func fleetSteps() map[string]func(*fleet, context.Context) error {
+	return map[string]func(*fleet, context.Context) error{
+		"list": (*fleet).list, "bill": (*fleet).bill, "backup": (*fleet).backUp, "move": (*fleet).move, "revoke": (*fleet).revoke,
+		"restart": (*fleet).restart, "wake": (*fleet).wake, "empty": (*fleet).empty, "expire": (*fleet).expire, "large": (*fleet).large,
+	}
+}
+
 // as is a context for the calls of a tenant.
 func (f *fleet) as(ctx context.Context, tenant int) context.Context {
 	return (&spreadKeys{secrets: f.Secrets}).as(ctx, tenant)

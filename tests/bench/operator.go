@@ -28,7 +28,8 @@ func newOperator(info devInfo, dataDir string) (adminv1connect.AdminServiceClien
 			return next(ctx, req)
 		}
 	})
-	return adminv1connect.NewAdminServiceClient(http.DefaultClient, info.OpsURL, connect.WithInterceptors(interceptor)), nil
+	plain := connect.WithAcceptCompression("gzip", nil, nil) // as the program's own commands ask
+	return adminv1connect.NewAdminServiceClient(http.DefaultClient, info.OpsURL, connect.WithInterceptors(interceptor), plain), nil
 }
 
 // createTenants creates tenants, and returns their API keys.

@@ -53,6 +53,7 @@ type options struct {
 	tenants     int
 	fleet       int
 	fleetDir    string
+	fleetSteps  string
 	tenantKeys  int
 	neighbours  time.Duration
 	steady      time.Duration
@@ -106,6 +107,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.IntVar(&o.tenants, "tenants", 0, "also measure a node with so many tenants, each with a namespace and a key")
 	f.DurationVar(&o.neighbours, "neighbours", 0, "also measure for so long what a quiet tenant notices of two loud ones, and as long alone, in slices of some seconds")
 	f.IntVar(&o.fleet, "fleet", 0, "also list, bill, back up and restart a cluster of -nodes with so many tenants, and with a tenth of them")
+	f.StringVar(&o.fleetSteps, "fleet-steps", fleetStepNames, "what -fleet does, in this order")
 	f.StringVar(&o.fleetDir, "fleet-dir", "", "keep the clusters of -fleet in this `directory`, so that the next run need not fill them again")
 	f.IntVar(&o.tenantKeys, "tenant-keys", 0, "with -tenants, also write so many keys to each, and compare calls to them with calls to as many keys of one tenant")
 	f.DurationVar(&o.steady, "steady", 0, "also put keys for so long at half of the rate that each server can take, and note the longest waits")
@@ -183,6 +185,11 @@ func (o *options) validate() error {
 	}
 	if o.watches < 0 || o.idleWatches < 0 {
 		errs = append(errs, errors.New("-watches and -idle-watches cannot be negative"))
+	}
+	for name := range strings.SplitSeq(o.fleetSteps, ",") {
+		if fleetSteps()[name] == nil {
+			errs = append(errs, fmt.Errorf("-fleet-steps has %q, and takes some of %s", name, fleetStepNames))
+		}
 	}
 	if o.fleet != 0 && o.fleet < fleetMin {
 		errs = append(errs, fmt.Errorf("-fleet takes at least %d", fleetMin))
