@@ -25,6 +25,8 @@ const (
 	sliceLate      = time.Minute
 	// eventsPerAged is how many events cost about as much as compacting one namespace by age.
 	eventsPerAged = 4
+	// sliceTime is how long a slice may take that is larger than its shard's callers make necessary.
+	sliceTime = 20 * time.Millisecond
 	// slicePause leaves the shard's other commands their share.
 	slicePause = 5 * time.Millisecond
 )
@@ -35,6 +37,29 @@ func sliceEvents(behind time.Duration) uint32 {
 		return sliceEventsMax
 	}
 	return uint32(min(sliceEventsMin<<(behind/sliceDoubling), int64(sliceEventsUsual)))
+}
+
+// applied is what a replica has applied since its start: the events that callers have made, and how long all entries took.
+type applied struct {
+	events int64
+	took   time.Duration
+}
+
+// slicePace keeps slices short where an event is dear: one whose key has to be read from disk takes twenty times as long as others.
+type slicePace struct {
+	// events is the size of the last slice, 0 before the first, and before is what was applied until it was proposed.
+	events uint32
+	before applied
+}
+
+// next is the size of the next slice, at most most: what the last one would have done in sliceTime, but twice what callers have made since.
+func (p *slicePace) next(most uint32, now applied) uint32 {
+	fits := int64(sliceEventsMin)
+	if p.events > 0 {
+		fits = int64(p.events) * int64(sliceTime) / int64(max(now.took-p.before.took, sliceTime/2)) // so it doubles at most
+	}
+	p.events, p.before = uint32(min(int64(most), max(sliceEventsMin, fits, 2*(now.events-p.before.events)))), now
+	return p.events
 }
 
 // behind is for how long a shard has had revisions to purge.
@@ -53,6 +78,8 @@ type compactor struct {
 	last uint64
 	// aged is whether the last slice compacted by age.
 	aged bool
+	// pace sizes the slices that purge.
+	pace slicePace
 }
 
 // compactSoon starts a goroutine for a shard that has work, unless it has one. The goroutine ends when the work is
@@ -98,6 +125,9 @@ func (h *Host) compactSlice(ctx context.Context, s *shard) bool {
 	command := s.compactor.next(backlog, before, events, s.replica.Level())
 	if command == nil {
 		return false
+	}
+	if slice := command.GetPurgeSlice(); slice != nil && room == shards.RoomForAll {
+		slice.EventsMax = s.compactor.pace.next(events, applied{s.replica.AppliedEvents(), time.Duration(s.load.work.nanos.Load())})
 	}
 	answer := h.proposeMaintenance(ctx, s, command)
 	if purged, ok := answer.(*internalv1.PurgeSliceResponse); ok {

@@ -19,6 +19,30 @@ func TestSlicesGrowWhileAShardIsBehind(t *testing.T) {
 	}
 }
 
+func TestSlicesAreShortAndKeepUp(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		each    time.Duration // that an event takes
+		written int64         // by callers between two slices
+		want    uint32
+	}{
+		"cheap events":                 {each: 4 * time.Microsecond, want: sliceEventsMax},
+		"dear events":                  {each: 80 * time.Microsecond, want: 250},
+		"very dear events":             {each: time.Millisecond, want: sliceEventsMin},
+		"dear events and busy callers": {each: 80 * time.Microsecond, written: 1000, want: 2000},
+		"a flood":                      {each: 80 * time.Microsecond, written: 100_000, want: sliceEventsMax},
+	} {
+		var pace slicePace
+		var now applied
+		var events uint32
+		for range 10 {
+			events = pace.next(sliceEventsMax, now)
+			now = applied{now.events + tt.written, now.took + time.Duration(events)*tt.each}
+		}
+		require.Equal(t, tt.want, events, name)
+	}
+}
+
 func TestCompactorTakesTurns(t *testing.T) {
 	t.Parallel()
 	const aged = 1

@@ -53,6 +53,7 @@ type Replica struct {
 	clock    *Clock
 	applied  atomic.Uint64
 	bytes    atomic.Int64
+	events   atomic.Int64
 	clockMS  atomic.Uint64
 	timeMS   atomic.Uint64
 	expiry   atomic.Uint64
@@ -87,6 +88,9 @@ func (r *Replica) AppliedIndex() uint64 { return r.applied.Load() }
 
 // AppliedBytes is how many bytes of log entries were applied since the start.
 func (r *Replica) AppliedBytes() int64 { return r.bytes.Load() }
+
+// AppliedEvents is how many changes of keys they have made.
+func (r *Replica) AppliedEvents() int64 { return r.events.Load() }
 
 // NoExpiry is what NextExpiry tells of a shard without leases.
 const NoExpiry = math.MaxUint64
@@ -214,6 +218,7 @@ func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 		}
 	}
 	r.bytes.Add(int64(size))
+	r.events.Add(int64(batch.EventsPut()))
 	r.noteTime()
 	return nil
 }

@@ -45,6 +45,8 @@ type Batch struct {
 	// events are written and deleted apart, and join the rest when it is committed or indexed. Pebble's memtable
 	// searches for the place of each key, unless it lies right behind the last one: events then all do.
 	events *pebble.Batch
+	// eventsPut counts those that are written.
+	eventsPut int
 
 	committed lookups          // of the committed state; opened when it is needed
 	merged    *pebble.Iterator // over the committed state and the indexed batch, for lookups

@@ -278,11 +278,15 @@ func (n *namespaceBatch) PutEvent(rev mvcc.Revision, sub uint32, key []byte) err
 	if err := n.b.room(eventBytes + len(key)); err != nil {
 		return err
 	}
+	n.b.eventsPut++
 	op := n.b.eventWrites().SetDeferred(eventBytes, len(key))
 	appendEvent(op.Key[:0], n.b.shard.number, n.ns, rev, sub)
 	copy(op.Value, key)
 	return op.Finish()
 }
+
+// EventsPut is how many events the batch has written: one for each key that a revision has changed.
+func (b *Batch) EventsPut() int { return b.eventsPut }
 
 // DeleteEvent implements mvcc.Writer.
 func (n *namespaceBatch) DeleteEvent(rev mvcc.Revision, sub uint32) error {
