@@ -28,6 +28,8 @@ type Billed struct {
 	Tenant tenancy.TenantRef
 	Plan   string
 	Total  *flotillav1.Usage
+	// Entries is how many of the ledger's are in the total.
+	Entries uint64
 
 	source UsageSource
 	// namespaces is how many it has at the revision of the page.
@@ -50,9 +52,13 @@ func (c *Catalog) BillPresent(ctx context.Context, after tenancy.TenantNumber, l
 		return nil, 0, err
 	}
 	var beside errgroup.Group // after many deletions it steps over many tombstones
-	beside.Go(func() error { return t.listPurges(ctx) })
+	likely := after + tenancy.TenantNumber(2*limit)
+	beside.Go(func() error { return t.listPurges(ctx, after, likely) })
 	listed, more, err := c.numberedTenants(ctx, after, limit, t.revision)
 	if err := cmp.Or(beside.Wait(), err); err != nil {
+		return nil, 0, err
+	}
+	if err := t.listPurges(ctx, likely, lastNumber(listed)); err != nil {
 		return nil, 0, err
 	}
 	fit := 0
@@ -81,7 +87,7 @@ func (c *Catalog) BillRemoved(ctx context.Context, after tenancy.TenantNumber, l
 	}
 	t, err := c.beginTotals(ctx, first, last)
 	if err == nil {
-		err = t.listPurges(ctx)
+		err = t.listPurges(ctx, after, lastNumber(listed))
 	}
 	if err != nil {
 		return nil, 0, err
@@ -91,10 +97,27 @@ func (c *Catalog) BillRemoved(ctx context.Context, after tenancy.TenantNumber, l
 }
 
 func nextAfter(page []Billed, more bool) tenancy.TenantNumber {
-	if !more || len(page) == 0 {
+	if !more {
+		return 0
+	}
+	return lastNumber(page)
+}
+
+func lastNumber(page []Billed) tenancy.TenantNumber {
+	if len(page) == 0 {
 		return 0
 	}
 	return page[len(page)-1].Tenant.Number
+}
+
+// BillLimit is the limit for a page of tenants that are as busy as those of this one. With it, each part has half as many entries
+// as it may: a page ends in the first part that has too many, and what the later parts have read is lost.
+func BillLimit(page []Billed) uint64 {
+	entries := uint64(1)
+	for _, b := range page {
+		entries += b.Entries
+	}
+	return max(billedAtOnce, billedAtOnce*totalledRowsMax/2*uint64(len(page))/entries)
 }
 
 // numberedTenants lists the tenants of a revision by their numbers, without their totals.

@@ -3,6 +3,7 @@ package catalog_test
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -68,20 +69,57 @@ func TestBillIsTheSameInPagesOfAnySize(t *testing.T) {
 		want[id] = [2]uint64{uint64(i), uint64(len(names) * (100*i + len("k")) * 3600)}
 	}
 
-	later, err := catalog.New(m.host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return time.Now().Add(4 * time.Hour) }, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
+	later := m.hoursLater(4)
 	for limit, pagesWanted := range map[uint64]int{1: 11, 2: 6, 3: 4, 5: 3, 100: 1} {
 		got, pages := make(map[tenancy.TenantID][2]uint64), 0
 		for after, more := tenancy.TenantNumber(0), true; more; more, pages = after != 0, pages+1 {
 			var page []catalog.Billed
+			var err error
 			page, after, err = later.BillPresent(ctx, after, limit, hour, hour)
 			require.NoError(t, err)
 			for _, b := range page {
 				require.NotContains(t, got, b.Tenant.ID)
+				require.EqualValues(t, 1, b.Entries)
 				got[b.Tenant.ID] = [2]uint64{b.Total.GetRequests(), b.Total.GetStoredByteSeconds()}
 			}
 		}
 		require.Equal(t, want, got, "in pages of %d", limit)
 		require.Equal(t, pagesWanted, pages, "in pages of %d", limit)
 	}
+}
+
+// A deleted namespace is billed until its data is gone, also where many tenants before its own are gone.
+func TestBillHasDeletedNamespacesBehindAGap(t *testing.T) {
+	t.Parallel()
+	m, ctx := newMarked(t, 4), t.Context()
+	m.prepareBills()
+	m.store("t-3", "default", 1000)
+	require.NoError(t, m.DeleteNamespaces(ctx, "t-3", []string{"default"}))
+	for _, gone := range []tenancy.TenantID{"t-0", "t-1", "t-2"} {
+		_, err := m.DeleteTenant(ctx, gone, 0)
+		require.NoError(t, err)
+		_, err = m.EraseTenant(ctx, gone)
+		require.NoError(t, err)
+	}
+	hour := uint64(time.Now().Unix())/3600 + 2
+	page, _, err := m.hoursLater(4).BillPresent(ctx, 0, 1, hour, hour)
+	require.NoError(t, err)
+	require.Len(t, page, 1)
+	require.EqualValues(t, 1001*3600, page[0].Total.GetStoredByteSeconds())
+}
+
+func TestPagesOfBusyTenantsAreSmaller(t *testing.T) {
+	t.Parallel()
+	for entries, want := range map[uint64]uint64{1: 396_039, 720: 555, 1_000_000: 8} {
+		require.Equal(t, want, catalog.BillLimit(slices.Repeat([]catalog.Billed{{Entries: entries}}, 100)), entries)
+	}
+}
+
+// hoursLater is the catalog of a node whose clock is so far ahead.
+func (m marked) hoursLater(hours int) *catalog.Catalog {
+	m.t.Helper()
+	now := func() time.Time { return time.Now().Add(time.Duration(hours) * time.Hour) }
+	later, err := catalog.New(m.host, catalog.NewDirectory(), catalog.Config{}, now, slog.New(slog.DiscardHandler))
+	require.NoError(m.t, err)
+	return later
 }

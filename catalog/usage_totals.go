@@ -53,10 +53,13 @@ func (c *Catalog) beginTotals(ctx context.Context, first, last uint64) (*totals,
 	return &totals{Catalog: c, first: first, last: last, revision: before.GetRevision(), purges: make(map[tenancy.TenantRef][]Purge)}, nil
 }
 
-// listPurges comes before sumUp.
-func (t *totals) listPurges(ctx context.Context) error {
+// listPurges adds those of the tenants whose numbers are above after, up to until. It comes before sumUp.
+func (t *totals) listPurges(ctx context.Context, after, until tenancy.TenantNumber) error {
+	if until <= after {
+		return nil
+	}
 	return t.eachPurge(ctx, span{prefix: purgesPrefix, revision: t.revision}, func(p Purge) {
-		if !p.restored && p.Tenant.ID != "" {
+		if !p.restored && p.Tenant.Number > after && p.Tenant.Number <= until {
 			t.purges[p.Tenant] = append(t.purges[p.Tenant], p)
 		}
 	})
@@ -152,6 +155,7 @@ func (t *totalling) addLedger(ctx context.Context) error {
 		all[i], t.of[i].Total = i, &flotillav1.Usage{}
 	}
 	left, err := t.eachUsed(ctx, all, func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage) {
+		t.of[owner].Entries++
 		if AddUsage(t.of[owner].Total, used); deleted != 0 {
 			t.deleted[deleted] += used.GetStoredByteSeconds()
 		}

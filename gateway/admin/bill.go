@@ -3,11 +3,13 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -18,6 +20,8 @@ const (
 	billedMax = 10_000
 	// removedToken begins the page tokens of tenants that were removed, before a number. They come after those that exist.
 	removedToken = "#"
+	// limitToken follows the number, before how many tenants the page should have.
+	limitToken = ":"
 )
 
 // ListUsage implements AdminService.
@@ -27,21 +31,23 @@ func (h *operatorHandler) ListUsage(ctx context.Context, req *adminv1.ListUsageR
 		return nil, err
 	}
 	text, removed := strings.CutPrefix(req.GetPageToken(), removedToken)
-	after, err := strconv.ParseUint(cmp.Or(text, "0"), 10, 64)
-	if err != nil {
+	number, size, _ := strings.Cut(text, limitToken)
+	after, err := strconv.ParseUint(cmp.Or(number, "0"), 10, 63)
+	limit, wrong := strconv.ParseUint(cmp.Or(size, "0"), 10, 64)
+	if err != nil || wrong != nil {
 		return nil, &mvcc.InvalidError{Field: "page_token", Message: "must be from the answer before"}
 	}
 	bill, prefix := h.catalog.BillPresent, ""
 	if removed {
 		bill, prefix = h.catalog.BillRemoved, removedToken
 	}
-	page, next, err := bill(ctx, tenancy.TenantNumber(after), billedMax, first, last)
+	page, next, err := bill(ctx, tenancy.TenantNumber(after), min(cmp.Or(limit, billedMax), billedMax), first, last)
 	if err != nil {
 		return nil, err
 	}
 	response := &adminv1.ListUsageResponse{}
 	if next != 0 {
-		response.NextPageToken = prefix + strconv.FormatUint(uint64(next), 10)
+		response.NextPageToken = fmt.Sprint(prefix, uint64(next), limitToken, catalog.BillLimit(page))
 	} else if !removed {
 		response.NextPageToken = removedToken + "0"
 	}
