@@ -53,12 +53,16 @@ type slicePace struct {
 }
 
 // next is the size of the next slice, at most most: what the last one would have done in sliceTime, but twice what callers have made since.
-func (p *slicePace) next(most uint32, now applied) uint32 {
-	fits := int64(sliceEventsMin)
+// While the shard is aging, only every other slice purges.
+func (p *slicePace) next(most uint32, now applied, aging bool) uint32 {
+	fits, needed := int64(sliceEventsMin), 2*(now.events-p.before.events)
+	if aging {
+		needed *= 2
+	}
 	if p.events > 0 {
 		fits = int64(p.events) * int64(sliceTime) / int64(max(now.took-p.before.took, sliceTime/2)) // so it doubles at most
 	}
-	p.events, p.before = uint32(min(int64(most), max(sliceEventsMin, fits, 2*(now.events-p.before.events)))), now
+	p.events, p.before = uint32(min(int64(most), max(sliceEventsMin, fits, needed))), now
 	return p.events
 }
 
@@ -78,7 +82,7 @@ type compactor struct {
 	last uint64
 	// aged is whether the last slice compacted by age.
 	aged bool
-	// pace sizes the slices that purge.
+	// pace sizes the slices of both kinds, so that compacting by age does not run away from purging.
 	pace slicePace
 }
 
@@ -121,13 +125,12 @@ func (h *Host) compactSlice(ctx context.Context, s *shard) bool {
 	events, before := sliceEvents(behind(backlog)), h.agedBefore(backlog)
 	if room != shards.RoomForAll {
 		events = max(events, sliceEventsUsual)
+	} else {
+		events = s.compactor.pace.next(events, applied{s.replica.AppliedEvents(), time.Duration(s.load.work.nanos.Load())}, before != 0)
 	}
 	command := s.compactor.next(backlog, before, events, s.replica.Level())
 	if command == nil {
 		return false
-	}
-	if slice := command.GetPurgeSlice(); slice != nil && room == shards.RoomForAll {
-		slice.EventsMax = s.compactor.pace.next(events, applied{s.replica.AppliedEvents(), time.Duration(s.load.work.nanos.Load())})
 	}
 	answer := h.proposeMaintenance(ctx, s, command)
 	if purged, ok := answer.(*internalv1.PurgeSliceResponse); ok {

@@ -24,19 +24,21 @@ func TestSlicesAreShortAndKeepUp(t *testing.T) {
 	for name, tt := range map[string]struct {
 		each    time.Duration // that an event takes
 		written int64         // by callers between two slices
+		aging   bool
 		want    uint32
 	}{
 		"cheap events":                 {each: 4 * time.Microsecond, want: sliceEventsMax},
 		"dear events":                  {each: 80 * time.Microsecond, want: 250},
 		"very dear events":             {each: time.Millisecond, want: sliceEventsMin},
 		"dear events and busy callers": {each: 80 * time.Microsecond, written: 1000, want: 2000},
+		"the same while it is aging":   {each: 80 * time.Microsecond, written: 1000, aging: true, want: 4000},
 		"a flood":                      {each: 80 * time.Microsecond, written: 100_000, want: sliceEventsMax},
 	} {
 		var pace slicePace
 		var now applied
 		var events uint32
 		for range 10 {
-			events = pace.next(sliceEventsMax, now)
+			events = pace.next(sliceEventsMax, now, tt.aging)
 			now = applied{now.events + tt.written, now.took + time.Duration(events)*tt.each}
 		}
 		require.Equal(t, tt.want, events, name)
