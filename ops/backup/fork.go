@@ -67,7 +67,7 @@ func (c *Carrier) stageFork(
 }
 
 // clocksApartMax is how far a moment may lie ahead of the cluster's clock and still mean now.
-const clocksApartMax = 5 * time.Second
+const clocksApartMax = 10 * time.Second
 
 // forkPoint is when a namespace had the keys that are wanted: a revision of it, or a time if that is 0. The zero time is now.
 type forkPoint struct {
