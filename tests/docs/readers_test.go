@@ -100,9 +100,9 @@ var readers = map[string]reader{
 serve east $OPS; serve west $PEER
 export FLOTILLA_OPS_URL=http://127.0.0.1:$OPS FLOTILLA_OPERATOR_TOKEN=$(cat east/operator.token)
 flotilla context set west --api-url http://127.0.0.1:$PEER --ops-url http://127.0.0.1:$PEER --operator-token-file $PWD/west/operator.token
-flotilla tenant create acme; flotilla namespace create --tenant acme prod
+flotilla tenant create acme; flotilla namespace create --tenant acme prod; flotilla cert ca --dir etcd-certs
 `,
-		names:  []string{"--at 3m", "--at 2999-01-01", "--at 2h", "--at 2999-01-01"}, // nobody was there then
+		names:  []string{"--at 3m", "--revision 1", "--at 2h", "--at 1ms"}, // nobody was there then
 		shows:  map[string]string{"# prod: served": `prod .* served by https://west`, "# rehearsal: asleep": `rehearsal .* asleep`},
 		leaves: map[string]string{"s3://vault": "it takes a bucket with object lock"},
 	},
