@@ -252,6 +252,12 @@ func TestJoiningALine(t *testing.T) {
 	require.Equal(t, 2, granted)
 	require.NoError(t, lock.Release(t.Context()))
 
+	gone := with(time.Minute, func(*http.Request) (*http.Response, error) { return nil, errors.New("nobody is there") })
+	late, cancel := context.WithTimeout(t.Context(), 40*time.Millisecond) // too short for a second attempt
+	defer cancel()
+	_, gaveUp := gone.Acquire(late, "a", nil)
+	require.ErrorIs(t, gaveUp, context.DeadlineExceeded, "whatever the last attempt has met")
+
 	silent := with(time.Second, func(req *http.Request) (*http.Response, error) {
 		if strings.Contains(req.URL.Path, "KVService") { // which carries what joins a line
 			<-req.Context().Done()
