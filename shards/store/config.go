@@ -53,6 +53,11 @@ type Config struct {
 	// have. Pebble's goroutine never goes on after it, so calls to the store
 	// may block forever. Default: panic.
 	OnFatal func(error)
+
+	// Verify, if set, is called by Open before any file of the store is changed or deleted, also when
+	// there is no database yet. Open returns its error, wrapped, and leaves the store as it was.
+	Verify func(Stored) error
+
 	// fewRows is up to how many rows a namespace is dropped row by row.
 	fewRows int
 }

@@ -25,21 +25,29 @@ func formatKey() []byte {
 // checkFormat writes the format version to a new database and refuses one of
 // a newer version.
 func (s *Store) checkFormat() error {
-	value, closer, err := s.db.Get(formatKey())
+	if found, err := readFormat(s.db); found || err != nil {
+		return err
+	}
+	return s.initFormat()
+}
+
+// readFormat reports whether the database has a format row, and rejects a newer format.
+func readFormat(db *pebble.DB) (found bool, err error) {
+	value, closer, err := db.Get(formatKey())
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
-		return s.initFormat()
+		return false, nil
 	case err != nil:
-		return fmt.Errorf("read the store's format: %w", err)
+		return false, fmt.Errorf("read the store's format: %w", err)
 	}
 	defer closer.Close()
 	if len(value) != 4 {
-		return fmt.Errorf("the store's format has %d bytes instead of 4", len(value))
+		return true, fmt.Errorf("the store's format has %d bytes instead of 4", len(value))
 	}
 	if stored := binary.BigEndian.Uint32(value); stored > formatVersion {
-		return &NewerFormatError{What: "data directory", Stored: stored, Supported: formatVersion}
+		return true, &NewerFormatError{What: "data directory", Stored: stored, Supported: formatVersion}
 	}
-	return nil
+	return true, nil
 }
 
 func (s *Store) initFormat() error {

@@ -68,7 +68,7 @@ const (
 	incomingName = "incoming"
 )
 
-// Open opens the store, or makes a new one. Its errors include *InUseError and
+// Open opens the store, or makes a new one. Its errors include *InUseError, *DamagedError and
 // *NewerFormatError. After a *FatalError, such as for a disk that is full, the process
 // should end: parts of the database may still run.
 func Open(cfg Config) (_ *Store, err error) {
@@ -110,6 +110,9 @@ func Open(cfg Config) (_ *Store, err error) {
 func (s *Store) open() error {
 	dir := s.cfg.FS.PathJoin(s.cfg.Dir, databaseName)
 	if err := refuseNewer(s.cfg.FS, dir, formatApart); err != nil {
+		return err
+	}
+	if err := s.inspect(dir); err != nil {
 		return err
 	}
 	// Left by a crash; what was ingested is in db already.
