@@ -28,6 +28,7 @@ type recoverOptions struct {
 	dataDir     string
 	with        []string
 	after       string
+	export      string
 	lost        []string
 	empty       []uint
 	dryRun, yes bool
@@ -50,13 +51,25 @@ others to the first one by --with: each shard goes on from the copy that has mos
 Then run it on the others with --after and the file that the first one has written.
 
 All other nodes are given up, and kept out until they are started with empty data
-directories. It may be stopped at any moment, and goes on when it is run again.`,
+directories. It may be stopped at any moment, and goes on when it is run again.
+
+With --export, the command recovers nothing and leaves the data directory unchanged.
+It exports the replicas that the node has set aside because they hold committed writes
+that their shard lost. Each namespace becomes a backup, which 'flotilla backup restore'
+restores next to the live namespace. The node can keep running.`,
 		Example: `  $ flotilla recover --data-dir /var/lib/flotilla --dry-run
   $ flotilla recover --data-dir /var/lib/flotilla
   $ flotilla recover --data-dir /var/lib/flotilla --with n4.json,n5.json   # on n1, and then on n4 and n5
-  $ flotilla recover --data-dir /var/lib/flotilla --after recovered.json`,
+  $ flotilla recover --data-dir /var/lib/flotilla --after recovered.json
+  $ flotilla recover --data-dir /var/lib/flotilla --export exported`,
 		Args: args(cobra.NoArgs),
-		RunE: func(cmd *cobra.Command, _ []string) error { return runRecover(cmd.Context(), env, opts) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("export") { // even if it is empty, which must not start a recovery
+				return runRecoverExport(cmd.Context(), env, opts.dataDir, opts.export, opts.output.json())
+			}
+			mentionSetAside(env, opts.dataDir)
+			return runRecover(cmd.Context(), env, opts)
+		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&opts.dataDir, "data-dir", "flotilla-data", "directory of the node's data")
@@ -66,7 +79,11 @@ directories. It may be stopped at any moment, and goes on when it is run again.`
 	f.UintSliceVar(&opts.empty, "empty", nil, "numbers of shards, by comma, that begin anew with nothing in them if no copy is left")
 	f.BoolVar(&opts.dryRun, "dry-run", false, "tell what the node has and what would be lost, and change nothing")
 	f.BoolVar(&opts.yes, "yes", false, "go on without asking")
-	config.OnCommandLine(f, "with", "after", "lost", "empty", "yes")
+	f.StringVar(&opts.export, "export", "", "export the set-aside replicas as backups to this `location`, a directory or a bucket, instead of recovering")
+	config.OnCommandLine(f, "with", "after", "lost", "empty", "yes", "export")
+	for _, other := range []string{"with", "after", "lost", "empty", "dry-run"} {
+		cmd.MarkFlagsMutuallyExclusive("export", other)
+	}
 	cmd.MarkFlagsMutuallyExclusive("with", "after")
 	opts.output.bind(f)
 	return cmd

@@ -138,6 +138,7 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 		{"the store", n.openStore},
 		{"the shards", n.startHost},
 		{"the routing", n.startRouting},
+		{"the set-aside replicas", n.watchSetAside},
 		{"the replicas", n.startReplicas},    // those that ran here before: others may wait for them
 		{"the peer port", n.servePeers},      // so that others can reach them, and know the node
 		{"the disk watch", n.startDiskWatch}, // before callers come, so that a full disk is known

@@ -11,6 +11,9 @@
 //
 // The snapshot stream has its own checksums. The name ends with a hash of the stream, so saving the
 // same state again replaces the file, and saving a different state never does.
+//
+// A shard knows namespaces only by number. The node therefore looks their names up in the catalog,
+// and stores them in a second file with the suffix ".names". Export also works without that file.
 package setaside
 
 import (

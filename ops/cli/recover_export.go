@@ -1,0 +1,189 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// exportedShownMax is how many namespaces of a replica the table shows. JSON has all of them.
+const exportedShownMax = 20
+
+// runRecoverExport exports the set-aside replicas of a data directory as backups.
+func runRecoverExport(ctx context.Context, env *Env, dataDir, destination string, asJSON bool) error {
+	to, err := backup.ParseAddress(destination)
+	if err != nil {
+		return usageError{fmt.Errorf("--export: %w", err)}
+	}
+	replicas, err := setaside.List(dataDir)
+	if err != nil {
+		return err
+	}
+	if len(replicas) == 0 {
+		if _, known, err := datadir.Recorded(dataDir); err == nil && !known {
+			if _, err := os.Stat(setaside.Dir(dataDir)); err != nil {
+				return usageError{fmt.Errorf("%s is not the data directory of a node: specify it with --data-dir", dataDir)}
+			}
+		}
+		return printAnswer(env, asJSON, exportToJSON(to, nil), "No replica is set aside in %s, so there is nothing to export.\n", dataDir)
+	}
+	results, err := setaside.Export(ctx, replicas, to, newProgressBar(env).draw)
+	if ctx.Err() != nil {
+		return errInterrupted
+	}
+	if err != nil {
+		return err
+	}
+	var failures []error
+	for _, r := range results {
+		failures = append(failures, r.Failure)
+		slices.SortStableFunc(r.Namespaces, func(a, b setaside.Namespace) int { return b.LastWrite.Compare(a.LastWrite) })
+		for _, warning := range r.Warnings {
+			tell(env.Err, "flotilla:", warning)
+		}
+	}
+	if asJSON {
+		err = printJSON(env.Out, exportToJSON(to, results))
+	} else {
+		err = printExport(env.Out, to, results)
+	}
+	return errors.Join(append(failures, err)...)
+}
+
+// mentionSetAside tells the operator about set-aside replicas, which a recovery does not use.
+func mentionSetAside(env *Env, dataDir string) {
+	replicas, _ := setaside.List(dataDir) // the recovery reports an unreadable data directory
+	for _, r := range replicas {
+		tellf(env.Err, "flotilla: replica %d of shard %d was set aside with writes that its shard lost: %s\n", r.Replica, r.Shard, r.Path)
+	}
+	if len(replicas) > 0 {
+		tellf(env.Err, "flotilla: a recovery neither uses nor deletes set-aside replicas. To export them: flotilla recover --data-dir %s --export DIR\n", shellWord(dataDir))
+	}
+}
+
+func exportToJSON(to backup.Address, results []setaside.Exported) object {
+	replicas := make([]object, len(results))
+	for i, r := range results {
+		namespaces := make([]object, len(r.Namespaces))
+		for j, ns := range r.Namespaces {
+			namespaces[j] = object{
+				{"tenant", ns.Tenant}, {"namespace", ns.Name}, {"id", uint64(ns.ID)}, {"revision", ns.Revision}, {"keys", ns.Keys},
+				{"last_write?", ns.LastWrite}, {"path", to.Folder(ns.Folder).String()},
+			}
+		}
+		failure := ""
+		if r.Failure != nil {
+			failure = r.Failure.Error()
+		}
+		replicas[i] = object{
+			{"shard", r.Shard}, {"replica", r.Replica.Replica}, {"applied_index", r.AppliedIndex}, {"last_write?", r.LastWrite},
+			{"set_aside?", r.SetAside}, {"files", filesOf(r.Replica)}, {"namespaces", namespaces}, {"warnings?", r.Warnings}, {"error?", failure},
+		}
+	}
+	return object{{"replicas", replicas}}
+}
+
+func filesOf(r setaside.Replica) []string {
+	if r.HasNames() {
+		return []string{r.Path, r.NamesPath()}
+	}
+	return []string{r.Path}
+}
+
+func printExport(w io.Writer, to backup.Address, results []setaside.Exported) error {
+	var exported []setaside.Namespace
+	var deletions []string
+	for _, r := range results {
+		if r.Failure != nil {
+			continue
+		}
+		if err := printExportedReplica(w, to, r); err != nil {
+			return err
+		}
+		exported = append(exported, r.Namespaces...)
+		files := filesOf(r.Replica)
+		for i, file := range files {
+			files[i] = shellWord(file)
+		}
+		deletions = append(deletions, strings.Join(files, " "))
+	}
+	if len(deletions) == 0 {
+		return nil
+	}
+	printRestoreSteps(w, to, exported)
+	fmt.Fprint(w, "When you no longer need the data, delete the set-aside files. This clears the alert:\n\n")
+	for _, files := range deletions {
+		if err := sayf(w, "  rm %s\n", files); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func printExportedReplica(w io.Writer, to backup.Address, r setaside.Exported) error {
+	tellf(w, "Exported replica %d of shard %s, set aside at %s:\n\n", r.Replica.Replica, shardName(r.Shard), r.SetAside.Format(time.RFC3339))
+	if len(r.Namespaces) == 0 {
+		return sayf(w, "It holds no namespaces.\n\n")
+	}
+	var rows [][]string
+	for _, ns := range r.Namespaces[:min(len(r.Namespaces), exportedShownMax)] {
+		written := "-"
+		if !ns.LastWrite.IsZero() {
+			written = ns.LastWrite.Format(time.RFC3339)
+		}
+		rows = append(rows, []string{ns.Tenant + "/" + ns.Name, formatUint(ns.Keys), formatUint(ns.Revision), written, shellWord(to.Folder(ns.Folder).String())})
+	}
+	if err := printTable(w, []string{"NAMESPACE", "KEYS", "REVISION", "LAST WRITE", "BACKUP"}, rows); err != nil {
+		return err
+	}
+	if more := len(r.Namespaces) - len(rows); more > 0 {
+		tellf(w, "and %d more with older writes: flotilla backup list %s\n", more, shellWord(to.String()))
+	}
+	return say(w)
+}
+
+// printRestoreSteps explains the special tenants, and shows how to restore one of the namespaces.
+func printRestoreSteps(w io.Writer, to backup.Address, exported []setaside.Namespace) {
+	var named, unknown, system *setaside.Namespace
+	for i, ns := range slices.Backward(exported) {
+		switch ns.Tenant {
+		case setaside.UnknownTenant:
+			unknown = &exported[i]
+		case setaside.SystemTenant:
+			system = &exported[i]
+		default:
+			named = &exported[i]
+		}
+	}
+	if unknown != nil {
+		tellf(w, "Namespaces under %s are named by number, because their names were not found.\n"+
+			"A running node looks the names up within seconds, unless the namespaces no longer exist.\n"+
+			"Until you know who owns one, restore it only into a tenant of your own.\n\n", setaside.UnknownTenant)
+	}
+	if system != nil {
+		tellf(w, "Namespaces under %s hold the cluster's own records, including secrets.\n"+
+			"Restore them only into a tenant of your own.\n\n", setaside.SystemTenant)
+	}
+	example := cmp.Or(named, unknown, system)
+	if example == nil {
+		return
+	}
+	const suffix = "-recovered"
+	target := "TENANT/recovered"
+	if example == named {
+		target = named.Tenant + "/" + named.Name[:min(len(named.Name), tenancy.NameBytesMax-len(suffix))] + suffix
+	}
+	tellf(w, "Restore a namespace next to the live one, then copy the keys that you need:\n\n  flotilla backup restore %s %s\n\n",
+		shellWord(to.Folder(example.Folder).String()), target)
+}

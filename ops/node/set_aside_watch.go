@@ -1,0 +1,88 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/shards"
+)
+
+const (
+	// setAsidePoll is how often the node looks for set-aside replicas that lack the names of their namespaces.
+	setAsidePoll = time.Second
+	// setAsideLookupMax limits one lookup of names, and setAsideBackoffMax the delay after a failed one.
+	setAsideLookupMax  = 5 * time.Minute
+	setAsideBackoffMax = time.Minute
+)
+
+// watchSetAside reports the set-aside replicas in a metric, and stores the names of their namespaces.
+// The node does that because it can reach the catalog wherever the system shard is. An export then
+// requires neither a credential nor a running cluster.
+func (n *Node) watchSetAside(ctx context.Context) (func() error, error) {
+	n.metrics.MustRegister(newSetAsideCollector(n.dir.Path()))
+	return n.background(ctx, func(ctx context.Context) error {
+		var retry time.Time
+		backoff := setAsidePoll
+		for range clock.Every(ctx, setAsidePoll) {
+			if !n.isRegistered() || time.Now().Before(retry) {
+				continue
+			}
+			if err := n.nameSetAside(ctx); err == nil {
+				backoff = setAsidePoll
+			} else if ctx.Err() == nil {
+				n.cfg.Log.Warn("cannot store the namespace names of a set-aside replica, will retry", "err", err)
+				retry, backoff = time.Now().Add(backoff), min(2*backoff, setAsideBackoffMax)
+			}
+		}
+		return nil
+	}), nil
+}
+
+func (n *Node) nameSetAside(ctx context.Context) error {
+	replicas, err := setaside.List(n.dir.Path())
+	if err != nil {
+		return err
+	}
+	for _, r := range replicas {
+		// The numbers of another cluster's namespaces mean nothing in this catalog.
+		if r.Err != nil || r.ClusterID != n.dir.Identity().ClusterID || r.HasNames() {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, setAsideLookupMax)
+		names, err := n.catalog.NamesOnShard(limited, shards.ShardID(r.Shard))
+		cancel()
+		if err != nil {
+			return err
+		}
+		if err := r.SaveNames(names); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setAsideCollector counts the files at each scrape, so the metric survives restarts and drops
+// when the operator deletes a replica.
+type setAsideCollector struct {
+	dataDir string
+	desc    *prometheus.Desc
+}
+
+func newSetAsideCollector(dataDir string) *setAsideCollector {
+	return &setAsideCollector{dataDir: dataDir, desc: prometheus.NewDesc("flotilla_set_aside_replicas",
+		"Replicas that this node has set aside because they hold committed writes that their shard lost.", nil, nil)}
+}
+
+// Describe implements prometheus.Collector.
+func (c *setAsideCollector) Describe(descs chan<- *prometheus.Desc) { descs <- c.desc }
+
+// Collect implements prometheus.Collector. It omits the metric if the directory cannot be read.
+func (c *setAsideCollector) Collect(found chan<- prometheus.Metric) {
+	if replicas, err := setaside.List(c.dataDir); err == nil {
+		found <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, float64(len(replicas)))
+	}
+}
