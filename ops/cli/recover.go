@@ -29,6 +29,7 @@ type recoverOptions struct {
 	with        []string
 	after       string
 	export      string
+	deleteAside string
 	lost        []string
 	empty       []uint
 	dryRun, yes bool
@@ -56,7 +57,8 @@ directories. It may be stopped at any moment, and goes on when it is run again.
 With --export, the command recovers nothing and leaves the data directory unchanged.
 It exports the replicas that the node has set aside because they hold committed writes
 that their shard lost. Each namespace becomes a backup, which 'flotilla backup restore'
-restores next to the live namespace. The node can keep running.`,
+restores next to the live namespace. The node can keep running. Afterwards, delete
+the replica with --delete-set-aside.`,
 		Example: `  $ flotilla recover --data-dir /var/lib/flotilla --dry-run
   $ flotilla recover --data-dir /var/lib/flotilla
   $ flotilla recover --data-dir /var/lib/flotilla --with n4.json,n5.json   # on n1, and then on n4 and n5
@@ -66,6 +68,9 @@ restores next to the live namespace. The node can keep running.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cmd.Flags().Changed("export") { // even if it is empty, which must not start a recovery
 				return runRecoverExport(cmd.Context(), env, opts.dataDir, opts.export, opts.output.json())
+			}
+			if cmd.Flags().Changed("delete-set-aside") {
+				return runDeleteSetAside(cmd.Context(), env, opts)
 			}
 			mentionSetAside(env, opts.dataDir)
 			return runRecover(cmd.Context(), env, opts)
@@ -80,9 +85,10 @@ restores next to the live namespace. The node can keep running.`,
 	f.BoolVar(&opts.dryRun, "dry-run", false, "tell what the node has and what would be lost, and change nothing")
 	f.BoolVar(&opts.yes, "yes", false, "go on without asking")
 	f.StringVar(&opts.export, "export", "", "export the set-aside replicas as backups to this `location`, a directory or a bucket, instead of recovering")
-	config.OnCommandLine(f, "with", "after", "lost", "empty", "yes", "export")
+	f.StringVar(&opts.deleteAside, "delete-set-aside", "", "permanently delete the set-aside replica with this file `name`, instead of recovering")
+	config.OnCommandLine(f, "with", "after", "lost", "empty", "yes", "export", "delete-set-aside")
 	for _, other := range []string{"with", "after", "lost", "empty", "dry-run"} {
-		cmd.MarkFlagsMutuallyExclusive("export", other)
+		cmd.MarkFlagsMutuallyExclusive("export", "delete-set-aside", other)
 	}
 	cmd.MarkFlagsMutuallyExclusive("with", "after")
 	opts.output.bind(f)

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/ops/backup"
@@ -56,9 +56,31 @@ func runRecoverExport(ctx context.Context, env *Env, dataDir, destination string
 	if asJSON {
 		err = printJSON(env.Out, exportToJSON(to, results))
 	} else {
-		err = printExport(env.Out, to, results)
+		err = printExport(env.Out, dataDir, to, results)
 	}
 	return errors.Join(append(failures, err)...)
+}
+
+// runDeleteSetAside deletes one set-aside replica. The command exists because the container image has no rm.
+func runDeleteSetAside(ctx context.Context, env *Env, opts *recoverOptions) error {
+	replicas, err := setaside.List(opts.dataDir)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(replicas, func(r setaside.Replica) bool { return filepath.Base(r.Path) == filepath.Base(opts.deleteAside) })
+	if i < 0 {
+		mentionSetAside(env, opts.dataDir)
+		return usageError{fmt.Errorf("--delete-set-aside: %s has no set-aside replica named %q", opts.dataDir, opts.deleteAside)}
+	}
+	r := replicas[i]
+	question := fmt.Sprintf("Replica %d of shard %d may hold the only copy of acknowledged writes. Delete it?", r.Replica, r.Shard)
+	if !opts.yes && (!isTerminal(env) || !newQuestions(env).yes(ctx, question, false)) {
+		return errors.New("nothing was deleted: the replica may hold the only copy of acknowledged writes. Export it first, then confirm with --yes")
+	}
+	if err := r.Delete(); err != nil {
+		return err
+	}
+	return printDone(env, opts.output.json(), "deleted "+r.Path)
 }
 
 // mentionSetAside tells the operator about set-aside replicas, which a recovery does not use.
@@ -88,20 +110,13 @@ func exportToJSON(to backup.Address, results []setaside.Exported) object {
 		}
 		replicas[i] = object{
 			{"shard", r.Shard}, {"replica", r.Replica.Replica}, {"applied_index", r.AppliedIndex}, {"last_write?", r.LastWrite},
-			{"set_aside?", r.SetAside}, {"files", filesOf(r.Replica)}, {"namespaces", namespaces}, {"warnings?", r.Warnings}, {"error?", failure},
+			{"set_aside?", r.SetAside}, {"file", r.Path}, {"namespaces", namespaces}, {"warnings?", r.Warnings}, {"error?", failure},
 		}
 	}
 	return object{{"replicas", replicas}}
 }
 
-func filesOf(r setaside.Replica) []string {
-	if r.HasNames() {
-		return []string{r.Path, r.NamesPath()}
-	}
-	return []string{r.Path}
-}
-
-func printExport(w io.Writer, to backup.Address, results []setaside.Exported) error {
+func printExport(w io.Writer, dataDir string, to backup.Address, results []setaside.Exported) error {
 	var exported []setaside.Namespace
 	var deletions []string
 	for _, r := range results {
@@ -112,19 +127,15 @@ func printExport(w io.Writer, to backup.Address, results []setaside.Exported) er
 			return err
 		}
 		exported = append(exported, r.Namespaces...)
-		files := filesOf(r.Replica)
-		for i, file := range files {
-			files[i] = shellWord(file)
-		}
-		deletions = append(deletions, strings.Join(files, " "))
+		deletions = append(deletions, filepath.Base(r.Path))
 	}
 	if len(deletions) == 0 {
 		return nil
 	}
 	printRestoreSteps(w, to, exported)
-	fmt.Fprint(w, "When you no longer need the data, delete the set-aside files. This clears the alert:\n\n")
-	for _, files := range deletions {
-		if err := sayf(w, "  rm %s\n", files); err != nil {
+	fmt.Fprint(w, "When you no longer need the data, delete the set-aside replica. This clears the alert:\n\n")
+	for _, name := range deletions {
+		if err := sayf(w, "  flotilla recover --data-dir %s --delete-set-aside %s\n", shellWord(dataDir), shellWord(name)); err != nil {
 			return err
 		}
 	}

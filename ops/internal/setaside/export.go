@@ -121,7 +121,10 @@ func claimScratch(place backup.Place) (path string, release func(), err error) {
 	local, ok := place.(backup.Dir)
 	if !ok {
 		parent, err := os.MkdirTemp("", "flotilla-export-")
-		return filepath.Join(parent, scratchName), func() { _ = os.RemoveAll(parent) }, err
+		if err != nil {
+			return "", nil, fmt.Errorf("an export to a bucket requires a temporary directory: %w: set TMPDIR, or export to a directory", err)
+		}
+		return filepath.Join(parent, scratchName), func() { _ = os.RemoveAll(parent) }, nil
 	}
 	if err := os.MkdirAll(string(local), 0o700); err != nil {
 		return "", nil, fmt.Errorf("create the export directory: %w", err)

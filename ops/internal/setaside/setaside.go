@@ -187,6 +187,21 @@ func List(dataDir string) ([]Replica, error) {
 	return list, nil
 }
 
+// Delete permanently removes a replica that List returned. Only an operator's command may call it.
+func (r Replica) Delete() error {
+	err := os.Remove(r.Path)
+	if err == nil && r.HasNames() {
+		err = os.Remove(r.NamesPath())
+	}
+	if err == nil {
+		err = syncDir(filepath.Dir(r.Path))
+	}
+	if err != nil {
+		return fmt.Errorf("delete a set-aside replica: %w", err)
+	}
+	return nil
+}
+
 // Open reads the metadata of a file, and returns a reader of its snapshot stream, which the caller
 // closes. Errors name the file.
 func Open(path string) (Replica, io.ReadCloser, error) {
