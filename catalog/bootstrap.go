@@ -83,7 +83,7 @@ func (c *Catalog) ensureCluster(ctx context.Context, b Bootstrap) error {
 
 // UpgradeAlone has the catalog know what version a node is of that has no port for
 // others: it joins nobody, and no loop of placement works there. While it is the only
-// node, the feature level is what it knows.
+// node, the feature level is what it knows, unless the upgrade is held.
 func (c *Catalog) UpgradeAlone(ctx context.Context, id string, said *internalv1.NodeRecord) error {
 	return retryConflicts(ctx, func() error {
 		records, err := c.Records(ctx)
@@ -91,13 +91,15 @@ func (c *Catalog) UpgradeAlone(ctx context.Context, id string, said *internalv1.
 			return err
 		}
 		node := proto.CloneOf(records.Directory.GetNodes()[id])
-		if node == nil || node.GetLevel() == said.GetLevel() && node.GetVersion() == said.GetVersion() {
+		if node == nil || SupportedLevel(node) == said.GetLevel() && node.GetVersion() == said.GetVersion() {
 			return nil
 		}
-		node.Level, node.Version = said.GetLevel(), said.GetVersion()
+		node.Version = said.GetVersion()
+		cluster := proto.CloneOf(records.Directory.GetCluster())
+		SetSupportedLevel(node, said.GetLevel(), cluster)
 		changed := records.Change()
 		changed.PutNode(id, node)
-		if cluster := proto.CloneOf(records.Directory.GetCluster()); len(records.Directory.GetNodes()) == 1 && cluster.GetLevel() < node.GetLevel() {
+		if len(records.Directory.GetNodes()) == 1 && cluster.GetLevel() < node.GetLevel() { // never under a hold: U1
 			RaiseLevel(cluster, node.GetLevel(), c.now())
 			changed.PutCluster(cluster)
 		}

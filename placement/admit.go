@@ -85,6 +85,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 		return nil, refuse("the cluster has %d nodes on record, and no more are allowed", nodesMax)
 	}
 	node := joined(known, req.Node, m.now())
+	catalog.SetSupportedLevel(node, req.Node.GetLevel(), cluster)
 	if len(replaced) == 0 && proto.Equal(known, node) {
 		return nil, nil //nolint:nilnil // nothing to do is no error
 	}

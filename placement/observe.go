@@ -29,6 +29,7 @@ type sighting struct {
 func (s *sightings) view(records *catalog.Records, now time.Time) plan.View {
 	d := records.Directory
 	v := plan.View{Now: now, Replication: replicationOf(d.GetCluster()), Level: d.GetCluster().GetLevel()}
+	v.LevelHeld = d.GetCluster().GetUpgradeHold() != nil
 	v.Lifted = d.GetCluster().GetPause().GetLifted()
 	v.Paused = d.GetCluster().GetPause() != nil && !v.Lifted
 	first := s.nodes == nil

@@ -13,7 +13,7 @@ import (
 )
 
 // LevelError refuses a command that not every node knows yet: the cluster is
-// being upgraded, or its nodes are older than the caller. Nothing was applied.
+// being upgraded, the upgrade is held, or its nodes are older than the caller. Nothing was applied.
 type LevelError struct {
 	// Needs is the feature level of the command, Has the cluster's.
 	Needs, Has uint32
@@ -27,8 +27,8 @@ func (e *LevelError) Error() string {
 func (*LevelError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented,
-		What:   "not every node of the cluster knows this operation yet",
-		Advice: "nothing was applied; it works once all nodes run the newer version",
+		What:   "this operation requires a higher feature level than the cluster uses",
+		Advice: "nothing was applied; it works once all nodes run the newer version and the upgrade is not held: an operator can check with `flotilla upgrade status`",
 	}
 }
 

@@ -214,7 +214,7 @@ func samples() []sample {
 		{
 			name: "a command that not all nodes know", err: &shards.LevelError{Needs: 2, Has: 1},
 			code: connect.CodeUnimplemented, status: 501, reason: flotillav1.Reason_REASON_UNIMPLEMENTED,
-			message: "not every node",
+			message: "flotilla upgrade status",
 		},
 		{
 			name: "stopping", err: shards.ErrStopping,

@@ -82,7 +82,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
 	addVersionFlag(env, root)
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.AddCommand(newDemoCommand(env), newDevCommand(env), newServeCommand(env), newKVCommand(env), newLeaseCommand(env), newLockCommand(env), newElectionCommand(env), newQueueCommand(env), newScheduleCommand(env), newServiceCommand(env), newConfigCommand(env), newTemplateCommand(env), newWorkGroupCommand(env), newNamespaceCommand(env), newKeyCommand(env),
-		newTenantCommand(env), newContextCommand(env), newOperatorCommand(env), newOriginCommand(env), newAuditCommand(env), newNodeCommand(env), newShardCommand(env), newPlacementCommand(env), newBackupCommand(env), newEtcdCommand(env), newCertCommand(env), newRecoverCommand(env), newConsoleCommand(env), newVerifyCommand(env), newBenchCommand(env), newDebugCommand(env), newVersionCommand(env), newGuardCommand())
+		newTenantCommand(env), newContextCommand(env), newOperatorCommand(env), newOriginCommand(env), newAuditCommand(env), newNodeCommand(env), newShardCommand(env), newPlacementCommand(env), newUpgradeCommand(env), newBackupCommand(env), newEtcdCommand(env), newCertCommand(env), newRecoverCommand(env), newConsoleCommand(env), newVerifyCommand(env), newBenchCommand(env), newDebugCommand(env), newVersionCommand(env), newGuardCommand())
 	addAliases(root)
 	takeLongTimes(root)
 	return root

@@ -209,6 +209,7 @@ func (o *nodeOptions) bind(f *pflag.FlagSet, c *node.Config, level slog.Level) {
 	f.Var(&c.Backups.Rate, "backup-rate", "how many bytes a second they copy at most, counted as they are before they are compressed")
 	f.StringSliceVar(&c.Backups.EncryptTo, "backup-encrypt-to", nil, "encrypt them to these public `keys` of age, or to those in files, by comma (default none)")
 	f.DurationVar(&c.SlowOperation, "slow-operation", 500*time.Millisecond, "log where the time went of operations that take this long or longer; 0 logs none")
+	f.BoolVar(&c.HoldUpgrade, "hold-upgrade", false, "if this version supports a higher feature level than the cluster uses, hold the level until 'flotilla upgrade finalize', so that every node can go back")
 	f.String(config.FileFlag, "", "YAML file with settings")
 }
 

@@ -7,12 +7,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/peer"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fault"
+	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 func (n *Node) self() placement.Self {
@@ -85,6 +87,9 @@ func (n *Node) register(ctx context.Context) error {
 		}
 	}
 	if n.alone() {
+		if err := n.holdUpgrade(ctx); err != nil {
+			return err
+		}
 		if err := n.catalog.UpgradeAlone(ctx, n.dir.Identity().NodeID, n.record()); err != nil {
 			return fmt.Errorf("tell the catalog the version: %w", err)
 		}
@@ -117,6 +122,9 @@ func (n *Node) register(ctx context.Context) error {
 	if err := n.leaveBehind(ctx, records); err != nil {
 		return err
 	}
+	if err := n.holdUpgrade(ctx); err != nil {
+		return err
+	}
 	id := n.dir.Identity()
 	directory, err := n.membership.Join(ctx, placement.Joining{ClusterID: id.ClusterID, NodeID: id.NodeID, Node: n.record()})
 	if _, refused := errors.AsType[*placement.RefusedError](err); refused {
@@ -130,6 +138,23 @@ func (n *Node) register(ctx context.Context) error {
 		return err
 	}
 	return n.growShards(ctx)
+}
+
+// holdUpgrade places the hold that --hold-upgrade asks for. It must run before the node records its feature level,
+// because the cluster's level can rise from then on.
+func (n *Node) holdUpgrade(ctx context.Context) error {
+	if !n.cfg.HoldUpgrade {
+		return nil
+	}
+	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + n.cfg.Name, Procedure: "hold-upgrade"})
+	placed, err := n.catalog.HoldUpgradeBelow(ctx, machine.Level, "started with --hold-upgrade")
+	if err != nil {
+		return fmt.Errorf("hold the upgrade: %w", err)
+	}
+	if placed {
+		n.cfg.Log.Info("the feature level is held until `flotilla upgrade finalize`", "supported_level", machine.Level)
+	}
+	return nil
 }
 
 // registerTimeout is how long one attempt may take: one that began before there

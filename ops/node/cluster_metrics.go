@@ -15,7 +15,7 @@ type clusterCollector struct {
 	status func() Status
 	ready  func() error
 
-	info, isReady, dead, voters, hasLeader, differs *prometheus.Desc
+	info, isReady, dead, voters, hasLeader, differs, level, held *prometheus.Desc
 }
 
 func newClusterCollector(status func() Status, ready func() error) *clusterCollector {
@@ -28,6 +28,8 @@ func newClusterCollector(status func() Status, ready func() error) *clusterColle
 		isReady:   desc("flotilla_node_ready", "1 while /readyz answers 200."),
 		dead:      desc("flotilla_cluster_node_dead", "For each node of the cluster, 1 if the catalog lists it as dead.", "node_name"),
 		voters:    desc("flotilla_cluster_shard_live_voters", "For each shard of the cluster, its voters on nodes that the catalog lists as alive.", "shard"),
+		level:     desc("flotilla_cluster_feature_level", "The cluster's feature level, or 0 until the node has read it."),
+		held:      desc("flotilla_cluster_upgrade_held", "1 while an upgrade hold keeps the feature level from rising."),
 		hasLeader: desc("flotilla_shard_has_leader", "1 if this node's replica knows a leader.", "shard"),
 		differs:   desc("flotilla_shard_history_differs", "1 if this node's replica has another history than other replicas.", "shard"),
 	}
@@ -35,7 +37,7 @@ func newClusterCollector(status func() Status, ready func() error) *clusterColle
 
 // Describe implements prometheus.Collector.
 func (c *clusterCollector) Describe(descs chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{c.info, c.isReady, c.dead, c.voters, c.hasLeader, c.differs} {
+	for _, desc := range []*prometheus.Desc{c.info, c.isReady, c.dead, c.voters, c.hasLeader, c.differs, c.level, c.held} {
 		descs <- desc
 	}
 }
@@ -49,6 +51,8 @@ func (c *clusterCollector) Collect(found chan<- prometheus.Metric) {
 	s := c.status()
 	gauge(c.info, 1, s.Name, version.String(), s.ClusterID)
 	gauge(c.isReady, oneIf(c.ready() == nil))
+	gauge(c.level, float64(s.FeatureLevel))
+	gauge(c.held, oneIf(s.UpgradeHeld))
 
 	alive, aliveByName := make(map[string]bool), make(map[string]bool)
 	for _, m := range s.Nodes {

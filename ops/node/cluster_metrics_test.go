@@ -14,7 +14,7 @@ import (
 func TestClusterCollector(t *testing.T) {
 	t.Parallel()
 	status := Status{
-		Name: "n1", ClusterID: "c",
+		Name: "n1", ClusterID: "c", FeatureLevel: 7, UpgradeHeld: true,
 		Nodes: []Member{{NodeID: "a", Name: "n1"}, {NodeID: "b", Name: "n2", DeadSince: &time.Time{}}, {NodeID: "c", Name: "n3"}, {NodeID: "d", Name: "n3", DeadSince: &time.Time{}}},
 		Placements: []PlacementStatus{{Shard: 2, Replicas: []PlacedReplica{
 			{NodeID: "a", State: "voter"}, {NodeID: "b", State: "voter"}, {NodeID: "c", State: "catching_up"}, {NodeID: "removed", State: "voter"},
@@ -36,7 +36,7 @@ func TestClusterCollector(t *testing.T) {
 		}
 	}
 	require.Equal(t, map[string]float64{
-		"flotilla_node_info c": 1, "flotilla_node_ready": 0,
+		"flotilla_node_info c": 1, "flotilla_node_ready": 0, "flotilla_cluster_feature_level": 7, "flotilla_cluster_upgrade_held": 1,
 		"flotilla_cluster_node_dead n1": 0, "flotilla_cluster_node_dead n2": 1, "flotilla_cluster_node_dead n3": 0,
 		"flotilla_cluster_shard_live_voters 2": 1,
 		"flotilla_shard_has_leader 1":          1, "flotilla_shard_has_leader 2": 0,

@@ -48,6 +48,9 @@ type Config struct {
 	// AcceptOlderCopy starts the replicas of a data directory that was put back to an
 	// older copy, though the cluster has gone on since.
 	AcceptOlderCopy bool
+	// HoldUpgrade places an upgrade hold at startup if this version supports a higher
+	// feature level than the cluster uses. Otherwise it has no effect.
+	HoldUpgrade bool
 	// JoinTimeout is how long a new node tries to join before it gives up.
 	// Default 1 min.
 	JoinTimeout time.Duration

@@ -126,6 +126,8 @@ type Status struct {
 	ClusterID     string                 `json:"cluster_id"`
 	UptimeSeconds float64                `json:"uptime_seconds"`
 	ReadOnly      bool                   `json:"read_only"`
+	FeatureLevel  uint32                 `json:"feature_level"`
+	UpgradeHeld   bool                   `json:"upgrade_held"`
 	Nodes         []Member               `json:"nodes,omitempty"`
 	Placements    []PlacementStatus      `json:"placements,omitempty"`
 	Shards        []shards.ReplicaStatus `json:"shards,omitempty"`
@@ -174,6 +176,7 @@ func (n *Node) status() Status {
 	s := Status{
 		NodeID: n.dir.Identity().NodeID, ClusterID: n.dir.Identity().ClusterID, Name: n.cfg.Name,
 		UptimeSeconds: time.Since(n.started).Seconds(), Nodes: n.nodes(), Placements: n.placements(),
+		FeatureLevel: n.directory.Level(), UpgradeHeld: n.directory.Records().GetCluster().GetUpgradeHold() != nil,
 	}
 	if n.serving.Load() && n.host != nil {
 		metrics := n.store.Metrics()

@@ -68,9 +68,12 @@ func (b *board) nodeSteps() []Step {
 // included: they come back as they were. One that has been dead for so long that
 // nothing of it is left does not count: it is refused if it comes back too old.
 func (b *board) levelSteps() []Step {
+	if b.view.LevelHeld {
+		return nil
+	}
 	var least *node
 	for _, n := range b.sorted {
-		if n.Record.GetState() != removed && !b.forgotten(n) && (least == nil || n.Record.GetLevel() < least.Record.GetLevel()) {
+		if b.limitsLevel(n) && (least == nil || n.Record.GetLevel() < least.Record.GetLevel()) {
 			least = n
 		}
 	}
@@ -82,6 +85,22 @@ func (b *board) levelSteps() []Step {
 		Reason: fmt.Sprintf("all nodes know it, and %s knows no higher one", least.name()),
 	}}
 }
+
+// LevelNodes returns the nodes that must support a feature level before the cluster can use it, sorted by ID.
+func LevelNodes(v View, p Policy) []Node {
+	b := &board{}
+	b.look(v, p)
+	var nodes []Node
+	for _, n := range b.sorted {
+		if b.limitsLevel(n) {
+			nodes = append(nodes, n.Node)
+		}
+	}
+	return nodes
+}
+
+// limitsLevel reports whether the cluster's feature level has to be one that a node supports.
+func (b *board) limitsLevel(n *node) bool { return n.Record.GetState() != removed && !b.forgotten(n) }
 
 // forgotten reports whether a node is dead for good, and its replicas replaced.
 func (b *board) forgotten(n *node) bool {

@@ -22,6 +22,8 @@ type View struct {
 	Replication int
 	// Level is the cluster's feature level.
 	Level uint32
+	// LevelHeld is true while an upgrade hold keeps the feature level from rising.
+	LevelHeld bool
 	// Paused tells that nothing is to be moved: only what is noted is, and shards
 	// whose leader cannot lead get another.
 	Paused bool

@@ -3244,8 +3244,10 @@ type ClusterRecord struct {
 	NamespacesIndexed bool `protobuf:"varint,10,opt,name=namespaces_indexed,json=namespacesIndexed,proto3" json:"namespaces_indexed,omitempty"`
 	// Every tenant can be found by its number.
 	TenantsIndexed bool `protobuf:"varint,11,opt,name=tenants_indexed,json=tenantsIndexed,proto3" json:"tenants_indexed,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The feature level is not raised while this is set. Versions up to 0.2.0 preserve it as an unknown field.
+	UpgradeHold   *UpgradeHold `protobuf:"bytes,12,opt,name=upgrade_hold,json=upgradeHold,proto3" json:"upgrade_hold,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
@@ -3341,6 +3343,77 @@ func (x *ClusterRecord) GetTenantsIndexed() bool {
 	return false
 }
 
+func (x *ClusterRecord) GetUpgradeHold() *UpgradeHold {
+	if x != nil {
+		return x.UpgradeHold
+	}
+	return nil
+}
+
+// UpgradeHold records who is holding the cluster's feature level, and why.
+type UpgradeHold struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the hold was placed, in milliseconds since 1970.
+	SinceMs uint64 `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	// Who placed it, as named in the audit log.
+	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	// The reason that was given.
+	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeHold) Reset() {
+	*x = UpgradeHold{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeHold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeHold) ProtoMessage() {}
+
+func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
+func (*UpgradeHold) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *UpgradeHold) GetSinceMs() uint64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *UpgradeHold) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *UpgradeHold) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // PlacementPause says who wants placement to move nothing, and why.
 type PlacementPause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3358,7 +3431,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3370,7 +3443,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3383,7 +3456,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -3434,7 +3507,8 @@ type NodeRecord struct {
 	EtcdUrl string `protobuf:"bytes,6,opt,name=etcd_url,json=etcdUrl,proto3" json:"etcd_url,omitempty"`
 	// Version of the program.
 	Version string `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
-	// The highest feature level that the program knows.
+	// The highest feature level that the cluster may use with this node: the level that its version supports,
+	// or the cluster's level while an upgrade is held.
 	Level uint32 `protobuf:"varint,8,opt,name=level,proto3" json:"level,omitempty"`
 	// It hosts replicas. Without it, it only routes for callers.
 	Hosts bool `protobuf:"varint,9,opt,name=hosts,proto3" json:"hosts,omitempty"`
@@ -3451,14 +3525,16 @@ type NodeRecord struct {
 	// words of one node the later process's counts.
 	BootTimeMs uint64 `protobuf:"varint,14,opt,name=boot_time_ms,json=bootTimeMs,proto3" json:"boot_time_ms,omitempty"`
 	// Its replicas are to go to other nodes while it is there.
-	Drain         *NodeDrain `protobuf:"bytes,15,opt,name=drain,proto3" json:"drain,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Drain *NodeDrain `protobuf:"bytes,15,opt,name=drain,proto3" json:"drain,omitempty"`
+	// The highest feature level that its version supports, if a hold keeps `level` below that; otherwise 0.
+	SupportedLevel uint32 `protobuf:"varint,16,opt,name=supported_level,json=supportedLevel,proto3" json:"supported_level,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3470,7 +3546,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3483,7 +3559,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -3591,6 +3667,13 @@ func (x *NodeRecord) GetDrain() *NodeDrain {
 	return nil
 }
 
+func (x *NodeRecord) GetSupportedLevel() uint32 {
+	if x != nil {
+		return x.SupportedLevel
+	}
+	return 0
+}
+
 // NodeDrain says who wants a node without replicas.
 type NodeDrain struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3606,7 +3689,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3618,7 +3701,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3631,7 +3714,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -3677,7 +3760,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3689,7 +3772,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3702,7 +3785,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -3766,7 +3849,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +3861,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +3874,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -3848,7 +3931,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +3943,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +3956,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -3926,7 +4009,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3938,7 +4021,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4034,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -4217,7 +4300,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x01(\x04R\n" +
-	"namespaces\"\xff\x02\n" +
+	"namespaces\"\xc5\x03\n" +
 	"\rClusterRecord\x12*\n" +
 	"\x11next_namespace_id\x18\x01 \x01(\x04R\x0fnextNamespaceId\x12\x1d\n" +
 	"\n" +
@@ -4229,12 +4312,17 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x05pause\x18\a \x01(\v2$.flotilla.internal.v1.PlacementPauseR\x05pause\x12-\n" +
 	"\x12namespaces_indexed\x18\n" +
 	" \x01(\bR\x11namespacesIndexed\x12'\n" +
-	"\x0ftenants_indexed\x18\v \x01(\bR\x0etenantsIndexed\"k\n" +
+	"\x0ftenants_indexed\x18\v \x01(\bR\x0etenantsIndexed\x12D\n" +
+	"\fupgrade_hold\x18\f \x01(\v2!.flotilla.internal.v1.UpgradeHoldR\vupgradeHold\"P\n" +
+	"\vUpgradeHold\x12\x19\n" +
+	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"k\n" +
 	"\x0ePlacementPause\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\xe3\x03\n" +
+	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\x8c\x04\n" +
 	"\n" +
 	"NodeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -4254,7 +4342,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\aboot_id\x18\r \x01(\tR\x06bootId\x12 \n" +
 	"\fboot_time_ms\x18\x0e \x01(\x04R\n" +
 	"bootTimeMs\x125\n" +
-	"\x05drain\x18\x0f \x01(\v2\x1f.flotilla.internal.v1.NodeDrainR\x05drain\"R\n" +
+	"\x05drain\x18\x0f \x01(\v2\x1f.flotilla.internal.v1.NodeDrainR\x05drain\x12'\n" +
+	"\x0fsupported_level\x18\x10 \x01(\rR\x0esupportedLevel\"R\n" +
 	"\tNodeDrain\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1a\n" +
@@ -4336,7 +4425,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -4377,19 +4466,20 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*ShardRecord)(nil),         // 36: flotilla.internal.v1.ShardRecord
 	(*ShardRemoval)(nil),        // 37: flotilla.internal.v1.ShardRemoval
 	(*ClusterRecord)(nil),       // 38: flotilla.internal.v1.ClusterRecord
-	(*PlacementPause)(nil),      // 39: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 40: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 41: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 42: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 43: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 44: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 45: flotilla.internal.v1.ReplicaRecord
-	(*v1.Limits)(nil),           // 46: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 47: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 48: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 49: flotilla.v1.Issuer
-	(*v11.AuditEntry)(nil),      // 50: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 51: flotilla.v1.Usage
+	(*UpgradeHold)(nil),         // 39: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 40: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 41: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 42: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 43: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 44: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 45: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 46: flotilla.internal.v1.ReplicaRecord
+	(*v1.Limits)(nil),           // 47: flotilla.v1.Limits
+	(*v1.Permission)(nil),       // 48: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 49: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 50: flotilla.v1.Issuer
+	(*v11.AuditEntry)(nil),      // 51: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 52: flotilla.v1.Usage
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	11, // 0: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
@@ -4399,7 +4489,7 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	13, // 4: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	13, // 5: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	14, // 6: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	46, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	47, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
 	1,  // 8: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
 	21, // 9: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 10: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
@@ -4407,26 +4497,27 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	19, // 12: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
 	18, // 13: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
 	24, // 14: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
-	47, // 15: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	48, // 16: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	49, // 17: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	48, // 15: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	49, // 16: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	50, // 17: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
 	3,  // 18: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
 	2,  // 19: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	50, // 20: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	51, // 21: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	51, // 20: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	52, // 21: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
 	35, // 22: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
 	37, // 23: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	39, // 24: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	4,  // 25: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	41, // 26: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	45, // 27: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	43, // 28: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	5,  // 29: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	40, // 24: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	39, // 25: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 26: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	42, // 27: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	46, // 28: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	44, // 29: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	5,  // 30: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -4442,7 +4533,7 @@ func file_flotilla_internal_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2834,7 +2834,7 @@ var File_flotilla_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x1dflotilla/admin/v1/admin.proto\x12\x11flotilla.admin.v1\x1a\x1eflotilla/admin/v1/backup.proto\x1a\x1cflotilla/admin/v1/bill.proto\x1a\x1fflotilla/admin/v1/inspect.proto\x1a!flotilla/admin/v1/namespace.proto\x1a\x1cflotilla/admin/v1/pack.proto\x1a!flotilla/admin/v1/placement.proto\x1a\x1fflotilla/admin/v1/removed.proto\x1a%flotilla/admin/v1/tenant_backup.proto\x1a\x17flotilla/v1/error.proto\x1a\x18flotilla/v1/tenant.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x03\n" +
+	"\x1dflotilla/admin/v1/admin.proto\x12\x11flotilla.admin.v1\x1a\x1eflotilla/admin/v1/backup.proto\x1a\x1cflotilla/admin/v1/bill.proto\x1a\x1fflotilla/admin/v1/inspect.proto\x1a!flotilla/admin/v1/namespace.proto\x1a\x1cflotilla/admin/v1/pack.proto\x1a!flotilla/admin/v1/placement.proto\x1a\x1fflotilla/admin/v1/removed.proto\x1a%flotilla/admin/v1/tenant_backup.proto\x1a\x1fflotilla/admin/v1/upgrade.proto\x1a\x17flotilla/v1/error.proto\x1a\x18flotilla/v1/tenant.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x03\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12;\n" +
@@ -3020,7 +3020,7 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x19OPERATOR_ROLE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OPERATOR_ROLE_VIEWER\x10\x01\x12\x1a\n" +
 	"\x16OPERATOR_ROLE_OPERATOR\x10\x02\x12\x17\n" +
-	"\x13OPERATOR_ROLE_OWNER\x10\x032\xd70\n" +
+	"\x13OPERATOR_ROLE_OWNER\x10\x032\xff2\n" +
 	"\fAdminService\x12b\n" +
 	"\rCreateTenants\x12'.flotilla.admin.v1.CreateTenantsRequest\x1a(.flotilla.admin.v1.CreateTenantsResponse\x12a\n" +
 	"\vListTenants\x12%.flotilla.admin.v1.ListTenantsRequest\x1a&.flotilla.admin.v1.ListTenantsResponse\"\x03\x90\x02\x01\x12[\n" +
@@ -3045,7 +3045,11 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x0eDeleteOperator\x12(.flotilla.admin.v1.DeleteOperatorRequest\x1a).flotilla.admin.v1.DeleteOperatorResponse\x12b\n" +
 	"\rExchangeToken\x12'.flotilla.admin.v1.ExchangeTokenRequest\x1a(.flotilla.admin.v1.ExchangeTokenResponse\x12Y\n" +
 	"\n" +
-	"RemoveNode\x12$.flotilla.admin.v1.RemoveNodeRequest\x1a%.flotilla.admin.v1.RemoveNodeResponse\x12d\n" +
+	"RemoveNode\x12$.flotilla.admin.v1.RemoveNodeRequest\x1a%.flotilla.admin.v1.RemoveNodeResponse\x12^\n" +
+	"\n" +
+	"GetUpgrade\x12$.flotilla.admin.v1.GetUpgradeRequest\x1a%.flotilla.admin.v1.GetUpgradeResponse\"\x03\x90\x02\x01\x12\\\n" +
+	"\vHoldUpgrade\x12%.flotilla.admin.v1.HoldUpgradeRequest\x1a&.flotilla.admin.v1.HoldUpgradeResponse\x12h\n" +
+	"\x0fFinalizeUpgrade\x12).flotilla.admin.v1.FinalizeUpgradeRequest\x1a*.flotilla.admin.v1.FinalizeUpgradeResponse\x12d\n" +
 	"\fGetPlacement\x12&.flotilla.admin.v1.GetPlacementRequest\x1a'.flotilla.admin.v1.GetPlacementResponse\"\x03\x90\x02\x01\x12g\n" +
 	"\rPlanPlacement\x12'.flotilla.admin.v1.PlanPlacementRequest\x1a(.flotilla.admin.v1.PlanPlacementResponse\"\x03\x90\x02\x01\x12v\n" +
 	"\x12ListPlacementSteps\x12,.flotilla.admin.v1.ListPlacementStepsRequest\x1a-.flotilla.admin.v1.ListPlacementStepsResponse\"\x03\x90\x02\x01\x12e\n" +
@@ -3169,86 +3173,92 @@ var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(*RemovedTenant)(nil),               // 60: flotilla.admin.v1.RemovedTenant
 	(*ListUsageRequest)(nil),            // 61: flotilla.admin.v1.ListUsageRequest
 	(*ListRemovedTenantsRequest)(nil),   // 62: flotilla.admin.v1.ListRemovedTenantsRequest
-	(*GetPlacementRequest)(nil),         // 63: flotilla.admin.v1.GetPlacementRequest
-	(*PlanPlacementRequest)(nil),        // 64: flotilla.admin.v1.PlanPlacementRequest
-	(*ListPlacementStepsRequest)(nil),   // 65: flotilla.admin.v1.ListPlacementStepsRequest
-	(*PausePlacementRequest)(nil),       // 66: flotilla.admin.v1.PausePlacementRequest
-	(*ApplyPlacementRequest)(nil),       // 67: flotilla.admin.v1.ApplyPlacementRequest
-	(*ResumePlacementRequest)(nil),      // 68: flotilla.admin.v1.ResumePlacementRequest
-	(*DrainNodeRequest)(nil),            // 69: flotilla.admin.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 70: flotilla.admin.v1.UndrainNodeRequest
-	(*MoveReplicaRequest)(nil),          // 71: flotilla.admin.v1.MoveReplicaRequest
-	(*SetShardReplicasRequest)(nil),     // 72: flotilla.admin.v1.SetShardReplicasRequest
-	(*TransferLeaderRequest)(nil),       // 73: flotilla.admin.v1.TransferLeaderRequest
-	(*MoveNamespaceRequest)(nil),        // 74: flotilla.admin.v1.MoveNamespaceRequest
-	(*AddShardsRequest)(nil),            // 75: flotilla.admin.v1.AddShardsRequest
-	(*RemoveShardRequest)(nil),          // 76: flotilla.admin.v1.RemoveShardRequest
-	(*KeepShardRequest)(nil),            // 77: flotilla.admin.v1.KeepShardRequest
-	(*CancelNamespaceMoveRequest)(nil),  // 78: flotilla.admin.v1.CancelNamespaceMoveRequest
-	(*SnapshotShardRequest)(nil),        // 79: flotilla.admin.v1.SnapshotShardRequest
-	(*InspectNodeRequest)(nil),          // 80: flotilla.admin.v1.InspectNodeRequest
-	(*BeginBackupRequest)(nil),          // 81: flotilla.admin.v1.BeginBackupRequest
-	(*ReadBackupRequest)(nil),           // 82: flotilla.admin.v1.ReadBackupRequest
-	(*EndBackupRequest)(nil),            // 83: flotilla.admin.v1.EndBackupRequest
-	(*BeginRestoreRequest)(nil),         // 84: flotilla.admin.v1.BeginRestoreRequest
-	(*WriteRestoreRequest)(nil),         // 85: flotilla.admin.v1.WriteRestoreRequest
-	(*CompleteRestoreRequest)(nil),      // 86: flotilla.admin.v1.CompleteRestoreRequest
-	(*AlignRestoreRequest)(nil),         // 87: flotilla.admin.v1.AlignRestoreRequest
-	(*EndRestoreRequest)(nil),           // 88: flotilla.admin.v1.EndRestoreRequest
-	(*ReplaceNamespaceRequest)(nil),     // 89: flotilla.admin.v1.ReplaceNamespaceRequest
-	(*SendNamespaceRequest)(nil),        // 90: flotilla.admin.v1.SendNamespaceRequest
-	(*ReceiveNamespaceRequest)(nil),     // 91: flotilla.admin.v1.ReceiveNamespaceRequest
-	(*SleepNamespaceRequest)(nil),       // 92: flotilla.admin.v1.SleepNamespaceRequest
-	(*WakeNamespaceRequest)(nil),        // 93: flotilla.admin.v1.WakeNamespaceRequest
-	(*MarkClusterRequest)(nil),          // 94: flotilla.admin.v1.MarkClusterRequest
-	(*ListChangedRequest)(nil),          // 95: flotilla.admin.v1.ListChangedRequest
-	(*ReadPackedRequest)(nil),           // 96: flotilla.admin.v1.ReadPackedRequest
-	(*ExportTenantRequest)(nil),         // 97: flotilla.admin.v1.ExportTenantRequest
-	(*BeginTenantRestoreRequest)(nil),   // 98: flotilla.admin.v1.BeginTenantRestoreRequest
-	(*EndTenantRestoreRequest)(nil),     // 99: flotilla.admin.v1.EndTenantRestoreRequest
-	(*ExportOperatorsRequest)(nil),      // 100: flotilla.admin.v1.ExportOperatorsRequest
-	(*RestoreOperatorsRequest)(nil),     // 101: flotilla.admin.v1.RestoreOperatorsRequest
-	(*ListUsageResponse)(nil),           // 102: flotilla.admin.v1.ListUsageResponse
-	(*ListRemovedTenantsResponse)(nil),  // 103: flotilla.admin.v1.ListRemovedTenantsResponse
-	(*GetPlacementResponse)(nil),        // 104: flotilla.admin.v1.GetPlacementResponse
-	(*PlanPlacementResponse)(nil),       // 105: flotilla.admin.v1.PlanPlacementResponse
-	(*ListPlacementStepsResponse)(nil),  // 106: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementResponse)(nil),      // 107: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementResponse)(nil),      // 108: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementResponse)(nil),     // 109: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeResponse)(nil),           // 110: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),         // 111: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaResponse)(nil),         // 112: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasResponse)(nil),    // 113: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderResponse)(nil),      // 114: flotilla.admin.v1.TransferLeaderResponse
-	(*MoveNamespaceResponse)(nil),       // 115: flotilla.admin.v1.MoveNamespaceResponse
-	(*AddShardsResponse)(nil),           // 116: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardResponse)(nil),         // 117: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardResponse)(nil),           // 118: flotilla.admin.v1.KeepShardResponse
-	(*CancelNamespaceMoveResponse)(nil), // 119: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*SnapshotShardResponse)(nil),       // 120: flotilla.admin.v1.SnapshotShardResponse
-	(*InspectNodeResponse)(nil),         // 121: flotilla.admin.v1.InspectNodeResponse
-	(*BeginBackupResponse)(nil),         // 122: flotilla.admin.v1.BeginBackupResponse
-	(*ReadBackupResponse)(nil),          // 123: flotilla.admin.v1.ReadBackupResponse
-	(*EndBackupResponse)(nil),           // 124: flotilla.admin.v1.EndBackupResponse
-	(*BeginRestoreResponse)(nil),        // 125: flotilla.admin.v1.BeginRestoreResponse
-	(*WriteRestoreResponse)(nil),        // 126: flotilla.admin.v1.WriteRestoreResponse
-	(*CompleteRestoreResponse)(nil),     // 127: flotilla.admin.v1.CompleteRestoreResponse
-	(*AlignRestoreResponse)(nil),        // 128: flotilla.admin.v1.AlignRestoreResponse
-	(*EndRestoreResponse)(nil),          // 129: flotilla.admin.v1.EndRestoreResponse
-	(*ReplaceNamespaceResponse)(nil),    // 130: flotilla.admin.v1.ReplaceNamespaceResponse
-	(*SendNamespaceResponse)(nil),       // 131: flotilla.admin.v1.SendNamespaceResponse
-	(*ReceiveNamespaceResponse)(nil),    // 132: flotilla.admin.v1.ReceiveNamespaceResponse
-	(*SleepNamespaceResponse)(nil),      // 133: flotilla.admin.v1.SleepNamespaceResponse
-	(*WakeNamespaceResponse)(nil),       // 134: flotilla.admin.v1.WakeNamespaceResponse
-	(*MarkClusterResponse)(nil),         // 135: flotilla.admin.v1.MarkClusterResponse
-	(*ListChangedResponse)(nil),         // 136: flotilla.admin.v1.ListChangedResponse
-	(*ReadPackedResponse)(nil),          // 137: flotilla.admin.v1.ReadPackedResponse
-	(*ExportTenantResponse)(nil),        // 138: flotilla.admin.v1.ExportTenantResponse
-	(*BeginTenantRestoreResponse)(nil),  // 139: flotilla.admin.v1.BeginTenantRestoreResponse
-	(*EndTenantRestoreResponse)(nil),    // 140: flotilla.admin.v1.EndTenantRestoreResponse
-	(*ExportOperatorsResponse)(nil),     // 141: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsResponse)(nil),    // 142: flotilla.admin.v1.RestoreOperatorsResponse
+	(*GetUpgradeRequest)(nil),           // 63: flotilla.admin.v1.GetUpgradeRequest
+	(*HoldUpgradeRequest)(nil),          // 64: flotilla.admin.v1.HoldUpgradeRequest
+	(*FinalizeUpgradeRequest)(nil),      // 65: flotilla.admin.v1.FinalizeUpgradeRequest
+	(*GetPlacementRequest)(nil),         // 66: flotilla.admin.v1.GetPlacementRequest
+	(*PlanPlacementRequest)(nil),        // 67: flotilla.admin.v1.PlanPlacementRequest
+	(*ListPlacementStepsRequest)(nil),   // 68: flotilla.admin.v1.ListPlacementStepsRequest
+	(*PausePlacementRequest)(nil),       // 69: flotilla.admin.v1.PausePlacementRequest
+	(*ApplyPlacementRequest)(nil),       // 70: flotilla.admin.v1.ApplyPlacementRequest
+	(*ResumePlacementRequest)(nil),      // 71: flotilla.admin.v1.ResumePlacementRequest
+	(*DrainNodeRequest)(nil),            // 72: flotilla.admin.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 73: flotilla.admin.v1.UndrainNodeRequest
+	(*MoveReplicaRequest)(nil),          // 74: flotilla.admin.v1.MoveReplicaRequest
+	(*SetShardReplicasRequest)(nil),     // 75: flotilla.admin.v1.SetShardReplicasRequest
+	(*TransferLeaderRequest)(nil),       // 76: flotilla.admin.v1.TransferLeaderRequest
+	(*MoveNamespaceRequest)(nil),        // 77: flotilla.admin.v1.MoveNamespaceRequest
+	(*AddShardsRequest)(nil),            // 78: flotilla.admin.v1.AddShardsRequest
+	(*RemoveShardRequest)(nil),          // 79: flotilla.admin.v1.RemoveShardRequest
+	(*KeepShardRequest)(nil),            // 80: flotilla.admin.v1.KeepShardRequest
+	(*CancelNamespaceMoveRequest)(nil),  // 81: flotilla.admin.v1.CancelNamespaceMoveRequest
+	(*SnapshotShardRequest)(nil),        // 82: flotilla.admin.v1.SnapshotShardRequest
+	(*InspectNodeRequest)(nil),          // 83: flotilla.admin.v1.InspectNodeRequest
+	(*BeginBackupRequest)(nil),          // 84: flotilla.admin.v1.BeginBackupRequest
+	(*ReadBackupRequest)(nil),           // 85: flotilla.admin.v1.ReadBackupRequest
+	(*EndBackupRequest)(nil),            // 86: flotilla.admin.v1.EndBackupRequest
+	(*BeginRestoreRequest)(nil),         // 87: flotilla.admin.v1.BeginRestoreRequest
+	(*WriteRestoreRequest)(nil),         // 88: flotilla.admin.v1.WriteRestoreRequest
+	(*CompleteRestoreRequest)(nil),      // 89: flotilla.admin.v1.CompleteRestoreRequest
+	(*AlignRestoreRequest)(nil),         // 90: flotilla.admin.v1.AlignRestoreRequest
+	(*EndRestoreRequest)(nil),           // 91: flotilla.admin.v1.EndRestoreRequest
+	(*ReplaceNamespaceRequest)(nil),     // 92: flotilla.admin.v1.ReplaceNamespaceRequest
+	(*SendNamespaceRequest)(nil),        // 93: flotilla.admin.v1.SendNamespaceRequest
+	(*ReceiveNamespaceRequest)(nil),     // 94: flotilla.admin.v1.ReceiveNamespaceRequest
+	(*SleepNamespaceRequest)(nil),       // 95: flotilla.admin.v1.SleepNamespaceRequest
+	(*WakeNamespaceRequest)(nil),        // 96: flotilla.admin.v1.WakeNamespaceRequest
+	(*MarkClusterRequest)(nil),          // 97: flotilla.admin.v1.MarkClusterRequest
+	(*ListChangedRequest)(nil),          // 98: flotilla.admin.v1.ListChangedRequest
+	(*ReadPackedRequest)(nil),           // 99: flotilla.admin.v1.ReadPackedRequest
+	(*ExportTenantRequest)(nil),         // 100: flotilla.admin.v1.ExportTenantRequest
+	(*BeginTenantRestoreRequest)(nil),   // 101: flotilla.admin.v1.BeginTenantRestoreRequest
+	(*EndTenantRestoreRequest)(nil),     // 102: flotilla.admin.v1.EndTenantRestoreRequest
+	(*ExportOperatorsRequest)(nil),      // 103: flotilla.admin.v1.ExportOperatorsRequest
+	(*RestoreOperatorsRequest)(nil),     // 104: flotilla.admin.v1.RestoreOperatorsRequest
+	(*ListUsageResponse)(nil),           // 105: flotilla.admin.v1.ListUsageResponse
+	(*ListRemovedTenantsResponse)(nil),  // 106: flotilla.admin.v1.ListRemovedTenantsResponse
+	(*GetUpgradeResponse)(nil),          // 107: flotilla.admin.v1.GetUpgradeResponse
+	(*HoldUpgradeResponse)(nil),         // 108: flotilla.admin.v1.HoldUpgradeResponse
+	(*FinalizeUpgradeResponse)(nil),     // 109: flotilla.admin.v1.FinalizeUpgradeResponse
+	(*GetPlacementResponse)(nil),        // 110: flotilla.admin.v1.GetPlacementResponse
+	(*PlanPlacementResponse)(nil),       // 111: flotilla.admin.v1.PlanPlacementResponse
+	(*ListPlacementStepsResponse)(nil),  // 112: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementResponse)(nil),      // 113: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementResponse)(nil),      // 114: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementResponse)(nil),     // 115: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeResponse)(nil),           // 116: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),         // 117: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaResponse)(nil),         // 118: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasResponse)(nil),    // 119: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderResponse)(nil),      // 120: flotilla.admin.v1.TransferLeaderResponse
+	(*MoveNamespaceResponse)(nil),       // 121: flotilla.admin.v1.MoveNamespaceResponse
+	(*AddShardsResponse)(nil),           // 122: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardResponse)(nil),         // 123: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardResponse)(nil),           // 124: flotilla.admin.v1.KeepShardResponse
+	(*CancelNamespaceMoveResponse)(nil), // 125: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*SnapshotShardResponse)(nil),       // 126: flotilla.admin.v1.SnapshotShardResponse
+	(*InspectNodeResponse)(nil),         // 127: flotilla.admin.v1.InspectNodeResponse
+	(*BeginBackupResponse)(nil),         // 128: flotilla.admin.v1.BeginBackupResponse
+	(*ReadBackupResponse)(nil),          // 129: flotilla.admin.v1.ReadBackupResponse
+	(*EndBackupResponse)(nil),           // 130: flotilla.admin.v1.EndBackupResponse
+	(*BeginRestoreResponse)(nil),        // 131: flotilla.admin.v1.BeginRestoreResponse
+	(*WriteRestoreResponse)(nil),        // 132: flotilla.admin.v1.WriteRestoreResponse
+	(*CompleteRestoreResponse)(nil),     // 133: flotilla.admin.v1.CompleteRestoreResponse
+	(*AlignRestoreResponse)(nil),        // 134: flotilla.admin.v1.AlignRestoreResponse
+	(*EndRestoreResponse)(nil),          // 135: flotilla.admin.v1.EndRestoreResponse
+	(*ReplaceNamespaceResponse)(nil),    // 136: flotilla.admin.v1.ReplaceNamespaceResponse
+	(*SendNamespaceResponse)(nil),       // 137: flotilla.admin.v1.SendNamespaceResponse
+	(*ReceiveNamespaceResponse)(nil),    // 138: flotilla.admin.v1.ReceiveNamespaceResponse
+	(*SleepNamespaceResponse)(nil),      // 139: flotilla.admin.v1.SleepNamespaceResponse
+	(*WakeNamespaceResponse)(nil),       // 140: flotilla.admin.v1.WakeNamespaceResponse
+	(*MarkClusterResponse)(nil),         // 141: flotilla.admin.v1.MarkClusterResponse
+	(*ListChangedResponse)(nil),         // 142: flotilla.admin.v1.ListChangedResponse
+	(*ReadPackedResponse)(nil),          // 143: flotilla.admin.v1.ReadPackedResponse
+	(*ExportTenantResponse)(nil),        // 144: flotilla.admin.v1.ExportTenantResponse
+	(*BeginTenantRestoreResponse)(nil),  // 145: flotilla.admin.v1.BeginTenantRestoreResponse
+	(*EndTenantRestoreResponse)(nil),    // 146: flotilla.admin.v1.EndTenantRestoreResponse
+	(*ExportOperatorsResponse)(nil),     // 147: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsResponse)(nil),    // 148: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	49,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
@@ -3315,109 +3325,115 @@ var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	43,  // 61: flotilla.admin.v1.AdminService.DeleteOperator:input_type -> flotilla.admin.v1.DeleteOperatorRequest
 	45,  // 62: flotilla.admin.v1.AdminService.ExchangeToken:input_type -> flotilla.admin.v1.ExchangeTokenRequest
 	47,  // 63: flotilla.admin.v1.AdminService.RemoveNode:input_type -> flotilla.admin.v1.RemoveNodeRequest
-	63,  // 64: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
-	64,  // 65: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
-	65,  // 66: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
-	66,  // 67: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
-	67,  // 68: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
-	68,  // 69: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
-	69,  // 70: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
-	70,  // 71: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
-	71,  // 72: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
-	72,  // 73: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
-	73,  // 74: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
-	74,  // 75: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
-	75,  // 76: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
-	76,  // 77: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
-	77,  // 78: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
-	78,  // 79: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
-	79,  // 80: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
-	80,  // 81: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
-	81,  // 82: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
-	82,  // 83: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
-	83,  // 84: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
-	84,  // 85: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
-	85,  // 86: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
-	86,  // 87: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
-	87,  // 88: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
-	88,  // 89: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
-	89,  // 90: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
-	90,  // 91: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
-	91,  // 92: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
-	92,  // 93: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
-	93,  // 94: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
-	94,  // 95: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
-	95,  // 96: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
-	96,  // 97: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
-	97,  // 98: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
-	98,  // 99: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
-	99,  // 100: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
-	100, // 101: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
-	101, // 102: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
-	5,   // 103: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
-	8,   // 104: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
-	10,  // 105: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
-	12,  // 106: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
-	14,  // 107: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
-	16,  // 108: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
-	18,  // 109: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
-	20,  // 110: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
-	22,  // 111: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
-	24,  // 112: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
-	26,  // 113: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
-	28,  // 114: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
-	30,  // 115: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
-	32,  // 116: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
-	34,  // 117: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
-	102, // 118: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
-	103, // 119: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
-	37,  // 120: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
-	40,  // 121: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
-	42,  // 122: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
-	44,  // 123: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
-	46,  // 124: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
-	48,  // 125: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
-	104, // 126: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
-	105, // 127: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
-	106, // 128: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
-	107, // 129: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
-	108, // 130: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
-	109, // 131: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
-	110, // 132: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
-	111, // 133: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
-	112, // 134: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
-	113, // 135: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
-	114, // 136: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
-	115, // 137: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
-	116, // 138: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
-	117, // 139: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
-	118, // 140: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
-	119, // 141: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
-	120, // 142: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
-	121, // 143: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
-	122, // 144: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
-	123, // 145: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
-	124, // 146: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
-	125, // 147: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
-	126, // 148: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
-	127, // 149: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
-	128, // 150: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
-	129, // 151: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
-	130, // 152: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
-	131, // 153: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
-	132, // 154: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
-	133, // 155: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
-	134, // 156: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
-	135, // 157: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
-	136, // 158: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
-	137, // 159: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
-	138, // 160: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
-	139, // 161: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
-	140, // 162: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
-	141, // 163: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
-	142, // 164: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
-	103, // [103:165] is the sub-list for method output_type
-	41,  // [41:103] is the sub-list for method input_type
+	63,  // 64: flotilla.admin.v1.AdminService.GetUpgrade:input_type -> flotilla.admin.v1.GetUpgradeRequest
+	64,  // 65: flotilla.admin.v1.AdminService.HoldUpgrade:input_type -> flotilla.admin.v1.HoldUpgradeRequest
+	65,  // 66: flotilla.admin.v1.AdminService.FinalizeUpgrade:input_type -> flotilla.admin.v1.FinalizeUpgradeRequest
+	66,  // 67: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
+	67,  // 68: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
+	68,  // 69: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
+	69,  // 70: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
+	70,  // 71: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
+	71,  // 72: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
+	72,  // 73: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
+	73,  // 74: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
+	74,  // 75: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
+	75,  // 76: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
+	76,  // 77: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
+	77,  // 78: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
+	78,  // 79: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
+	79,  // 80: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
+	80,  // 81: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
+	81,  // 82: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
+	82,  // 83: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
+	83,  // 84: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
+	84,  // 85: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
+	85,  // 86: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
+	86,  // 87: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
+	87,  // 88: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
+	88,  // 89: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
+	89,  // 90: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
+	90,  // 91: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
+	91,  // 92: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
+	92,  // 93: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
+	93,  // 94: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
+	94,  // 95: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
+	95,  // 96: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
+	96,  // 97: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
+	97,  // 98: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
+	98,  // 99: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
+	99,  // 100: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
+	100, // 101: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
+	101, // 102: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
+	102, // 103: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
+	103, // 104: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
+	104, // 105: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
+	5,   // 106: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
+	8,   // 107: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
+	10,  // 108: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
+	12,  // 109: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
+	14,  // 110: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
+	16,  // 111: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
+	18,  // 112: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
+	20,  // 113: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
+	22,  // 114: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
+	24,  // 115: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
+	26,  // 116: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
+	28,  // 117: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
+	30,  // 118: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
+	32,  // 119: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
+	34,  // 120: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
+	105, // 121: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
+	106, // 122: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
+	37,  // 123: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
+	40,  // 124: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
+	42,  // 125: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
+	44,  // 126: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
+	46,  // 127: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
+	48,  // 128: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
+	107, // 129: flotilla.admin.v1.AdminService.GetUpgrade:output_type -> flotilla.admin.v1.GetUpgradeResponse
+	108, // 130: flotilla.admin.v1.AdminService.HoldUpgrade:output_type -> flotilla.admin.v1.HoldUpgradeResponse
+	109, // 131: flotilla.admin.v1.AdminService.FinalizeUpgrade:output_type -> flotilla.admin.v1.FinalizeUpgradeResponse
+	110, // 132: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
+	111, // 133: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
+	112, // 134: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
+	113, // 135: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
+	114, // 136: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
+	115, // 137: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
+	116, // 138: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
+	117, // 139: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
+	118, // 140: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
+	119, // 141: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
+	120, // 142: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
+	121, // 143: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
+	122, // 144: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
+	123, // 145: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
+	124, // 146: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
+	125, // 147: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
+	126, // 148: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
+	127, // 149: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
+	128, // 150: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
+	129, // 151: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
+	130, // 152: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
+	131, // 153: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
+	132, // 154: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
+	133, // 155: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
+	134, // 156: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
+	135, // 157: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
+	136, // 158: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
+	137, // 159: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
+	138, // 160: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
+	139, // 161: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
+	140, // 162: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
+	141, // 163: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
+	142, // 164: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
+	143, // 165: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
+	144, // 166: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
+	145, // 167: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
+	146, // 168: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
+	147, // 169: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
+	148, // 170: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
+	106, // [106:171] is the sub-list for method output_type
+	41,  // [41:106] is the sub-list for method input_type
 	41,  // [41:41] is the sub-list for extension type_name
 	41,  // [41:41] is the sub-list for extension extendee
 	0,   // [0:41] is the sub-list for field type_name
@@ -3436,6 +3452,7 @@ func file_flotilla_admin_v1_admin_proto_init() {
 	file_flotilla_admin_v1_placement_proto_init()
 	file_flotilla_admin_v1_removed_proto_init()
 	file_flotilla_admin_v1_tenant_backup_proto_init()
+	file_flotilla_admin_v1_upgrade_proto_init()
 	file_flotilla_admin_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

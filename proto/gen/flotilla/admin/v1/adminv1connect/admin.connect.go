@@ -98,6 +98,14 @@ const (
 	AdminServiceExchangeTokenProcedure = "/flotilla.admin.v1.AdminService/ExchangeToken"
 	// AdminServiceRemoveNodeProcedure is the fully-qualified name of the AdminService's RemoveNode RPC.
 	AdminServiceRemoveNodeProcedure = "/flotilla.admin.v1.AdminService/RemoveNode"
+	// AdminServiceGetUpgradeProcedure is the fully-qualified name of the AdminService's GetUpgrade RPC.
+	AdminServiceGetUpgradeProcedure = "/flotilla.admin.v1.AdminService/GetUpgrade"
+	// AdminServiceHoldUpgradeProcedure is the fully-qualified name of the AdminService's HoldUpgrade
+	// RPC.
+	AdminServiceHoldUpgradeProcedure = "/flotilla.admin.v1.AdminService/HoldUpgrade"
+	// AdminServiceFinalizeUpgradeProcedure is the fully-qualified name of the AdminService's
+	// FinalizeUpgrade RPC.
+	AdminServiceFinalizeUpgradeProcedure = "/flotilla.admin.v1.AdminService/FinalizeUpgrade"
 	// AdminServiceGetPlacementProcedure is the fully-qualified name of the AdminService's GetPlacement
 	// RPC.
 	AdminServiceGetPlacementProcedure = "/flotilla.admin.v1.AdminService/GetPlacement"
@@ -272,6 +280,14 @@ type AdminServiceClient interface {
 	// RemoveNode takes a node out of the cluster that is gone for good: its replicas
 	// are replaced at once, and it is not let in again. Owner.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
+	// GetUpgrade returns the feature levels of the cluster and its nodes, and the hold if there is one. Viewer.
+	GetUpgrade(context.Context, *v1.GetUpgradeRequest) (*v1.GetUpgradeResponse, error)
+	// HoldUpgrade keeps the feature level from rising until FinalizeUpgrade, so that every node can go back
+	// to the previous version. It is idempotent. Operator.
+	HoldUpgrade(context.Context, *v1.HoldUpgradeRequest) (*v1.HoldUpgradeResponse, error)
+	// FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is rejected
+	// while a node does not support the new level. It is idempotent. Operator.
+	FinalizeUpgrade(context.Context, *v1.FinalizeUpgradeRequest) (*v1.FinalizeUpgradeResponse, error)
 	// GetPlacement tells where shards are, who leads them, and what is on its way. Viewer.
 	GetPlacement(context.Context, *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error)
 	// PlanPlacement tells what placement would do until nothing is left to do, and why; also while it
@@ -526,6 +542,25 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+AdminServiceRemoveNodeProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("RemoveNode")),
+			connect.WithClientOptions(opts...),
+		),
+		getUpgrade: unary.NewClient[v1.GetUpgradeRequest, v1.GetUpgradeResponse](
+			httpClient,
+			baseURL+AdminServiceGetUpgradeProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("GetUpgrade")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
+		holdUpgrade: unary.NewClient[v1.HoldUpgradeRequest, v1.HoldUpgradeResponse](
+			httpClient,
+			baseURL+AdminServiceHoldUpgradeProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("HoldUpgrade")),
+			connect.WithClientOptions(opts...),
+		),
+		finalizeUpgrade: unary.NewClient[v1.FinalizeUpgradeRequest, v1.FinalizeUpgradeResponse](
+			httpClient,
+			baseURL+AdminServiceFinalizeUpgradeProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("FinalizeUpgrade")),
 			connect.WithClientOptions(opts...),
 		),
 		getPlacement: unary.NewClient[v1.GetPlacementRequest, v1.GetPlacementResponse](
@@ -794,6 +829,9 @@ type adminServiceClient struct {
 	deleteOperator      *unary.Client[v1.DeleteOperatorRequest, v1.DeleteOperatorResponse]
 	exchangeToken       *unary.Client[v1.ExchangeTokenRequest, v1.ExchangeTokenResponse]
 	removeNode          *unary.Client[v1.RemoveNodeRequest, v1.RemoveNodeResponse]
+	getUpgrade          *unary.Client[v1.GetUpgradeRequest, v1.GetUpgradeResponse]
+	holdUpgrade         *unary.Client[v1.HoldUpgradeRequest, v1.HoldUpgradeResponse]
+	finalizeUpgrade     *unary.Client[v1.FinalizeUpgradeRequest, v1.FinalizeUpgradeResponse]
 	getPlacement        *unary.Client[v1.GetPlacementRequest, v1.GetPlacementResponse]
 	planPlacement       *unary.Client[v1.PlanPlacementRequest, v1.PlanPlacementResponse]
 	listPlacementSteps  *unary.Client[v1.ListPlacementStepsRequest, v1.ListPlacementStepsResponse]
@@ -948,6 +986,21 @@ func (c *adminServiceClient) ExchangeToken(ctx context.Context, req *v1.Exchange
 // RemoveNode calls flotilla.admin.v1.AdminService.RemoveNode.
 func (c *adminServiceClient) RemoveNode(ctx context.Context, req *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
 	return c.removeNode.Call(ctx, req)
+}
+
+// GetUpgrade calls flotilla.admin.v1.AdminService.GetUpgrade.
+func (c *adminServiceClient) GetUpgrade(ctx context.Context, req *v1.GetUpgradeRequest) (*v1.GetUpgradeResponse, error) {
+	return c.getUpgrade.Call(ctx, req)
+}
+
+// HoldUpgrade calls flotilla.admin.v1.AdminService.HoldUpgrade.
+func (c *adminServiceClient) HoldUpgrade(ctx context.Context, req *v1.HoldUpgradeRequest) (*v1.HoldUpgradeResponse, error) {
+	return c.holdUpgrade.Call(ctx, req)
+}
+
+// FinalizeUpgrade calls flotilla.admin.v1.AdminService.FinalizeUpgrade.
+func (c *adminServiceClient) FinalizeUpgrade(ctx context.Context, req *v1.FinalizeUpgradeRequest) (*v1.FinalizeUpgradeResponse, error) {
+	return c.finalizeUpgrade.Call(ctx, req)
 }
 
 // GetPlacement calls flotilla.admin.v1.AdminService.GetPlacement.
@@ -1207,6 +1260,14 @@ type AdminServiceHandler interface {
 	// RemoveNode takes a node out of the cluster that is gone for good: its replicas
 	// are replaced at once, and it is not let in again. Owner.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
+	// GetUpgrade returns the feature levels of the cluster and its nodes, and the hold if there is one. Viewer.
+	GetUpgrade(context.Context, *v1.GetUpgradeRequest) (*v1.GetUpgradeResponse, error)
+	// HoldUpgrade keeps the feature level from rising until FinalizeUpgrade, so that every node can go back
+	// to the previous version. It is idempotent. Operator.
+	HoldUpgrade(context.Context, *v1.HoldUpgradeRequest) (*v1.HoldUpgradeResponse, error)
+	// FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is rejected
+	// while a node does not support the new level. It is idempotent. Operator.
+	FinalizeUpgrade(context.Context, *v1.FinalizeUpgradeRequest) (*v1.FinalizeUpgradeResponse, error)
 	// GetPlacement tells where shards are, who leads them, and what is on its way. Viewer.
 	GetPlacement(context.Context, *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error)
 	// PlanPlacement tells what placement would do until nothing is left to do, and why; also while it
@@ -1457,6 +1518,25 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 		AdminServiceRemoveNodeProcedure,
 		svc.RemoveNode,
 		connect.WithSchema(adminServiceMethods.ByName("RemoveNode")),
+		connect.WithHandlerOptions(opts...),
+	)
+	adminServiceGetUpgradeHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceGetUpgradeProcedure,
+		svc.GetUpgrade,
+		connect.WithSchema(adminServiceMethods.ByName("GetUpgrade")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
+	adminServiceHoldUpgradeHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceHoldUpgradeProcedure,
+		svc.HoldUpgrade,
+		connect.WithSchema(adminServiceMethods.ByName("HoldUpgrade")),
+		connect.WithHandlerOptions(opts...),
+	)
+	adminServiceFinalizeUpgradeHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceFinalizeUpgradeProcedure,
+		svc.FinalizeUpgrade,
+		connect.WithSchema(adminServiceMethods.ByName("FinalizeUpgrade")),
 		connect.WithHandlerOptions(opts...),
 	)
 	adminServiceGetPlacementHandler := connect.NewUnaryHandlerSimple(
@@ -1745,6 +1825,12 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 			adminServiceExchangeTokenHandler.ServeHTTP(w, r)
 		case AdminServiceRemoveNodeProcedure:
 			adminServiceRemoveNodeHandler.ServeHTTP(w, r)
+		case AdminServiceGetUpgradeProcedure:
+			adminServiceGetUpgradeHandler.ServeHTTP(w, r)
+		case AdminServiceHoldUpgradeProcedure:
+			adminServiceHoldUpgradeHandler.ServeHTTP(w, r)
+		case AdminServiceFinalizeUpgradeProcedure:
+			adminServiceFinalizeUpgradeHandler.ServeHTTP(w, r)
 		case AdminServiceGetPlacementProcedure:
 			adminServiceGetPlacementHandler.ServeHTTP(w, r)
 		case AdminServicePlanPlacementProcedure:
@@ -1922,6 +2008,18 @@ func (UnimplementedAdminServiceHandler) ExchangeToken(context.Context, *v1.Excha
 
 func (UnimplementedAdminServiceHandler) RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.RemoveNode is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) GetUpgrade(context.Context, *v1.GetUpgradeRequest) (*v1.GetUpgradeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.GetUpgrade is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) HoldUpgrade(context.Context, *v1.HoldUpgradeRequest) (*v1.HoldUpgradeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.HoldUpgrade is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) FinalizeUpgrade(context.Context, *v1.FinalizeUpgradeRequest) (*v1.FinalizeUpgradeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.FinalizeUpgrade is not implemented"))
 }
 
 func (UnimplementedAdminServiceHandler) GetPlacement(context.Context, *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error) {

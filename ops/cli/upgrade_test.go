@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+)
+
+// upgradingCluster reports a fixed status, and records the level that it is finalized to.
+type upgradingCluster struct {
+	adminClient
+	status    *adminv1.UpgradeStatus
+	finalized uint32
+}
+
+func (c *upgradingCluster) GetUpgrade(context.Context, *adminv1.GetUpgradeRequest) (*adminv1.GetUpgradeResponse, error) {
+	return &adminv1.GetUpgradeResponse{Status: c.status}, nil
+}
+
+func (c *upgradingCluster) FinalizeUpgrade(_ context.Context, r *adminv1.FinalizeUpgradeRequest) (*adminv1.FinalizeUpgradeResponse, error) {
+	c.finalized = r.GetTargetLevel()
+	return &adminv1.FinalizeUpgradeResponse{Changed: true}, nil
+}
+
+func halfUpgraded() *adminv1.UpgradeStatus {
+	return &adminv1.UpgradeStatus{
+		Level: 4, TargetLevel: 5, CanGoBack: true, BlockingNodes: []string{"n2"},
+		Hold:  &adminv1.UpgradeHold{Since: timestamppb.New(time.Unix(0, 0)), By: "operator:ann", Reason: "until Friday"},
+		Nodes: []*adminv1.UpgradeNode{{Name: "n1", Version: "v2", Level: 5}, {Name: "n2", Version: "v1", Level: 4, Dead: true}},
+	}
+}
+
+func TestPrintUpgrade(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	require.NoError(t, printUpgrade(&Env{Out: &out}, halfUpgraded()))
+	require.Equal(t, `Feature level:  4
+Hold:           since 1970-01-01T00:00:00Z by operator:ann (until Friday)
+Upgrade:        to level 5, cannot be finalized until these nodes are upgraded: n2
+Going back:     possible, to a version that supports feature level 4
+
+NODE  STATE  VERSION  LEVEL
+n1    alive  v2       5
+n2    dead   v1       4
+`, out.String())
+}
+
+func TestFinalizeWarnsAndChecksFirst(t *testing.T) {
+	t.Parallel()
+	var stderr strings.Builder
+	env, cluster := &Env{In: strings.NewReader(""), Err: &stderr}, &upgradingCluster{status: halfUpgraded()}
+	_, err := finalizeUpgrade(t.Context(), env, cluster, true)
+	require.ErrorContains(t, err, "not supported by the version on n2")
+	require.Zero(t, cluster.finalized)
+
+	cluster.status.BlockingNodes = nil
+	done, err := finalizeUpgrade(t.Context(), env, cluster, false)
+	require.NoError(t, err)
+	require.Contains(t, stderr.String(), "cannot be undone")
+	require.Contains(t, done, "feature level 5")
+	require.EqualValues(t, 5, cluster.finalized)
+}
+
+func TestUpgradeExplainsAnOldNode(t *testing.T) {
+	t.Parallel()
+	require.ErrorContains(t, explainOldNode(connect.NewError(connect.CodeUnimplemented, errors.New("404 Not Found"))), "--ops-url")
+	denied := connect.NewError(connect.CodePermissionDenied, errors.New("denied"))
+	require.Same(t, denied, explainOldNode(denied))
+}

@@ -1,0 +1,72 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/placement/plan"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+)
+
+// Upgrade is the state of a cluster's upgrade.
+type Upgrade struct {
+	// Level is the cluster's feature level.
+	Level uint32
+	// Target is the highest level that any node supports. It equals Level unless an upgrade is in progress.
+	Target uint32
+	// Hold is nil unless the level is held.
+	Hold *internalv1.UpgradeHold
+	// Nodes are the nodes that determine the level, sorted by name.
+	Nodes []plan.Node
+	// Blocking are the names of the nodes that do not support Target.
+	Blocking []string
+}
+
+// Upgrade returns the state of the upgrade. own is the level that this node supports: shortly after a start, its record may still
+// describe the previous version.
+func (s *Steering) Upgrade(ctx context.Context, policy plan.Policy, own uint32) (Upgrade, error) {
+	records, err := s.catalog.Records(ctx)
+	if err != nil {
+		return Upgrade{}, err
+	}
+	return s.upgradeOf(records, policy, own), nil
+}
+
+// FinalizeUpgrade raises the feature level to Upgrade.Target and releases the hold. It is rejected while a node does not support that
+// level, or if expected is neither 0 nor that level. It returns false if there was nothing to do.
+func (s *Steering) FinalizeUpgrade(ctx context.Context, policy plan.Policy, own, expected uint32) (changed bool, err error) {
+	const what = "cannot finalize the upgrade"
+	return s.catalog.FinalizeUpgrade(ctx, func(records *catalog.Records) (uint32, error) {
+		u := s.upgradeOf(records, policy, own)
+		switch {
+		case len(u.Blocking) > 0:
+			return 0, refused(what, fmt.Errorf("feature level %d is not supported by the version on %s: upgrade or remove these nodes first",
+				u.Target, strings.Join(u.Blocking, ", ")))
+		case expected != 0 && expected != u.Target:
+			return 0, refused(what, fmt.Errorf("the target feature level is %d, not %d: check `flotilla upgrade status`", u.Target, expected))
+		}
+		return u.Target, nil
+	})
+}
+
+func (s *Steering) upgradeOf(records *catalog.Records, policy plan.Policy, own uint32) Upgrade {
+	cluster := records.Directory.GetCluster()
+	u := Upgrade{
+		Level: cluster.GetLevel(), Target: max(cluster.GetLevel(), own), Hold: cluster.GetUpgradeHold(),
+		Nodes: plan.LevelNodes(ViewOf(records, s.now()), policy),
+	}
+	slices.SortStableFunc(u.Nodes, func(a, b plan.Node) int { return cmp.Compare(a.Record.GetName(), b.Record.GetName()) })
+	for _, n := range u.Nodes {
+		u.Target = max(u.Target, catalog.SupportedLevel(n.Record))
+	}
+	for _, n := range u.Nodes {
+		if u.Target > u.Level && catalog.SupportedLevel(n.Record) < u.Target {
+			u.Blocking = append(u.Blocking, n.Record.GetName())
+		}
+	}
+	return u
+}
