@@ -1,0 +1,204 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+func runLine(t *testing.T, line string) (code int, stdout, stderr string) {
+	t.Helper()
+	var out, errs bytes.Buffer
+	env := &Env{In: strings.NewReader(""), Out: &out, Err: &errs, LookupEnv: func(string) (string, bool) { return "", false }}
+	return Main(t.Context(), env, strings.Fields(line)), out.String(), errs.String()
+}
+
+func mustRunLine(t *testing.T, line string) string {
+	t.Helper()
+	code, stdout, stderr := runLine(t, line)
+	require.Zero(t, code, "%s: %s", line, stderr)
+	return stdout
+}
+
+// startDevNode runs a dev node with one data shard in this process, and makes it the default of commands.
+func startDevNode(t *testing.T, dataDir string) (opsURL string, stop func()) {
+	t.Helper()
+	cfg := node.Config{DataDir: dataDir, Name: "dev", Bootstrap: true, DataShards: 1, Log: slog.New(slog.DiscardHandler)}
+	cfg.ListenAPI, cfg.ListenOps = "127.0.0.1:0", "127.0.0.1:0"
+	ctx, cancel := context.WithCancel(t.Context())
+	ready, ended := make(chan string, 1), make(chan error, 1)
+	go func() {
+		ended <- node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
+			err := devReady(ctx, &Env{Out: io.Discard, Err: io.Discard}, dataDir, n)
+			ready <- n.OpsURL()
+			return err
+		})
+	}()
+	select {
+	case opsURL = <-ready:
+	case err := <-ended:
+		cancel()
+		require.FailNow(t, "the node did not start", "%v", err)
+	}
+	stop = sync.OnceFunc(func() {
+		cancel()
+		require.NoError(t, <-ended)
+	})
+	t.Cleanup(stop)
+	return opsURL, stop
+}
+
+// setShardAside saves the state of a stopped node's shard, as the node does before it replaces a replica.
+func setShardAside(t *testing.T, dataDir string, shard uint64) setaside.Replica {
+	t.Helper()
+	st, err := store.Open(store.Config{Dir: filepath.Join(dataDir, "state")})
+	require.NoError(t, err)
+	snapshot := st.Shard(shard).Snapshot()
+	r := setaside.Replica{Shard: shard, Replica: 1}
+	r.Path, err = setaside.Save(dataDir, r, func(w io.Writer) error { return snapshot.WriteTo(w, nil) })
+	require.NoError(t, errors.Join(err, snapshot.Close(), st.Close()))
+	return r
+}
+
+func fileVersions(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	versions := make(map[string]string)
+	require.NoError(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := entry.Info()
+		if err == nil {
+			versions[path] = fmt.Sprint(info.Size(), info.ModTime())
+		}
+		return err
+	}))
+	return versions
+}
+
+func scrape(t *testing.T, opsURL string) string {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, opsURL+"/metrics", http.NoBody)
+	require.NoError(t, err)
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(t, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// TestLostWritesAreRestoredFromASetAsideReplica follows the commands that the export prints. It is here
+// and not in tests/e2e, which cannot import the internal package that saves replicas.
+func TestLostWritesAreRestoredFromASetAsideReplica(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("XDG_CONFIG_HOME", filepath.Join(home, "config"))
+	t.Chdir(home)
+	const export = "recover --data-dir data --export "
+
+	_, stop := startDevNode(t, "data")
+	require.Contains(t, mustRunLine(t, export+"nothing"), "nothing to export")
+	require.JSONEq(t, `{"replicas": []}`, mustRunLine(t, export+"nothing -o json"))
+	require.NoDirExists(t, "nothing")
+	mustRunLine(t, "namespace create other")
+	mustRunLine(t, "kv put -n other theirs 1")
+	mustRunLine(t, "queue send mails hello")
+	mustRunLine(t, "kv put kept old")
+	for i := range 3 { // more than one read of the export
+		mustRunLine(t, fmt.Sprintf("kv put lost/%d %s", i, strings.Repeat("x", 600_000)))
+	}
+	want := mustRunLine(t, "kv export")
+	stop()
+
+	// Without a catalog, namespaces are exported by number.
+	data := setShardAside(t, "data", 2)
+	before := fileVersions(t, "data")
+	require.Regexp(t, `flotilla backup restore \S*unnamed/flotilla-unknown\.\d+\.\w+ TENANT/recovered`, mustRunLine(t, export+"unnamed"))
+	require.Equal(t, before, fileVersions(t, "data"))
+	_, _, stderr := runLine(t, "recover --data-dir data --dry-run")
+	require.Contains(t, stderr, data.Path)
+
+	// A set-aside system shard provides the names.
+	system := setShardAside(t, "data", 1)
+	var named struct {
+		Replicas []struct {
+			Namespaces []struct{ Tenant, Namespace string }
+		}
+	}
+	require.NoError(t, json.Unmarshal([]byte(mustRunLine(t, export+"named -o json")), &named))
+	require.Contains(t, fmt.Sprint(named.Replicas[0]), "{flotilla-system catalog}")
+	require.Equal(t, "{[{dev default} {dev other}]}", fmt.Sprint(named.Replicas[1]))
+	mustRunLine(t, "recover --data-dir data --yes --delete-set-aside "+system.Path)
+
+	// So does the running node.
+	opsURL, _ := startDevNode(t, "data")
+	require.Contains(t, scrape(t, opsURL), "\nflotilla_set_aside_replicas 1\n")
+	mustRunLine(t, "kv delete lost/1")
+	mustRunLine(t, "kv put kept new")
+	require.Eventually(t, data.HasNames, time.Minute, 10*time.Millisecond)
+	printed := mustRunLine(t, export+"exported")
+	require.Equal(t, printed, mustRunLine(t, export+"exported"))
+	require.Contains(t, mustRunLine(t, "backup verify exported"), "dev.other.")
+	commands := regexp.MustCompile(`(?m)^  flotilla (.*)$`).FindAllStringSubmatch(printed, -1)
+	require.Len(t, commands, 2)
+	restore, remove := commands[0][1], commands[1][1]
+
+	mustRunLine(t, restore)
+	require.Equal(t, want, mustRunLine(t, "kv export -n default-recovered"))
+	require.Contains(t, mustRunLine(t, "queue receive mails -n default-recovered"), "hello")
+	require.Equal(t, "new", mustRunLine(t, "kv get kept"))
+	require.NoError(t, os.WriteFile("lost.jsonl", []byte(mustRunLine(t, "kv export -n default-recovered --prefix lost/")), 0o600))
+	mustRunLine(t, "kv import lost.jsonl")
+	require.Len(t, mustRunLine(t, "kv get lost/1"), 600_000)
+	mustRunLine(t, "backup restore named dev/records --from flotilla-system/catalog")
+	require.Contains(t, mustRunLine(t, "kv range -n records --keys-only --prefix namespaces/"), "namespaces/dev/other")
+
+	code, _, stderr := runLine(t, remove)
+	require.NotZero(t, code)
+	require.Contains(t, stderr, "nothing was deleted")
+	require.FileExists(t, data.Path)
+	mustRunLine(t, remove+" --yes")
+	require.Contains(t, scrape(t, opsURL), "\nflotilla_set_aside_replicas 0\n")
+	require.NoFileExists(t, data.NamesPath())
+}
+
+func TestRecoverExportRejectsBadInput(t *testing.T) {
+	t.Parallel()
+	empty, dir := t.TempDir(), t.TempDir()
+	path, err := setaside.Save(dir, setaside.Replica{Shard: 2, Replica: 1}, func(io.Writer) error { return nil })
+	require.NoError(t, err)
+	for line, want := range map[string]string{
+		dir + " --export=":                             "is empty",
+		dir + " --dry-run --export " + empty:           "none of the others",
+		empty + " --export " + empty:                   "is not the data directory of a node",
+		dir + " --export " + t.TempDir():               path + " is damaged",
+		dir + " --yes --delete-set-aside=":             "has no set-aside replica named",
+		dir + " --yes --delete-set-aside ../elsewhere": "has no set-aside replica named",
+	} {
+		code, stdout, stderr := runLine(t, "recover --data-dir "+line)
+		require.NotZero(t, code, line)
+		require.Contains(t, stderr, want)
+		require.Empty(t, stdout, line)
+	}
+	require.FileExists(t, path)
+}
