@@ -109,6 +109,15 @@ groups:
           description: If no quorum agrees, the shard refuses writes and linearizable reads.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicasdiffer
 
+      - alert: FlotillaReplicaSetAside
+        expr: flotilla_set_aside_replicas > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} has set aside a replica with writes that its shard lost.
+          description: Acknowledged writes may be missing from the cluster. Export the replica to get them back.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicasetaside
+
       - alert: FlotillaPlacementStalled
         expr: time() - max by (cluster) (flotilla_placement_last_loop_timestamp_seconds) > 300
         for: 5m
