@@ -179,7 +179,7 @@ func printRestoreSteps(w io.Writer, to backup.Address, exported []setaside.Names
 	}
 	if unknown != nil {
 		tellf(w, "Namespaces under %s are named by number, because their names were not found.\n"+
-			"A running node looks the names up within seconds, unless the namespaces no longer exist.\n"+
+			"The running node looks the names up within seconds: export again to use them.\n"+
 			"Until you know who owns one, restore it only into a tenant of your own.\n\n", setaside.UnknownTenant)
 	}
 	if system != nil {

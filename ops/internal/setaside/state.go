@@ -34,7 +34,7 @@ func withState(ctx context.Context, r Replica, dir string, progress func(bytes i
 	go func() {
 		st, err := store.Open(cfg)
 		if err == nil {
-			err = errors.Join(load(ctx, r, st.Shard(1), progress, use), st.Close())
+			err = errors.Join(load(ctx, r, st.Shard(r.Shard), progress, use), st.Close())
 		}
 		done <- err
 	}()
