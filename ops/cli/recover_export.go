@@ -100,8 +100,13 @@ func exportToJSON(to backup.Address, results []setaside.Exported) object {
 		namespaces := make([]object, len(r.Namespaces))
 		for j, ns := range r.Namespaces {
 			namespaces[j] = object{
-				{"tenant", ns.Tenant}, {"namespace", ns.Name}, {"id", uint64(ns.ID)}, {"revision", ns.Revision}, {"keys", ns.Keys},
-				{"last_write?", ns.LastWrite}, {"path", to.Folder(ns.Folder).String()},
+				{"tenant", ns.Tenant},
+				{"namespace", ns.Name},
+				{"id", uint64(ns.ID)},
+				{"revision", ns.Revision},
+				{"keys", ns.Keys},
+				{"last_write?", ns.LastWrite},
+				{"path", to.Folder(ns.Folder).String()},
 			}
 		}
 		failure := ""
@@ -109,8 +114,15 @@ func exportToJSON(to backup.Address, results []setaside.Exported) object {
 			failure = r.Failure.Error()
 		}
 		replicas[i] = object{
-			{"shard", r.Shard}, {"replica", r.Replica.Replica}, {"applied_index", r.AppliedIndex}, {"last_write?", r.LastWrite},
-			{"set_aside?", r.SetAside}, {"file", r.Path}, {"namespaces", namespaces}, {"warnings?", r.Warnings}, {"error?", failure},
+			{"shard", r.Shard},
+			{"replica", r.Replica.Replica},
+			{"applied_index", r.AppliedIndex},
+			{"last_write?", r.LastWrite},
+			{"set_aside?", r.SetAside},
+			{"file", r.Path},
+			{"namespaces", namespaces},
+			{"warnings?", r.Warnings},
+			{"error?", failure},
 		}
 	}
 	return object{{"replicas", replicas}}

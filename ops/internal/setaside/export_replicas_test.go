@@ -116,7 +116,8 @@ func TestExportUsesOnlyTrustworthyNames(t *testing.T) {
 	require.NoError(t, r.SaveNames([]catalog.NamespaceName{
 		{ID: 10, Name: "acme/live", Created: last},
 		{ID: 11, Name: "other/reused-number", Created: last.Add(time.Second)},
-		{ID: 12, Name: "acme/one"}, {ID: 12, Name: "other/two"},
+		{ID: 12, Name: "acme/one"},
+		{ID: 12, Name: "other/two"},
 		{ID: 13, Name: "../invalid"},
 	}))
 	require.Equal(t, []string{"acme/live", "flotilla-unknown/11", "flotilla-unknown/12", "flotilla-unknown/13"}, namesIn(t, export(t, dir, t.TempDir())[0]))

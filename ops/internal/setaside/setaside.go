@@ -240,7 +240,7 @@ func readHeader(file *os.File) (Replica, error) {
 	if info.Size() < int64(end+checksumBytes) {
 		return damaged("it is truncated")
 	}
-	header = append(header, make([]byte, length+checksumBytes)...)
+	header = slices.Concat(header, make([]byte, length+checksumBytes))
 	if _, err := io.ReadFull(file, header[fixedBytes:]); err != nil {
 		return Replica{}, err
 	}
