@@ -11,6 +11,10 @@
 //	    durable when they return; no other shard's data is touched.
 //	S4: one batch of a shard is open at a time, and none during Restore or
 //	    Destroy. Views and snapshots are free to overlap with everything.
+//	S5: Open changes nothing until it has checked, read-only, that a crash can
+//	    have left the files as they are. Otherwise it returns a *DamagedError.
+//	S6: nothing is trusted to be on disk because it can be read. A file or name
+//	    whose sync failed is abandoned or written again, never just synced again.
 //
 // S1 and R1 together make the Raft log the only write-ahead log.
 //

@@ -50,18 +50,8 @@ func readFormat(db *pebble.DB) (found bool, err error) {
 	return true, nil
 }
 
+// initFormat writes the format row. inspect has checked that the database is empty.
 func (s *Store) initFormat() error {
-	it, err := s.db.NewIter(nil)
-	if err != nil {
-		return fmt.Errorf("look into the store: %w", err)
-	}
-	used := it.First()
-	if err := it.Close(); err != nil {
-		return fmt.Errorf("look into the store: %w", err)
-	}
-	if used {
-		return errors.New("the database has data but no format: it is not a store of this program")
-	}
 	if err := s.db.Set(formatKey(), binary.BigEndian.AppendUint32(nil, formatVersion), pebble.NoSync); err != nil {
 		return fmt.Errorf("write the store's format: %w", err)
 	}

@@ -45,7 +45,7 @@ const (
 // options returns Pebble's options, with all defaults filled in.
 func (s *Store) options() *pebble.Options {
 	o := &pebble.Options{
-		FS:                 &pacedFiles{&apartFiles{s.cfg.FS, s.fail}, s.pace},
+		FS:                 &pacedFiles{&apartFiles{&orderedFiles{FS: s.cfg.FS, fail: s.fail}, s.fail}, s.pace},
 		Comparer:           newComparer(),
 		FormatMajorVersion: formatPebble,
 		Logger:             &engineLogger{s},

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -115,6 +116,12 @@ func (s *Store) open() error {
 	if err := s.inspect(dir); err != nil {
 		return err
 	}
+	if err := makeDir(s.cfg.FS, dir); err != nil {
+		return fmt.Errorf("make the database's directory: %w", err)
+	}
+	if err := rewriteMarkers(s.cfg.FS, dir); err != nil {
+		return fmt.Errorf("rewrite the database's markers: %w", err)
+	}
 	// Left by a crash; what was ingested is in db already.
 	if err := s.cfg.FS.RemoveAll(s.cfg.FS.PathJoin(s.cfg.Dir, incomingName)); err != nil {
 		return fmt.Errorf("empty the directory of restores: %w", err)
@@ -132,6 +139,9 @@ func (s *Store) open() error {
 	}
 	s.flusher.succeeded = s.recents.dropSealed
 	if err := s.checkFormat(); err != nil {
+		if _, fatal := errors.AsType[*FatalError](err); fatal {
+			return err // Pebble's locks may be held for good
+		}
 		s.flusher.close()
 		return errors.Join(err, db.Close())
 	}
@@ -184,46 +194,25 @@ func (s *Store) KeepValuesApart() error {
 // refuseNewer refuses a database whose files are newer than a format: a
 // Pebble that knows theirs would open it and go on writing it.
 func refuseNewer(files vfs.FS, dir string, newest pebble.FormatMajorVersion) error {
-	desc, err := pebble.Peek(dir, files)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	names, err := files.List(dir)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	case err != nil:
+	}
+	if err != nil {
 		return fmt.Errorf("look at the database's format: %w", err)
-	case desc.Exists && desc.FormatMajorVersion > newest:
-		return &NewerFormatError{
-			What:      "database in the data directory",
-			Stored:    uint32(desc.FormatMajorVersion),
-			Supported: uint32(newest),
-		}
+	}
+	found, err := findMarker(files, dir, names, formatMarker)
+	if err != nil || found.file == "" {
+		return err
+	}
+	format, err := strconv.ParseUint(found.value, 10, 32)
+	switch {
+	case err != nil || format < uint64(pebble.FormatMinSupported):
+		return &DamagedError{File: files.PathJoin(dir, found.file), Reason: "the marker does not name a valid format"}
+	case format > uint64(newest):
+		return &NewerFormatError{What: "database in the data directory", Stored: uint32(format), Supported: uint32(newest)}
 	}
 	return nil
-}
-
-// makeDir makes a directory and its parents, and makes them durable.
-func makeDir(files vfs.FS, dir string) error {
-	if _, err := files.Stat(dir); err == nil || !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	parent := files.PathDir(dir)
-	if parent == dir {
-		return nil
-	}
-	if err := makeDir(files, parent); err != nil {
-		return err
-	}
-	if err := files.MkdirAll(dir, 0o750); err != nil {
-		return err
-	}
-	return syncDir(files, parent)
-}
-
-func syncDir(files vfs.FS, dir string) error {
-	f, err := files.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // acquire keeps the store open until release.
