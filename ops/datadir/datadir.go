@@ -82,6 +82,9 @@ func Open(path string, opts Options) (*Dir, error) {
 }
 
 func (d *Dir) load(opts Options) (err error) {
+	if err := syncDir(d.path); err != nil {
+		return fmt.Errorf("sync the data directory: %w", err)
+	}
 	if d.identity, err = openIdentity(d.path, opts); err != nil {
 		return err
 	}
@@ -154,7 +157,7 @@ func makeDir(path string) error {
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.IsDir():
-		return nil
+		return syncParent(path) // the process that created it may have been killed before its sync
 	case err == nil:
 		return &fs.PathError{Op: "mkdir", Path: path, Err: errors.New("is not a directory")}
 	case !errors.Is(err, fs.ErrNotExist):
@@ -167,7 +170,20 @@ func makeDir(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDir(parent)
+	if err := syncDir(parent); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	return nil
+}
+
+// syncParent makes the name of an existing directory durable. A parent that is unreadable, read-only or cannot be
+// synced is not an error: someone else has created the directory there.
+func syncParent(path string) error {
+	err := syncDir(filepath.Dir(path))
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL) {
+		return nil
+	}
+	return err
 }
 
 // checkWorkingDir refuses a working directory that holds settings of the

@@ -12,4 +12,10 @@
 //
 // The JSON files are replaced as a whole: after a crash the old or the new one
 // is there.
+//
+// Nothing is trusted to be on disk because it can be read. After a failed fsync,
+// Linux keeps showing the change, and a second fsync succeeds without writing it.
+// So a creation or removal that could not be synced is undone, and a process skips
+// a write only if it has written the same content successfully itself. Open syncs
+// the directory, in case the previous process was killed before it could.
 package datadir

@@ -24,8 +24,10 @@ func writeJSON(dir, name string, value any) error {
 }
 
 // WriteSecret writes a file that only its owner can read. After a crash it is there
-// as a whole or not at all.
+// as a whole or not at all. If it fails, a file that did not exist before does not exist afterwards.
 func WriteSecret(path string, data []byte) error {
+	_, err := os.Lstat(path)
+	isNew := errors.Is(err, fs.ErrNotExist)
 	temporary := path + ".tmp"
 	if err := writeSynced(temporary, data); err != nil {
 		return err
@@ -33,19 +35,37 @@ func WriteSecret(path string, data []byte) error {
 	if err := os.Rename(temporary, path); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	err = syncDir(filepath.Dir(path))
+	if err != nil && isNew {
+		return errors.Join(err, os.Remove(path))
+	}
+	return err
 }
+
+// removeFile removes a file durably. If it fails, the file still exists, so that the next attempt removes it again.
+func removeFile(path string) error {
+	temporary := path + ".tmp"
+	if err := os.Rename(path, temporary); err != nil {
+		return err
+	}
+	if err := syncDir(filepath.Dir(path)); err != nil {
+		return errors.Join(err, os.Rename(temporary, path))
+	}
+	return os.Remove(temporary)
+}
+
+// fsync is replaced by tests.
+var fsync = (*os.File).Sync //nolint:gochecknoglobals // the functions that write have no receiver
 
 func writeSynced(path string, data []byte) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	defer file.Close()
-	if _, err := file.Write(data); err != nil {
-		return err
+	if _, err = file.Write(data); err == nil {
+		err = fsync(file)
 	}
-	return file.Sync()
+	return errors.Join(err, file.Close())
 }
 
 // syncDir makes the names in a directory durable.
@@ -55,7 +75,7 @@ func syncDir(dir string) error {
 		return err
 	}
 	defer file.Close()
-	return file.Sync()
+	return fsync(file)
 }
 
 // readJSON reads a file of the directory, if it is there. Its errors say what that file has.

@@ -32,14 +32,8 @@ func (d *Dir) IsFounding() bool {
 
 // EndFounding takes back what BeginFounding has noted, if anything.
 func EndFounding(path string) error {
-	err := os.Remove(filepath.Join(path, foundingName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil {
-		err = syncDir(path)
-	}
-	if err != nil {
+	err := removeFile(filepath.Join(path, foundingName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("note that the node makes no cluster: %w", err)
 	}
 	return nil

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 )
 
@@ -68,12 +67,11 @@ func (d *Dir) FinishRecovery(givenUp []Replica) error {
 	}
 	identity := d.identity
 	identity.ClusterID = d.recovering.ClusterID
-	if identity != d.identity {
-		if err := writeJSON(d.path, identityName, identity); err != nil {
-			return fmt.Errorf("write the node's identity: %w", err)
-		}
-		d.identity = identity
+	// Also if it is unchanged: an earlier attempt may have failed to sync it.
+	if err := writeJSON(d.path, identityName, identity); err != nil {
+		return fmt.Errorf("write the node's identity: %w", err)
 	}
+	d.identity = identity
 	// The file is a new one, and what the directory had forgotten is nobody's concern any more.
 	d.starts.mu.Lock()
 	d.starts.birth = birthOf(filepath.Join(d.path, identityName))
@@ -86,7 +84,7 @@ func (d *Dir) FinishRecovery(givenUp []Replica) error {
 			return err
 		}
 	}
-	if err := errors.Join(os.Remove(filepath.Join(d.path, recoveryName)), syncDir(d.path)); err != nil {
+	if err := removeFile(filepath.Join(d.path, recoveryName)); err != nil {
 		return fmt.Errorf("finish the recovery of the data directory: %w", err)
 	}
 	d.recovering = recoveryFile{}

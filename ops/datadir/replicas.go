@@ -29,9 +29,11 @@ type Replica struct {
 type replicaSet struct {
 	dir string
 
-	// mu guards started, and that one write follows the other.
+	// mu guards what follows, and that one write follows the other.
 	mu      sync.Mutex
 	started []Replica
+	// synced is set while the last write of this process has succeeded. Only then is started known to be on disk.
+	synced bool
 }
 
 type replicasFile struct {
@@ -46,6 +48,19 @@ func (s *replicaSet) open(dir string) error {
 	return err
 }
 
+// write replaces the file unless it is known to be up to date; it needs mu.
+func (s *replicaSet) write(started []Replica) error {
+	if s.synced && slices.Equal(started, s.started) {
+		return nil
+	}
+	s.synced = false
+	if err := writeJSON(s.dir, replicasName, replicasFile{Replicas: started}); err != nil {
+		return err
+	}
+	s.started, s.synced = started, true
+	return nil
+}
+
 // MarkReplica records, durably, that the replica was started here. It is called
 // once the replica's log exists: a mark without a log says that the log was lost.
 func (d *Dir) MarkReplica(shard shards.ShardID, replica uint64) error {
@@ -53,17 +68,16 @@ func (d *Dir) MarkReplica(shard shards.ShardID, replica uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	mark := Replica{Shard: shard, Replica: replica}
-	if slices.Contains(s.started, mark) {
-		return nil
+	started := slices.Clone(s.started)
+	if !slices.Contains(started, mark) {
+		started = append(started, mark)
 	}
-	started := append(slices.Clone(s.started), mark)
 	slices.SortFunc(started, func(a, b Replica) int {
 		return cmp.Or(cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.Replica, b.Replica))
 	})
-	if err := writeJSON(s.dir, replicasName, replicasFile{Replicas: started}); err != nil {
+	if err := s.write(started); err != nil {
 		return fmt.Errorf("mark replica %d of shard %d: %w", replica, shard, err)
 	}
-	s.started = started
 	return nil
 }
 
@@ -77,14 +91,10 @@ func (d *Dir) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	mark := Replica{Shard: shard, Replica: replica}
-	if !slices.Contains(s.started, mark) {
-		return nil
-	}
 	started := slices.DeleteFunc(slices.Clone(s.started), func(r Replica) bool { return r == mark })
-	if err := writeJSON(s.dir, replicasName, replicasFile{Replicas: started}); err != nil {
+	if err := s.write(started); err != nil {
 		return fmt.Errorf("unmark replica %d of shard %d: %w", replica, shard, err)
 	}
-	s.started = started
 	return nil
 }
 

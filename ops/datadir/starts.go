@@ -33,9 +33,11 @@ type starts struct {
 	// that is not known.
 	birth string
 
-	// mu guards file, and that one write follows the other.
+	// mu guards what follows, and that one write follows the other.
 	mu   sync.Mutex
 	file startsFile
+	// synced is set while file is known to be on disk: there is none, or the last write of this process has succeeded.
+	synced bool
 }
 
 type startsFile struct {
@@ -51,6 +53,7 @@ type startsFile struct {
 func (s *starts) open(dir string) error {
 	s.dir, s.birth = dir, birthOf(filepath.Join(dir, identityName))
 	found, err := readJSON(dir, startsName, "starts", &s.file) // there is none in a new one, or if only earlier versions have used it
+	s.synced = !found
 	if found && s.file.FormatVersion != startsVersion {
 		return &DamagedError{Path: filepath.Join(dir, startsName), Err: fmt.Errorf("it has format version %d, this version knows %d", s.file.FormatVersion, startsVersion)}
 	}
@@ -60,10 +63,11 @@ func (s *starts) open(dir string) error {
 // write replaces the file; it needs mu.
 func (s *starts) write(file startsFile) error {
 	file.FormatVersion = startsVersion
+	s.synced = false
 	if err := writeJSON(s.dir, startsName, file); err != nil {
 		return fmt.Errorf("note who uses the data directory: %w", err)
 	}
-	s.file = file
+	s.file, s.synced = file, true
 	return nil
 }
 
@@ -115,7 +119,7 @@ func (d *Dir) Settle() error {
 	s := &d.starts
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.file.Birth == s.birth {
+	if s.synced && s.file.Birth == s.birth {
 		return nil
 	}
 	file := s.file
@@ -137,11 +141,12 @@ func (d *Dir) DistrustReplica(shard shards.ShardID, replica uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := Replica{Shard: shard, Replica: replica}
-	if slices.Contains(s.file.Outdated, r) {
+	file := s.file
+	if !slices.Contains(file.Outdated, r) {
+		file.Outdated = append(slices.Clone(file.Outdated), r)
+	} else if s.synced {
 		return nil
 	}
-	file := s.file
-	file.Outdated = append(slices.Clone(file.Outdated), r)
 	return s.write(file)
 }
 
@@ -160,7 +165,7 @@ func (d *Dir) keepOutdated(keep func(Replica) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	kept := slices.DeleteFunc(slices.Clone(s.file.Outdated), func(r Replica) bool { return !keep(r) })
-	if len(kept) == len(s.file.Outdated) {
+	if s.synced && len(kept) == len(s.file.Outdated) {
 		return nil
 	}
 	file := s.file
