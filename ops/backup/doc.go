@@ -11,6 +11,9 @@
 //
 // F1: a backup with a manifest is complete. So one that was cut short is never mistaken for a backup.
 //
+// F2: in a directory, nothing is trusted to be on disk because it can be read. A file or folder whose sync failed is
+// removed, because a second sync would succeed without writing it. A backup is synced before another one builds on it.
+//
 // # The life of a backup
 //
 //  1. Following. The shard notes the changes of a namespace during its backup, as it does during a move

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,6 +35,12 @@ const readBackMax = 64 << 20
 
 // intact sees that a backup can be restored, with those that it goes on with, or that it is made of.
 func intact(ctx context.Context, place Place, b *Found) (err error) {
+	if dir, ok := place.(Dir); ok {
+		// F2: its writer may have been killed before it synced the manifest's name. If the folder is gone, the checks below say so.
+		if err := syncDir(filepath.Join(string(dir), b.Folder)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
 	chain := b.chain
 	if chain == nil {
 		if chain, err = Chain(ctx, place, b); err != nil {

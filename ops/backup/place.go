@@ -55,9 +55,10 @@ const (
 
 // Claim implements Place.
 func (d Dir) Claim(_ context.Context, folder string) (bool, error) {
-	err := os.MkdirAll(string(d), dirMode)
+	path := filepath.Join(string(d), folder)
+	err := makeParent(path)
 	if err == nil {
-		err = os.Mkdir(filepath.Join(string(d), folder), dirMode)
+		err = makeDir(path)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return false, nil
@@ -71,7 +72,7 @@ func (d Dir) Claim(_ context.Context, folder string) (bool, error) {
 // Write implements Place.
 func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 	path := filepath.Join(string(d), filepath.FromSlash(name))
-	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
+	if err := makeDirs(filepath.Dir(path)); err != nil {
 		return fmt.Errorf("make a directory for a backup: %w", advised(err))
 	}
 	temporary := path + ".tmp"
@@ -81,7 +82,7 @@ func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 	}
 	_, err = file.Write(data)
 	if err == nil {
-		err = file.Sync()
+		err = fsync(file)
 	}
 	if err = errors.Join(err, file.Close()); err == nil {
 		err = os.Rename(temporary, path)
@@ -89,8 +90,60 @@ func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 	if err != nil {
 		return fmt.Errorf("write a file of a backup: %w", errors.Join(advised(err), os.Remove(temporary)))
 	}
-	return syncDir(filepath.Dir(path))
+	if err := syncDir(filepath.Dir(path)); err != nil {
+		return errors.Join(err, os.Remove(path)) // F2
+	}
+	return nil
 }
+
+// makeDirs creates a directory and its parents durably, unless it exists.
+func makeDirs(path string) error {
+	info, err := os.Stat(path)
+	if err == nil && !info.IsDir() {
+		return &fs.PathError{Op: "mkdir", Path: path, Err: syscall.ENOTDIR}
+	}
+	if !errors.Is(err, fs.ErrNotExist) || filepath.Dir(path) == path {
+		return err
+	}
+	if err := makeParent(path); err != nil {
+		return err
+	}
+	if err := makeDir(path); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return nil
+}
+
+// makeParent makes sure that the parent of path exists durably. The process that created it may have been killed before its sync.
+func makeParent(path string) error {
+	if err := makeDirs(filepath.Dir(path)); err != nil {
+		return err
+	}
+	return syncName(filepath.Dir(path))
+}
+
+// syncName makes a directory's own name durable, unless its parent is unreadable or read-only.
+func syncName(path string) error {
+	if err := syncDir(filepath.Dir(path)); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS) {
+		return err
+	}
+	return nil
+}
+
+// makeDir creates a directory durably. Its error is fs.ErrExist if the directory exists.
+func makeDir(path string) error {
+	if err := os.Mkdir(path, dirMode); err != nil {
+		return err
+	}
+	if err := syncName(path); err != nil {
+		_ = os.Remove(path) // F2; its error could be mistaken for fs.ErrExist
+		return err
+	}
+	return nil
+}
+
+// fsync is replaced by tests.
+var fsync = (*os.File).Sync //nolint:gochecknoglobals // a Dir is only a path
 
 // advised adds to an error of the file system what people can do about it.
 func advised(err error) error {
@@ -110,8 +163,16 @@ func syncDir(path string) error {
 	if err != nil {
 		return fmt.Errorf("make a backup durable: %w", err)
 	}
-	_ = dir.Sync() // not every system has it
-	return dir.Close()
+	err = fsync(dir)
+	for _, unsupported := range []error{errors.ErrUnsupported, syscall.EINVAL, syscall.EBADF, fs.ErrPermission} {
+		if errors.Is(err, unsupported) { // some network file systems, and Windows
+			err = nil
+		}
+	}
+	if err := errors.Join(err, dir.Close()); err != nil {
+		return fmt.Errorf("make a backup durable: %w", advised(err))
+	}
+	return nil
 }
 
 // Read implements Place.
@@ -138,7 +199,11 @@ func (d Dir) Written(_ context.Context, folder string) (last time.Time, err erro
 // Remove implements Place.
 func (d Dir) Remove(_ context.Context, folder string) error {
 	path := filepath.Join(string(d), folder)
-	if err := os.Remove(filepath.Join(path, manifestName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	err := os.Remove(filepath.Join(path, manifestName))
+	if err == nil {
+		err = syncDir(path) // or a crash could leave the manifest without its parts
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete a backup: %w", advised(err))
 	}
 	return advised(os.RemoveAll(path))

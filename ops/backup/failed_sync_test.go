@@ -1,0 +1,93 @@
+package backup
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/internal/disktest"
+)
+
+// These tests are not parallel because they replace fsync.
+func useSync(t *testing.T, sync func(*os.File) error) {
+	t.Helper()
+	fsync = sync
+	t.Cleanup(func() { fsync = (*os.File).Sync })
+}
+
+// writeBackup writes a small backup, and leaves what there is of it after an error.
+func writeBackup(t *testing.T, dir Dir) (folder string, err error) {
+	t.Helper()
+	w, err := Create(t.Context(), dir, Keys{}, "acme", "live", noon)
+	if err != nil {
+		return "", err
+	}
+	if err := w.Add(t.Context(), []byte("history"), []byte("rows")); err != nil {
+		return "", err
+	}
+	_, err = w.Finish(t.Context(), End{Time: noon, Revision: 1, State: []byte("state")})
+	return w.Folder(), err
+}
+
+// Each sync of a backup fails in turn, or the process is killed just before it. The failure is reported, and every
+// backup that a later one could build on survives a reboot (F2).
+func TestFailedSyncIsNeverTrusted(t *testing.T) {
+	for _, killed := range []bool{false, true} {
+		for failing := 1; ; failing++ {
+			disk := disktest.New(t, failing, killed)
+			useSync(t, disk.Sync)
+			dir := Dir(filepath.Join(disk.Root, "flotilla", "backups"))
+			err := disk.Run(func() error { _, err := writeBackup(t, dir); return err })
+			failed := disk.Failed
+			require.Equal(t, failed, err != nil, "sync %d: %v", failing, err)
+			if failed {
+				_, err = writeBackup(t, dir)
+				require.NoError(t, err)
+			}
+			folders, err := dir.Folders(t.Context())
+			require.NoError(t, err)
+			for _, folder := range folders {
+				manifest, err := Open(t.Context(), dir, folder)
+				if err != nil {
+					continue
+				}
+				found := &Found{Folder: folder, Manifest: manifest}
+				if failed {
+					require.NoError(t, intact(t.Context(), dir, found))
+				}
+				rebooted := Dir(filepath.Join(disk.Reboot(), "flotilla", "backups"))
+				_, err = Open(t.Context(), rebooted, folder)
+				require.NoError(t, err, "sync %d, killed: %t", failing, killed)
+				require.NoError(t, intact(t.Context(), rebooted, found))
+			}
+			if !failed {
+				break
+			}
+		}
+	}
+}
+
+// The manifest's removal is durable before a part is removed (F1).
+func TestRemoveSyncsBeforeItRemovesParts(t *testing.T) {
+	dir := Dir(t.TempDir())
+	folder, err := writeBackup(t, dir)
+	require.NoError(t, err)
+	var left []string
+	useSync(t, func(file *os.File) (err error) { left, err = file.Readdirnames(0); return err })
+	require.NoError(t, dir.Remove(t.Context(), folder))
+	require.ElementsMatch(t, []string{"history-000001.zst", "part-000001.zst"}, left)
+}
+
+func TestDirectorySyncMayBeUnsupported(t *testing.T) {
+	useSync(t, func(file *os.File) error {
+		if info, err := file.Stat(); err != nil || !info.IsDir() {
+			return err
+		}
+		return syscall.EINVAL
+	})
+	_, err := writeBackup(t, Dir(filepath.Join(t.TempDir(), "backups")))
+	require.NoError(t, err)
+}
