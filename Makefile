@@ -25,7 +25,7 @@ FUZZTIME ?= 30s
 # How long `make soak` runs. It judges growth from 25m on.
 SOAKTIME ?= 30m
 # The released versions, which `make test-upgrade` upgrades from.
-RELEASED := 1871503 a75e774
+RELEASED := 1871503 a75e774 d332e564
 # When the tests of a package are given up. Those that run clusters take minutes on a
 # machine with two slow cores, where they all share it: Go's own ten minutes are few.
 TEST_TIMEOUT := 20m

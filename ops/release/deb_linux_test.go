@@ -68,7 +68,7 @@ func (d *debian) files() string {
 	return d.run("find /etc /usr /var -xdev -ipath '*flotilla*' ! -path '/var/cache/man/*'; getent passwd flotilla || true; getent group flotilla || true")
 }
 
-// formerPackage is a package of version 0.1.0 with the program of the last released commit, which had no package.
+// formerPackage is a package of version 0.1.0 with the binary of the last release. The low version makes this tree's package an upgrade.
 func formerPackage(t *testing.T) []byte {
 	t.Helper()
 	dir := t.TempDir()

@@ -1,7 +1,10 @@
 package chaos
 
 import (
+	"encoding/json"
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -18,10 +22,7 @@ import (
 // Each node but the last goes back to the old version once.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	before := os.Getenv("FLOTILLA_BEFORE")
-	if before == "" {
-		t.Skip("FLOTILLA_BEFORE names no program of a release: `make test-upgrade` does")
-	}
+	before := releasedProgram(t)
 	seed := process.Seed(t)
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "3"}, Program: before})
 	c.WaitReplicated(t, 0, 3, replicatedMax)
@@ -41,8 +42,10 @@ func TestUpgrade(t *testing.T) {
 	}
 	// The first release had keys and leases alone.
 	var stored *storedBefore
+	var hasUniqueKeys bool
 	if err := acquire(); err == nil {
 		stored = storeBefore(t, c.Client(t, 0).Namespace(c.Info.Namespace))
+		hasUniqueKeys = strings.Contains(c.Home.Run(t, "queue", "send", "--help").Stdout, "--unique")
 	} else {
 		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "it knows no other operations")
 	}
@@ -50,8 +53,8 @@ func TestUpgrade(t *testing.T) {
 	replace := func(i int, program string) {
 		if ofFirstRelease := stored == nil && versions[i] == before; !ofFirstRelease {
 			c.Nodes[i].Stop(t)
-		} else if code, _ := c.Nodes[i].End(t, false); code != 0 { // as docs/upgrades.md says, it can panic then, and the upgrade goes on
-			require.Regexp(t, `panic: .* stream failed`, c.Nodes[i].Output())
+		} else {
+			stopReleased(t, c.Nodes[i])
 		}
 		c.Nodes[i].Home.Program, versions[i] = program, program
 		c.Nodes[i].Start(t)
@@ -65,7 +68,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		if stored != nil {
 			require.NoError(t, acquire())
-			if i < len(c.Nodes)-1 { // replicas of the old version would add it beside the other one
+			if i < len(c.Nodes)-1 && !hasUniqueKeys { // replicas of the old version would add it beside the other one
 				_, err := first.Namespace(c.Info.Namespace).Queue("later").Send(t.Context(), nil, &flotilla.SendOptions{UniqueKey: "a", UniqueUntil: flotilla.UntilDone})
 				require.ErrorContains(t, err, "once all nodes run the newer version")
 			}
@@ -90,6 +93,224 @@ func TestUpgrade(t *testing.T) {
 		l.verify(t, c.Client(t, i).Namespace(c.Info.Namespace).KV)
 		require.NotContains(t, node.Output(), "history")
 	}
+}
+
+// TestUpgradeHeld upgrades all nodes under a hold, takes all of them back to the released version, upgrades them
+// again and finalizes, with writes in every phase. No acknowledged write is lost, and no node reports damage.
+// If the release has this tree's feature level, finalizing only releases the hold.
+func TestUpgradeHeld(t *testing.T) {
+	t.Parallel()
+	before := releasedProgram(t)
+	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "1"}, Program: before})
+	c.WaitReplicated(t, 0, 3, replicatedMax)
+	c.Home.Program = "" // for commands; each node has its own Home
+	u := &heldUpgrade{
+		kvs: clusterKVs(t, c, 4), ledger: newLedger(), seed: process.Seed(t),
+		operate: func(args ...string) process.Result { return c.Operate(t, 0, args...) },
+	}
+	upgrade := func(i int) {
+		stopReleased(t, c.Nodes[i])
+		u.start(t, c.Nodes[i], "")
+		c.Nodes[i].WaitReady(t)
+		c.WaitReplicated(t, i, 3, replicatedMax)
+	}
+
+	var held upgradeStatus
+	u.whileWriting(t, func() {
+		upgrade(0)
+		u.must(t, "upgrade", "hold", "testing")
+		if u.status(t).Level < machine.Level {
+			require.Contains(t, u.operate("upgrade", "finalize").Stderr, "n2, n3: upgrade or remove these nodes first")
+		}
+		upgrade(1)
+		upgrade(2)
+		held = u.awaitUpgraded(t)
+	})
+	require.Equal(t, held, u.status(t))
+	requireHeld(t, held)
+
+	// All nodes go back at once, so one of them leads the system shard while every record still describes the new version.
+	c.Nodes[0].Stop(t)
+	c.Nodes[1].Kill(t)
+	c.Nodes[2].Kill(t)
+	for _, node := range c.Nodes {
+		u.start(t, node, before)
+	}
+	for _, node := range c.Nodes {
+		node.WaitReady(t)
+	}
+	u.whileWriting(t, func() {})
+	require.Contains(t, u.operate("upgrade", "status").Stderr, "this node does not support `flotilla upgrade`")
+	u.shortenLogs(t)
+
+	u.whileWriting(t, func() {
+		for i := range c.Nodes {
+			upgrade(i)
+		}
+		require.Equal(t, held, u.awaitUpgraded(t), "the released version has preserved the hold")
+	})
+	u.finalize(t, held)
+
+	if held.Level < machine.Level {
+		c.Nodes[2].Stop(t)
+		u.start(t, c.Nodes[2], before)
+		require.Eventually(t, c.Nodes[2].HasEnded, replicatedMax, 20*time.Millisecond, "the released version runs after the upgrade is final")
+		u.start(t, c.Nodes[2], "")
+		c.Nodes[2].WaitReady(t)
+	}
+	for i, node := range c.Nodes {
+		u.ledger.verify(t, u.kvs[i])
+		requireNoDamage(t, node)
+	}
+}
+
+// TestUpgradeHeldWithoutPeers does the same with a single node, which needs --hold-upgrade at the first start of the new version.
+func TestUpgradeHeldWithoutPeers(t *testing.T) {
+	t.Parallel()
+	before := releasedProgram(t)
+	home, commands := process.NewHome(t), process.NewHome(t)
+	home.Program = before
+	node := home.Dev(t, filepath.Join(t.TempDir(), "data"), "--data-shards", "1")
+	kv := node.Client(t).Namespace(node.Info.Namespace).KV
+	u := &heldUpgrade{
+		kvs: []*flotilla.KV{kv, kv, kv, kv}, ledger: newLedger(), seed: process.Seed(t),
+		operate: func(args ...string) process.Result {
+			return commands.Run(t, append(args, "--ops-url", node.Info.OpsURL, "--operator-token-file", filepath.Join(node.DataDir, "operator.token"))...)
+		},
+	}
+	restart := func(program string, flags ...string) {
+		u.whileWriting(t, func() {})
+		node.Stop(t)
+		u.start(t, node, program, flags...)
+		node.WaitReady(t)
+	}
+
+	restart("", "--hold-upgrade")
+	if u.status(t).Level == machine.Level { // the flag has no effect; if it failed instead, going back fails below
+		u.must(t, "upgrade", "hold")
+	}
+	held := u.awaitUpgraded(t)
+	requireHeld(t, held)
+	restart(before)
+	u.shortenLogs(t)
+	restart("")
+	require.Equal(t, held, u.status(t), "the hold outlasts the flag and the released version")
+	u.finalize(t, held)
+	restart("", "--hold-upgrade")
+	require.False(t, u.status(t).Held, "the flag has no effect once the upgrade is final")
+	u.ledger.verify(t, kv)
+	requireNoDamage(t, node)
+}
+
+// releasedProgram returns the binary to upgrade from, or skips the test.
+func releasedProgram(t *testing.T) string {
+	t.Helper()
+	before := os.Getenv("FLOTILLA_BEFORE")
+	if before == "" {
+		t.Skip("FLOTILLA_BEFORE is not set to the binary of a release: run `make test-upgrade`")
+	}
+	return before
+}
+
+// stopReleased stops a node of a released version. As docs/upgrades.md says, the first release can panic while it stops.
+func stopReleased(t *testing.T, node *process.Process) {
+	t.Helper()
+	if code, _ := node.End(t, false); code != 0 {
+		require.Regexp(t, `panic: .* stream failed`, node.Output())
+	}
+}
+
+func requireHeld(t *testing.T, status upgradeStatus) {
+	t.Helper()
+	require.True(t, status.Held)
+	require.Equal(t, status.Level < machine.Level, status.CanGoBack)
+}
+
+func requireNoDamage(t *testing.T, node *process.Process) {
+	t.Helper()
+	require.NotRegexp(t, `damaged|set aside|different histories`, node.Output())
+}
+
+// upgradeStatus is the output of `flotilla upgrade status -o json`.
+type upgradeStatus struct {
+	Level         uint32   `json:"level"`
+	TargetLevel   uint32   `json:"target_level"`
+	Held          bool     `json:"held"`
+	CanGoBack     bool     `json:"can_go_back"`
+	BlockingNodes []string `json:"blocking_nodes"`
+}
+
+// heldUpgrade has the steps that the tests of a held upgrade share.
+type heldUpgrade struct {
+	kvs     []*flotilla.KV
+	ledger  *ledger
+	seed    uint64
+	round   int
+	operate func(args ...string) process.Result
+}
+
+// start launches a stopped node with another binary ("" is this tree's), after checking the log of its previous run.
+func (*heldUpgrade) start(t *testing.T, node *process.Process, program string, flags ...string) {
+	t.Helper()
+	requireNoDamage(t, node)
+	node.Home.Program = program
+	node.Launch(t, flags...)
+}
+
+// whileWriting runs do under load, waits for more writes to succeed, and checks all writes so far.
+func (u *heldUpgrade) whileWriting(t *testing.T, do func()) {
+	t.Helper()
+	u.round++
+	w := startWriters(t, u.kvs, u.ledger, u.round, u.seed)
+	do()
+	for range 100 {
+		_, err := u.kvs[0].Put(t.Context(), "progress", nil, nil)
+		require.NoError(t, err)
+	}
+	require.NoError(t, w.finish())
+	u.ledger.verify(t, u.kvs[0])
+}
+
+// shortenLogs has the released version compact its Raft logs, so that they differ from what the new version left behind.
+func (u *heldUpgrade) shortenLogs(t *testing.T) {
+	t.Helper()
+	for _, shard := range []string{"1", "2"} {
+		if result := u.operate("placement", "snapshot", shard); result.Code != 0 {
+			require.Regexp(t, `(?i)404|unimplemented`, result.Stderr, "only the first release lacks this call")
+		}
+	}
+}
+
+func (u *heldUpgrade) must(t *testing.T, args ...string) string {
+	t.Helper()
+	result := u.operate(args...)
+	require.Zero(t, result.Code, result.Stderr)
+	return result.Stdout
+}
+
+func (u *heldUpgrade) status(t *testing.T) (status upgradeStatus) {
+	t.Helper()
+	require.NoError(t, json.Unmarshal([]byte(u.must(t, "upgrade", "status", "-o", "json")), &status))
+	return status
+}
+
+// awaitUpgraded waits until every node has recorded its new version, which can be shortly after it is ready.
+func (u *heldUpgrade) awaitUpgraded(t *testing.T) upgradeStatus {
+	t.Helper()
+	deadline := time.Now().Add(replicatedMax)
+	for {
+		status := u.status(t)
+		if len(status.BlockingNodes) == 0 {
+			return status
+		}
+		require.True(t, time.Now().Before(deadline), "%+v", status)
+	}
+}
+
+func (u *heldUpgrade) finalize(t *testing.T, held upgradeStatus) {
+	t.Helper()
+	u.whileWriting(t, func() { u.must(t, "upgrade", "finalize") })
+	require.Equal(t, upgradeStatus{Level: held.TargetLevel, TargetLevel: held.TargetLevel, BlockingNodes: []string{}}, u.status(t))
 }
 
 // storedBefore is what a namespace has of each primitive when its nodes are replaced.

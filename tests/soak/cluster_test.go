@@ -101,8 +101,8 @@ func (r *run) awaitWhole(t *testing.T, node int) {
 	}, settled, 250*time.Millisecond, "%s is not a ready voter of each shard", nodeName(node))
 }
 
-// upgrade replaces the nodes' program one by one. Then n2 joins with an empty directory, to get the current kind of
-// Raft log.
+// upgrade replaces the nodes' program one by one. Then n2 joins with an empty directory, so that one node
+// has only data that this version wrote.
 func (r *run) upgrade(t *testing.T) {
 	t.Helper()
 	for node, p := range r.Nodes {

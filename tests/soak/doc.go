@@ -8,8 +8,8 @@
 // FLOTILLA_BEFORE names, which must be built with the tag "faults", and are upgraded after a fifteenth of the run. Then
 // kills, full disks, slow disks and renewed certificates follow in turn. Restarts hide leaks, so the nodes have roles:
 //
-//	n1  keeps its data directory, and so the Raft library's log; it is not restarted after the upgrade
-//	n2  joins again with an empty directory, and so gets Flotilla's log; it is not restarted after that
+//	n1  keeps the data directory that the previous version created; it is not restarted after the upgrade
+//	n2  joins again with an empty directory; it is not restarted after that
 //	n3  is killed, and its disk fills up
 //
 // The run has five parts. The first two are the warm-up, and no node may use more in the last one than in the third,

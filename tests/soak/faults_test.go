@@ -134,8 +134,7 @@ func (r *run) fillDisk(t *testing.T, _ int) {
 	}
 }
 
-// slowDisk delays the syncs of a node, which is another one in each round. It begins with n2, where that includes the
-// syncs of the Raft log: the fault does not reach the library's own log.
+// slowDisk delays the syncs of a node, which is another one in each round. It begins with n2.
 func (r *run) slowDisk(t *testing.T, round int) {
 	t.Helper()
 	node := (round + 1) % nodes
