@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
@@ -131,7 +132,7 @@ func (m model) same(other model, commits bool) bool {
 
 // TestCrashesLoseNothingThatWasSaved makes random calls, and crashes before random operations on files: the calls', the tidier's,
 // and those of a start. The power fails, which keeps any sectors that were not synced, or the process is killed. A log that is opened
-// then has all that calls have saved, and all or nothing of the one that was under way. The calls go on with it.
+// then is not taken for damaged, and has all that calls have saved, and all or nothing of the one that was under way. The calls go on with it.
 func TestCrashesLoseNothingThatWasSaved(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -176,6 +177,9 @@ func runUntilCrash(t *testing.T, random *rand.Rand, dir *memory, saved model) (_
 			before = saved // it has returned
 		}
 		dir.mu.Unlock()
+		if random.IntN(8) == 0 {
+			<-time.After(lengthSyncDelay)
+		}
 		synctest.Wait()
 	}
 	require.True(t, saved.same(modelOf(t, l), true))

@@ -38,15 +38,20 @@ func makeDirectory(path string) (diskDirectory, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return diskDirectory{}, err
 	}
-	parent, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return diskDirectory{}, err
-	}
-	if err := errors.Join(parent.Sync(), parent.Close()); err != nil {
+	if err := syncParent(path); err != nil {
 		return diskDirectory{}, err
 	}
 	f, err := os.Open(path)
 	return diskDirectory{f}, err
+}
+
+// syncParent makes the name of a file or directory durable.
+func syncParent(path string) error {
+	parent, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(parent.Sync(), parent.Close())
 }
 
 func (d diskDirectory) path(name string) string { return filepath.Join(d.Name(), name) }

@@ -28,6 +28,9 @@ type memory struct {
 type memoryFile struct {
 	dir             *memory
 	present, synced []byte
+	// dropped are the sectors, by offset, that a failed sync has marked clean, as Linux does. They can be read, and no sync
+	// writes them until they are written again.
+	dropped map[int]bool
 }
 
 func newMemory() *memory {
@@ -62,7 +65,7 @@ func (m *memory) afterCrash(random *rand.Rand) *memory {
 		for _, name := range slices.Sorted(maps.Keys(names)) {
 			f := names[name]
 			if copies[f] == nil {
-				copies[f] = &memoryFile{dir: after, present: bytes.Clone(f.present), synced: bytes.Clone(f.synced)}
+				copies[f] = &memoryFile{dir: after, present: bytes.Clone(f.present), synced: bytes.Clone(f.synced), dropped: maps.Clone(f.dropped)}
 				copies[f].lose(random)
 			}
 			copied[name] = copies[f]
@@ -87,15 +90,32 @@ func (f *memoryFile) lose(random *rand.Rand) {
 	}
 	kept := random.Float64() * 1.2 // sometimes all
 	for at := 0; at < len(f.present); at += sectorBytes {
-		if random.Float64() > kept {
-			clear(f.present[at : at+sectorBytes])
-			copy(f.present[at:at+sectorBytes], f.synced[min(at, len(f.synced)):])
+		if random.Float64() > kept || f.dropped[at] {
+			clear(sector(f.present, at))
+			copy(sector(f.present, at), sector(f.synced, at))
 		}
 	}
 	if random.IntN(2) == 0 {
 		f.present = f.present[:len(f.synced)]
 	}
-	f.synced = bytes.Clone(f.present)
+	f.synced, f.dropped = bytes.Clone(f.present), nil
+}
+
+// sector is the sector at an offset, or as much of it as there is.
+func sector(content []byte, at int) []byte {
+	return content[min(at, len(content)):min(at+sectorBytes, len(content))]
+}
+
+// powerLoss returns the directory with exactly what was synced.
+func (m *memory) powerLoss() *memory {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	after := newMemory()
+	for name, f := range m.history[0] {
+		after.names[name] = &memoryFile{dir: after, present: bytes.Clone(f.synced), synced: bytes.Clone(f.synced)}
+	}
+	after.history[0] = maps.Clone(after.names)
+	return after
 }
 
 func (m *memory) crash(random *rand.Rand) *memory {
@@ -127,6 +147,11 @@ func (m *memory) list() ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.names)), nil
+}
+
+func (m *memory) segmentNames() []string {
+	names, _ := m.list()
+	return slices.DeleteFunc(names, func(name string) bool { return name == lengthName })
 }
 
 func (m *memory) open(name string) (f file, size int64, err error) {
@@ -176,14 +201,39 @@ func (f *memoryFile) WriteAt(b []byte, offset int64) (int, error) {
 	return len(b), f.dir.change("write", func() {
 		f.present = append(f.present, make([]byte, max(0, int(offset)+len(b)-len(f.present)))...)
 		copy(f.present[offset:], b)
+		for at := int(offset) / sectorBytes * sectorBytes; at < int(offset)+len(b); at += sectorBytes {
+			delete(f.dropped, at)
+		}
 	})
 }
 
 func (f *memoryFile) sync() error {
-	return f.dir.change("sync", func() {
-		f.synced = append(f.synced[:0], f.present...)
+	err := f.dir.change("sync", func() {
+		written := bytes.Clone(f.present)
+		for at := range f.dropped {
+			clear(sector(written, at))
+			copy(sector(written, at), sector(f.synced, at))
+		}
+		f.synced = written
 		f.dir.syncs++
 	})
+	if err != nil {
+		f.dropUnsynced()
+	}
+	return err
+}
+
+func (f *memoryFile) dropUnsynced() {
+	f.dir.mu.Lock()
+	defer f.dir.mu.Unlock()
+	if f.dropped == nil {
+		f.dropped = map[int]bool{}
+	}
+	for at := 0; at < len(f.present); at += sectorBytes {
+		if !bytes.Equal(sector(f.present, at), sector(f.synced, at)) {
+			f.dropped[at] = true
+		}
+	}
 }
 
 func (*memoryFile) Close() error { return nil }

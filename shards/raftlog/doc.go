@@ -18,6 +18,12 @@
 //	    be torn, and one that is whole behind one that is not proves damage.
 //	J3: a segment is given up only when a synced batch says that none of its entries is needed.
 //	J4: a segment ends with a batch that says so, once the next one has its checkpoint. So the loss of the active one is noticed.
+//	J5: the length file has a position up to which the log was synced. It is written after each sync, before the caller
+//	    continues, and is itself synced within a second. A log that ends before that position is damaged. An incomplete
+//	    batch after it, or a missing length file, is the result of an ordinary crash.
+//	J6: a batch that can be read is not known to be on disk. After a failed sync Linux keeps the pages in its cache and marks
+//	    them clean, so another sync does not write them. Nothing is written after a failed sync, and a start writes the
+//	    last batch again unless the length file covers it.
 //
 // A change of nothing but a commit index is written and not synced, since Raft learns it again. It lies where the next
 // batch will, which repeats it: so J2 holds. That saves a replica of a group every other sync of a lone caller.
@@ -26,5 +32,6 @@
 // system's journal, and so for all that others write. Each use has a random salt, by which its batches are told from
 // those of before, and from what tenants have written into entries.
 //
-// store.go writes and reads, open.go finds what a crash has left, and tidy.go gives room back.
+// store.go writes and reads, open.go finds what a crash has left, length.go keeps the length file, tidy.go frees space, and
+// reader.go reads a log that is not in use and quarantines one that is damaged.
 package raftlog

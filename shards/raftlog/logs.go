@@ -3,9 +3,7 @@ package raftlog
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -23,8 +21,7 @@ const (
 // Factory returns what opens the logs in the library's directory. It is nil, which stands for the library's own store,
 // where a former version has begun one: the library offers no way to read that out.
 func Factory(dir string, log *slog.Logger) (config.LogDBFactory, error) {
-	// Below it are a directory for the host, and one for the deployment.
-	former, err := fs.Glob(os.DirFS(dir), "*/*/logdb-0")
+	former, err := find(dir, "logdb-0")
 	if err != nil || len(former) > 0 {
 		return nil, err
 	}
@@ -40,7 +37,7 @@ func (factory) Name() string { return name }
 func (f factory) Create(cfg config.NodeHostConfig, _ config.LogDBCallback, dirs, _ []string) (raftio.ILogDB, error) {
 	var all logs
 	for i := range cfg.Expert.LogDB.Shards {
-		dir, err := makeDirectory(filepath.Join(dirs[0], fmt.Sprintf("log-%d", i)))
+		dir, err := makeDirectory(filepath.Join(dirs[0], storeName(i)))
 		if err != nil {
 			return nil, errors.Join(err, all.Close())
 		}
@@ -51,6 +48,18 @@ func (f factory) Create(cfg config.NodeHostConfig, _ config.LogDBCallback, dirs,
 		all = append(all, s)
 	}
 	return all, nil
+}
+
+// storeName is the name of a store's directory.
+func storeName(number uint64) string { return fmt.Sprintf("log-%d", number) }
+
+// TornTails is how many incomplete last writes were dropped when logs that Factory created were opened.
+func TornTails(db raftio.ILogDB) (count int) {
+	all, _ := db.(logs)
+	for _, s := range all {
+		count += s.tornTails
+	}
+	return count
 }
 
 // logs are the stores of a node. Shards are divided among them as among the library's threads.

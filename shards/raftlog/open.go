@@ -18,13 +18,21 @@ func (e *DamagedError) Error() string {
 		"otherwise restore a backup", e.File, e.Reason)
 }
 
-// openStore opens the store in a directory, or begins one. It reads the segment that was written to last.
-func openStore(dir directory, sizes sizes, log *slog.Logger) (*store, error) {
-	s := &store{
+func newStore(dir directory, sizes sizes, log *slog.Logger) *store {
+	return &store{
 		dir: dir, log: log, sizes: sizes, index: newIndex(), segments: make(map[uint32]*segment),
 		unsynced: make(map[replicaID]struct{}), changes: make(map[replicaID]uint64), tidier: newTidier(),
 	}
-	if err := s.recover(); err != nil {
+}
+
+// openStore opens the store in a directory, or creates one. It does not change a log that is damaged.
+func openStore(dir directory, sizes sizes, log *slog.Logger) (*store, error) {
+	s := newStore(dir, sizes, log)
+	found, err := s.scan()
+	if err == nil {
+		err = s.resume(found)
+	}
+	if err != nil {
 		return nil, errors.Join(err, s.closeFiles())
 	}
 	for id, r := range s.index.replicas {
@@ -34,56 +42,53 @@ func openStore(dir directory, sizes sizes, log *slog.Logger) (*store, error) {
 	return s, nil
 }
 
-func (s *store) recover() error {
-	found, err := s.openSegments()
-	if err != nil {
-		return err
-	}
-	// The last one may have been made ready and never begun. Then the one before it is the active one.
-	var unused *segment
-	for _, g := range slices.Backward(found) {
-		if unused != nil && g.number != unused.number-1 {
-			break
-		}
-		if err := s.replay(g); err != nil {
-			return err
-		}
-		if s.active != nil || unused != nil {
-			break
-		}
-		unused = g
-	}
-	if s.active == nil && len(found) > 0 && found[len(found)-1].number > 1 {
-		return &DamagedError{File: s.dir.path(unused.name()), Reason: "neither it nor the segment before it has a checkpoint"}
-	}
-	if s.index.sealed {
-		return &DamagedError{File: s.dir.path(s.active.name()), Reason: "the segment that follows it is missing or empty"}
-	}
-	if err := s.checkPlaces(); err != nil {
-		return err
-	}
-	if unused != nil { // its salt may be in a torn checkpoint
-		delete(s.segments, unused.number)
-		if err := unused.remove(s.dir); err != nil {
-			return err
-		}
-	}
-	if s.active == nil {
-		if err := s.prepareNext(1); err != nil {
-			return err
-		}
-		return s.rotate()
-	}
-	// What a process that was killed has written can be read, and may not be durable.
-	return errors.Join(s.active.sync(), s.dir.sync())
+// scanned is what the last process left behind, besides the index.
+type scanned struct {
+	// length is the recorded length.
+	length position
+	// last is the last complete batch, which ends at the tail, and lastAt is its offset.
+	last   []byte
+	lastAt int64
+	// torn reports whether an incomplete batch follows it.
+	torn bool
+	// unused is a segment that was prepared and never started, or nil.
+	unused *segment
 }
 
-// openSegments returns all, in the order of their numbers.
-func (s *store) openSegments() (found []*segment, err error) {
+// scan builds the index from the newest segment that has a checkpoint, and changes no file. After a *DamagedError the
+// index has the log up to the damage.
+func (s *store) scan() (found scanned, err error) {
 	names, err := s.dir.list()
 	if err != nil {
-		return nil, err
+		return found, err
 	}
+	if slices.Contains(names, lengthName) {
+		if found.length, err = readLength(s.dir); err != nil {
+			return found, err
+		}
+	}
+	segments, err := s.openSegments(names)
+	if err != nil {
+		return found, err
+	}
+	var damage error // the first that was found
+	for _, g := range slices.Backward(segments) {
+		err := s.replay(g, &found)
+		if _, damaged := errors.AsType[*DamagedError](err); err != nil && !damaged {
+			return found, err
+		}
+		if damage = cmp.Or(damage, err); s.active != nil {
+			break
+		}
+	}
+	if n := len(segments); n > 0 && segments[n-1] != s.active {
+		found.unused = segments[n-1]
+	}
+	return found, cmp.Or(damage, s.checkEnd(found), s.checkPlaces())
+}
+
+// openSegments opens the segments among the files, and returns them in the order of their numbers.
+func (s *store) openSegments(names []string) (found []*segment, err error) {
 	for _, name := range names {
 		g, ok := parseSegmentName(name)
 		if !ok {
@@ -102,7 +107,7 @@ func (s *store) openSegments() (found []*segment, err error) {
 }
 
 // replay applies the batches of a segment, which is the active one if it has any.
-func (s *store) replay(g *segment) error {
+func (s *store) replay(g *segment, found *scanned) error {
 	content := make([]byte, g.size)
 	if err := g.read(content, 0); err != nil {
 		return err
@@ -115,30 +120,93 @@ func (s *store) replay(g *segment) error {
 		if err := s.index.apply(records, g.number, s.tail); err != nil {
 			return fmt.Errorf("read the Raft log: %s at byte %d: %w", s.dir.path(g.name()), s.tail, err)
 		}
+		found.lastAt = s.tail
 		s.tail += wholeBlocks(batchHeaderBytes + int64(len(records)))
+		found.last = content[found.lastAt:min(s.tail, g.size)]
 		if s.active == nil {
 			s.active, s.full = g, max(s.sizes.segment, checkpointShare*s.tail)
 		}
 	}
+	found.torn = s.active != nil && startsBatch(content, s.tail, g.salt)
 	for at := s.tail + blockBytes; at < g.size; at += blockBytes { // J2
 		if _, ok := recordsAt(content, at, g.salt); ok {
-			return &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("what was written at byte %d is not whole, and more follows", s.tail)}
+			return &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("the write at byte %d is corrupt, and complete writes follow it", s.tail)}
 		}
 	}
 	return nil
 }
 
-// checkPlaces sees that the files are there in which entries lie.
+// checkEnd checks that nothing is missing at the end of the log (J4, J5).
+func (s *store) checkEnd(found scanned) error {
+	end := s.end()
+	switch {
+	case found.unused != nil && found.unused.number != end.segment+1:
+		return &DamagedError{File: s.dir.path(found.unused.name()), Reason: "neither it nor the segment before it has a checkpoint"}
+	case s.index.sealed:
+		return &DamagedError{File: s.dir.path(s.active.name()), Reason: "the segment that follows it is missing or empty"}
+	case !end.before(found.length):
+		return nil
+	case end.segment < found.length.segment:
+		return &DamagedError{File: s.segmentPath(found.length.segment), Reason: fmt.Sprintf("it is missing or empty, but %d bytes of it were synced", found.length.offset)}
+	default:
+		return &DamagedError{File: s.segmentPath(end.segment), Reason: fmt.Sprintf("it ends at byte %d, but %d bytes of it were synced", end.offset, found.length.offset)}
+	}
+}
+
+// segmentPath is the path of a segment, or a pattern for it if it is missing.
+func (s *store) segmentPath(number uint32) string {
+	if g := s.segments[number]; g != nil {
+		return s.dir.path(g.name())
+	}
+	return s.dir.path(fmt.Sprintf("%010d-*.log", number))
+}
+
+// checkPlaces checks that the files which hold entries exist and are long enough.
 func (s *store) checkPlaces() error {
 	for id, r := range s.index.replicas {
-		for i, p := range r.places {
-			if g := s.segments[p.segment]; g == nil || int64(p.offset)+int64(p.size) > g.size {
-				return &DamagedError{
-					File:   s.dir.path(fmt.Sprintf("%010d-*.log", p.segment)),
-					Reason: fmt.Sprintf("it is missing or cut off, and had entry %d of shard %d", r.first+uint64(i), id.shard),
-				}
+		for i := range r.places {
+			if _, err := s.segmentOf(id, r, r.first+uint64(i)); err != nil {
+				return err
 			}
 		}
 	}
 	return nil
+}
+
+// resume makes a scanned log durable and ready for writes.
+func (s *store) resume(found scanned) (err error) {
+	if found.unused != nil { // its salt may be in a torn checkpoint
+		delete(s.segments, found.unused.number)
+		if err := found.unused.remove(s.dir); err != nil {
+			return err
+		}
+	}
+	if found.torn {
+		s.tornTails++
+		s.log.Warn("dropped an incomplete write at the end of the Raft log; this is normal after a crash or a power failure",
+			"file", s.dir.path(s.active.name()), "offset", s.tail)
+	}
+	if err := s.makeDurable(found); err != nil {
+		return err
+	}
+	if s.length, err = openLength(s.dir, s.end()); err != nil {
+		return fmt.Errorf("record the length of the Raft log: %w", err)
+	}
+	return s.dir.sync()
+}
+
+// makeDurable syncs the active segment and its name, after creating it if the log is new.
+func (s *store) makeDurable(found scanned) error {
+	if s.active == nil {
+		if err := s.prepareNext(1); err != nil {
+			return err
+		}
+		return s.rotate()
+	}
+	if found.length.before(s.end()) { // J6
+		if _, err := s.active.WriteAt(found.last, found.lastAt); err != nil {
+			return fmt.Errorf("write the Raft log: %w", err)
+		}
+	}
+	return s.synced(errors.Join(s.active.sync(), s.dir.sync()))
 }

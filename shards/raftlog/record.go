@@ -132,9 +132,14 @@ func (b *batch) seal(salt uint64, size int64) []byte {
 	return sealed
 }
 
+// startsBatch reports whether a batch, complete or not, starts at an offset of a segment.
+func startsBatch(content []byte, offset int64, salt uint64) bool {
+	return offset+8 <= int64(len(content)) && binary.LittleEndian.Uint64(content[offset:]) == salt
+}
+
 // recordsAt returns the records of the batch at an offset of a segment; ok is false if no whole one is there.
 func recordsAt(content []byte, offset int64, salt uint64) (records []byte, ok bool) {
-	if offset+batchHeaderBytes > int64(len(content)) || binary.LittleEndian.Uint64(content[offset:]) != salt {
+	if offset+batchHeaderBytes > int64(len(content)) || !startsBatch(content, offset, salt) {
 		return nil, false
 	}
 	header, rest := content[offset:], content[offset+batchHeaderBytes:]

@@ -27,6 +27,8 @@ type store struct {
 	dir   directory
 	log   *slog.Logger
 	sizes sizes
+	// tornTails is how many incomplete batches were dropped when the store was opened.
+	tornTails int
 
 	// writing is held from putting a batch together until it is applied. Lock order: writing, then mu.
 	writing sync.Mutex
@@ -34,6 +36,7 @@ type store struct {
 	// active is written to at tail, until that reaches full and next is there.
 	active, next *segment
 	tail, full   int64
+	length       *lengthFile
 	// unsynced are the replicas whose commit index is not durable.
 	unsynced map[replicaID]struct{}
 	// changes has the index of each replica's last entry that may change the members of its group.
@@ -138,6 +141,9 @@ func (s *store) write(durable bool) error {
 		}
 		s.tail = next
 		clear(s.unsynced)
+		if s.failed = s.length.set(s.end()); s.failed != nil {
+			return s.failed
+		}
 	}
 	if s.needsNext() {
 		s.wakeTidier()
@@ -146,6 +152,14 @@ func (s *store) write(durable bool) error {
 	defer s.mu.Unlock()
 	s.failed = s.index.apply(s.batch.records(), s.active.number, at)
 	return s.failed
+}
+
+// end is where the synced part of the log ends. It needs writing.
+func (s *store) end() position {
+	if s.active == nil {
+		return position{}
+	}
+	return position{s.active.number, s.tail}
 }
 
 // synced notes how a sync ended. It needs writing.
@@ -204,7 +218,10 @@ func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, 
 	var stored []byte
 	for at := low; at < min(high, r.end()); at++ {
 		p := r.places[at-r.first]
-		g := s.segments[p.segment]
+		g, err := s.segmentOf(id, r, at)
+		if err != nil {
+			return nil, 0, err
+		}
 		stored = slices.Grow(stored[:0], int(p.size))[:p.size]
 		if err := g.read(stored, int64(p.offset)); err != nil {
 			return nil, 0, err
@@ -219,6 +236,16 @@ func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, 
 		}
 	}
 	return entries, size, nil
+}
+
+// segmentOf returns the segment that holds an entry of a replica.
+func (s *store) segmentOf(id replicaID, r *replica, index uint64) (*segment, error) {
+	p := r.places[index-r.first]
+	g := s.segments[p.segment]
+	if g == nil || int64(p.offset)+int64(p.size) > g.size {
+		return nil, &DamagedError{File: s.segmentPath(p.segment), Reason: fmt.Sprintf("it is missing or cut off, and had entry %d of shard %d", index, id.shard)}
+	}
+	return g, nil
 }
 
 // replica returns what is known of one. Its places are good for their number only.
@@ -240,6 +267,9 @@ func (s *store) close() error {
 
 func (s *store) closeFiles() error {
 	err := s.dir.Close()
+	if s.length != nil {
+		err = errors.Join(err, s.length.close())
+	}
 	for _, g := range s.segments {
 		err = errors.Join(err, g.Close())
 	}

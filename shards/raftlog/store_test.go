@@ -92,6 +92,10 @@ func TestEntryThatLeavesAGapIsRefused(t *testing.T) {
 }
 
 func TestOnlyACommitIndexIsNotSynced(t *testing.T) {
+	synctest.Test(t, testOnlyACommitIndexIsNotSynced) // no time passes, so the length file is not synced meanwhile
+}
+
+func testOnlyACommitIndexIsNotSynced(t *testing.T) {
 	dir := newMemory()
 	l := open(t, dir)
 	change := raftpb.Entry{Index: 3, Term: 1, Type: raftpb.ConfigChangeEntry}
@@ -214,11 +218,11 @@ func TestDamageIsToldFromACrash(t *testing.T) {
 		damage func(dir *memory, names []string)
 		want   string
 	}{
-		"a batch that is not the last":  {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes+100) }, "at byte 4096 is not whole"},
-		"its header":                    {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes) }, "at byte 4096 is not whole"},
-		"the checkpoint":                {func(d *memory, n []string) { flip(d.names[n[3]], 20) }, "at byte 0 is not whole"},
+		"a batch that is not the last":  {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes+100) }, "at byte 4096 is corrupt"},
+		"its header":                    {func(d *memory, n []string) { flip(d.names[n[3]], blockBytes) }, "at byte 4096 is corrupt"},
+		"the checkpoint":                {func(d *memory, n []string) { flip(d.names[n[3]], 20) }, "at byte 0 is corrupt"},
 		"a sealed segment is missing":   {func(d *memory, n []string) { delete(d.names, n[1]) }, "0000000002-*.log: it is missing or cut off"},
-		"a sealed segment is cut off":   {func(d *memory, n []string) { d.names[n[0]].present = d.names[n[0]].present[:9000] }, "0000000001-*.log: it is missing or cut off"},
+		"a sealed segment is cut off":   {func(d *memory, n []string) { d.names[n[0]].present = d.names[n[0]].present[:9000] }, ".log: it is missing or cut off, and had entry 1"},
 		"two have one number":           {func(d *memory, n []string) { d.names["0000000002-0000000000000000.log"] = d.names[n[0]] }, "it has the number of"},
 		"the active segment is missing": {func(d *memory, n []string) { delete(d.names, n[3]) }, "the segment that follows it is missing"},
 		"it is empty":                   {func(d *memory, n []string) { d.names[n[3]].present = nil }, "the segment that follows it is missing"},
@@ -235,7 +239,7 @@ func TestDamageIsToldFromACrash(t *testing.T) {
 				l := open(t, dir)
 				fill(t, l, 1, 1, 27, 7<<10)
 				require.NoError(t, l.Close())
-				names, _ := dir.list()
+				names := dir.segmentNames()
 				require.Len(t, names, 4)
 				c.damage(dir, names)
 				_, err := openStore(dir, small, quiet())
@@ -267,7 +271,7 @@ func TestEntriesCannotPassForBatches(t *testing.T) {
 		l := open(t, dir)
 		fill(t, l, 1, 1, 20, 7<<10)
 		require.NoError(t, l.Close())
-		names, _ := dir.list()
+		names := dir.segmentNames()
 		var salts []uint64
 		for _, name := range names {
 			g, ok := parseSegmentName(name)
