@@ -13,7 +13,7 @@ import (
 // Level is the feature level that this version knows. It is raised with each
 // new kind of command and each new stored format, so that these are used only
 // once every node knows them: a replica halts at a command that it does not know.
-const Level = 9
+const Level = 10
 
 // levelAccounting is from which level on a shard accounts for stored bytes.
 const levelAccounting = 2
@@ -99,8 +99,11 @@ const LevelRewinds = 9
 // LevelDepartures is from which level on namespaces can move between clusters: gateways before it do not know that another cluster serves one.
 const LevelDepartures = 9
 
-// fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Level 3
-// brought none.
+// levelProposers is the level from which a shard records who proposed its entries.
+const levelProposers = 10
+
+// fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Levels 3
+// and 10 brought none.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var fieldsOfLevels = [...]struct {

@@ -107,6 +107,13 @@ func (m *Machine) Load(rows Rows) (applied uint64, err error) {
 // Applied is the index of the last applied entry.
 func (m *Machine) Applied() uint64 { return m.shard.GetAppliedIndex() }
 
+// AppliedIndex reads the index of the last applied entry from a shard's rows, without loading a machine.
+func AppliedIndex(rows Rows) (uint64, error) {
+	var shard internalv1.ShardState
+	err := readState(rows, shardRows, &shard)
+	return shard.GetAppliedIndex(), err
+}
+
 // ShardLevel is the feature level that the shard has come to, 0 for the first one.
 func (m *Machine) ShardLevel() uint32 { return m.shard.GetLevel() }
 
@@ -121,12 +128,16 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 	if index <= m.shard.GetAppliedIndex() {
 		return nil, fmt.Errorf("entry %d after %d was applied", index, m.shard.GetAppliedIndex())
 	}
+	previous := m.shard.GetAppliedIndex()
 	m.shard.AppliedIndex = index
 	if len(entry) == 0 {
 		return dst, nil
 	}
 	header, commands, err := DecodeHeader(entry)
 	if err != nil {
+		return nil, fmt.Errorf("entry %d: %w", index, err)
+	}
+	if err := m.recordProposer(b, previous, header.Proposer); err != nil {
 		return nil, fmt.Errorf("entry %d: %w", index, err)
 	}
 	m.shard.TimeMs = m.timeAfter(header.TimeMS)

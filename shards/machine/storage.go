@@ -56,6 +56,8 @@ const (
 	TableChanges Table = 14
 	// TableChanged holds which of the shard's namespaces have changed since which backup: see mark.go.
 	TableChanged Table = 15
+	// TableProposers holds who proposed which of the shard's entries: see proposers.go.
+	TableProposers Table = 16
 )
 
 // shardRows is the namespace of the shard's own rows.

@@ -1018,7 +1018,9 @@ type HistoryResponse struct {
 	// The greatest index that both know, 0 if there is none.
 	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	// The history at it.
-	History       uint64 `protobuf:"varint,3,opt,name=history,proto3" json:"history,omitempty"`
+	History uint64 `protobuf:"varint,3,opt,name=history,proto3" json:"history,omitempty"`
+	// The proposer of the entry at to_index, 0 if it is not known. It is known for far older entries than the history.
+	Proposer      uint64 `protobuf:"fixed64,4,opt,name=proposer,proto3" json:"proposer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1070,6 +1072,13 @@ func (x *HistoryResponse) GetIndex() uint64 {
 func (x *HistoryResponse) GetHistory() uint64 {
 	if x != nil {
 		return x.History
+	}
+	return 0
+}
+
+func (x *HistoryResponse) GetProposer() uint64 {
+	if x != nil {
+		return x.Proposer
 	}
 	return 0
 }
@@ -2711,11 +2720,12 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\x0eHistoryRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
-	"\bto_index\x18\x02 \x01(\x04R\atoIndex\"f\n" +
+	"\bto_index\x18\x02 \x01(\x04R\atoIndex\"\x82\x01\n" +
 	"\x0fHistoryResponse\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x18\n" +
-	"\ahistory\x18\x03 \x01(\x04R\ahistory\"\x17\n" +
+	"\ahistory\x18\x03 \x01(\x04R\ahistory\x12\x1a\n" +
+	"\bproposer\x18\x04 \x01(\x06R\bproposer\"\x17\n" +
 	"\x15NamespaceStateRequest\"\x12\n" +
 	"\x10LeaseTTLsRequest\"b\n" +
 	"\x11LeaseTTLsResponse\x12\x1a\n" +

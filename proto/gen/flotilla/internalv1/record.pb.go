@@ -426,9 +426,15 @@ type ShardState struct {
 	// Whether any of them has ever moved, from it or to it: else their clocks are the shard's.
 	Moved bool `protobuf:"varint,9,opt,name=moved,proto3" json:"moved,omitempty"`
 	// The number of the newest mark; 0 if it has none, and notes no changes.
-	Mark          uint64 `protobuf:"varint,12,opt,name=mark,proto3" json:"mark,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Mark uint64 `protobuf:"varint,12,opt,name=mark,proto3" json:"mark,omitempty"`
+	// The proposer of the last applied entry: see machine.ProposerAt.
+	Proposer uint64 `protobuf:"fixed64,13,opt,name=proposer,proto3" json:"proposer,omitempty"`
+	// Proposers are known for the entries after this index; 0 while they are not recorded.
+	ProposersAfter uint64 `protobuf:"varint,14,opt,name=proposers_after,json=proposersAfter,proto3" json:"proposers_after,omitempty"`
+	// The number of rows that record former proposers.
+	FormerProposers uint32 `protobuf:"varint,15,opt,name=former_proposers,json=formerProposers,proto3" json:"former_proposers,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ShardState) Reset() {
@@ -527,6 +533,27 @@ func (x *ShardState) GetMoved() bool {
 func (x *ShardState) GetMark() uint64 {
 	if x != nil {
 		return x.Mark
+	}
+	return 0
+}
+
+func (x *ShardState) GetProposer() uint64 {
+	if x != nil {
+		return x.Proposer
+	}
+	return 0
+}
+
+func (x *ShardState) GetProposersAfter() uint64 {
+	if x != nil {
+		return x.ProposersAfter
+	}
+	return 0
+}
+
+func (x *ShardState) GetFormerProposers() uint32 {
+	if x != nil {
+		return x.FormerProposers
 	}
 	return 0
 }
@@ -4062,7 +4089,7 @@ var File_flotilla_internal_v1_record_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a\x18flotilla/v1/tenant.proto\"\x9b\x02\n" +
+	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a\x18flotilla/v1/tenant.proto\"\x8b\x03\n" +
 	"\n" +
 	"ShardState\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x17\n" +
@@ -4074,7 +4101,10 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x16\n" +
 	"\x06moving\x18\b \x01(\rR\x06moving\x12\x14\n" +
 	"\x05moved\x18\t \x01(\bR\x05moved\x12\x12\n" +
-	"\x04mark\x18\f \x01(\x04R\x04mark\"\xb5\b\n" +
+	"\x04mark\x18\f \x01(\x04R\x04mark\x12\x1a\n" +
+	"\bproposer\x18\r \x01(\x06R\bproposer\x12'\n" +
+	"\x0fproposers_after\x18\x0e \x01(\x04R\x0eproposersAfter\x12)\n" +
+	"\x10former_proposers\x18\x0f \x01(\rR\x0fformerProposers\"\xb5\b\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
