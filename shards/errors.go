@@ -153,7 +153,8 @@ func (e *LogMissingError) Error() string {
 	if e.Partly {
 		return fmt.Sprintf("the Raft log of replica %d of shard %d is an older copy, and lacks what the replica has acknowledged since: have the replica replaced", e.Replica, e.Shard)
 	}
-	return fmt.Sprintf("the Raft log of replica %d of shard %d is missing, though it ran here: restore the data directory from where it was, or have the replica replaced", e.Replica, e.Shard)
+	return fmt.Sprintf("the Raft log of replica %d of shard %d is missing or damaged: restore a complete copy of the data directory, or have the replica replaced. "+
+		"If no other node has the shard, run 'flotilla recover' to continue with what is left", e.Replica, e.Shard)
 }
 
 // DifferError refuses what needs a replica that a quorum agrees with.

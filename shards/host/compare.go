@@ -12,6 +12,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -72,7 +73,17 @@ func (h *Host) tellHistory(ctx context.Context, s *shard, req *internalv1.Histor
 	if history := s.replica.HistoryAt(index); history != 0 && index >= req.GetFromIndex() {
 		response.Index, response.History = index, history
 	}
-	return response, nil
+	response.Proposer, err = h.proposerAt(s, req.GetToIndex())
+	return response, err
+}
+
+// proposerAt is machine.ProposerAt for a replica's present state.
+func (h *Host) proposerAt(s *shard, index uint64) (proposer uint64, err error) {
+	err = h.readPresent(s, func(v *View) error {
+		proposer, err = machine.ProposerAt(v.rows, index)
+		return err
+	})
+	return proposer, err
 }
 
 // examine compares a replica that has just started, once, and returns when that is done.
@@ -154,7 +165,10 @@ func (h *Host) askVotes(ctx context.Context, s *shard, voters []shards.Member, f
 			votes <- vote{same: true}
 			continue
 		}
-		go func() { votes <- h.askVote(ctx, s, m.Node, first, last) }()
+		go func() {
+			v, _, _ := h.askVote(ctx, s, m.Node, first, last) // without a response the vote is empty
+			votes <- v
+		}()
 	}
 	ballot := make([]vote, 0, len(voters))
 	for range voters {
@@ -180,19 +194,39 @@ type vote struct {
 	// behind is that of one that is current and has not come as far: this one has
 	// entries that the others have not committed.
 	behind bool
-	// index and history are where it has another one.
+	// index is where it has another history, and history is that one, or the proposer of its entry there.
 	index, history uint64
 }
 
-func (h *Host) askVote(ctx context.Context, s *shard, node string, first, last uint64) vote {
+// differs reports whether the other replica lacks entries that this one has applied.
+func (v vote) differs() bool { return v.behind || v.index != 0 }
+
+// askVote asks a node whether its replica has this one's entries up to last. current reports whether that replica has
+// applied everything that its group has committed.
+func (h *Host) askVote(ctx context.Context, s *shard, node string, first, last uint64) (v vote, current bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	answer, err := h.cfg.Ask(ctx, node, s.id, &internalv1.HistoryRequest{FromIndex: first, ToIndex: last})
-	response, ok := answer.(*internalv1.HistoryResponse)
-	if err != nil || !ok {
-		return vote{}
+	if err != nil {
+		return vote{}, false, err
 	}
-	return voteOf(response, first, s.replica.HistoryAt(response.GetIndex()))
+	response, ok := answer.(*internalv1.HistoryResponse)
+	if !ok {
+		return vote{}, false, fmt.Errorf("%T is not a history", answer)
+	}
+	mine, err := h.proposerAt(s, last)
+	if err != nil {
+		return vote{}, false, err
+	}
+	current = response.GetAppliedIndex() != 0
+	switch theirs := response.GetProposer(); {
+	case current && response.GetAppliedIndex() < last:
+		return vote{behind: true}, true, nil
+	case mine != 0 && theirs != 0 && mine != theirs:
+		return vote{index: last, history: theirs}, current, nil
+	default:
+		return voteOf(response, first, s.replica.HistoryAt(response.GetIndex())), current, nil
+	}
 }
 
 // voteOf is what an answer says of a replica that knows its history from the index first

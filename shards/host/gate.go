@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -30,6 +31,10 @@ type gate struct {
 	takeovers  takeovers
 	// refuses tells of a message that its replica must not be given.
 	refuses func(*raftpb.Message) bool
+	// admitsSnapshot is called with the first chunk of each snapshot, and may block.
+	admitsSnapshot func(*raftpb.Chunk) bool
+	// awaitSaved is called with each outgoing message, and may block: see Host.awaitSaved.
+	awaitSaved func(*raftpb.Message) bool
 }
 
 func (g *gate) passes() bool { return g.open.Load() && !g.shut.Load() }
@@ -59,7 +64,48 @@ func (g *gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler,
 				messages(takeover)
 			}
 		},
-		func(chunk raftpb.Chunk) bool { return g.passes() && !g.isolates(chunk.ShardID) && chunks(chunk) },
+		func(chunk raftpb.Chunk) bool {
+			return g.passes() && !g.isolates(chunk.ShardID) && (chunk.ChunkId != 0 || g.admitsSnapshot(&chunk)) && chunks(chunk)
+		},
 	)
-	return &streamTransport{&heartbeatTransport{transport, g.heartbeats}, g.streams}
+	return &streamTransport{&filterTransport{transport, g.sends}, g.streams}
+}
+
+// sends reports whether a message goes out, once it may.
+func (g *gate) sends(m *raftpb.Message) bool {
+	return g.awaitSaved(m) && g.heartbeats.passes(m, time.Now())
+}
+
+// filterTransport is a transport that sends only the messages that a function accepts.
+type filterTransport struct {
+	raftio.ITransport
+	sends func(*raftpb.Message) bool
+}
+
+// GetConnection implements raftio.ITransport.
+func (t *filterTransport) GetConnection(ctx context.Context, target string) (raftio.IConnection, error) {
+	conn, err := t.ITransport.GetConnection(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	return &filterConn{conn, t.sends}, nil
+}
+
+type filterConn struct {
+	raftio.IConnection
+	sends func(*raftpb.Message) bool
+}
+
+// SendMessageBatch implements raftio.IConnection.
+func (c *filterConn) SendMessageBatch(batch raftpb.MessageBatch) error {
+	kept := batch.Requests[:0]
+	for i := range batch.Requests { // by index, or each message would be copied to the heap
+		if c.sends(&batch.Requests[i]) {
+			kept = append(kept, batch.Requests[i])
+		}
+	}
+	if batch.Requests = kept; len(kept) == 0 {
+		return nil
+	}
+	return c.IConnection.SendMessageBatch(batch)
 }

@@ -1,12 +1,10 @@
 package host
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/shards"
@@ -144,35 +142,4 @@ func (b *heartbeats) forget(shard shards.ShardID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.groups, uint64(shard))
-}
-
-// heartbeatTransport is a transport that asks replicas which are behind no more than
-// heartbeats allow.
-type heartbeatTransport struct {
-	raftio.ITransport
-	heartbeats *heartbeats
-}
-
-// GetConnection implements raftio.ITransport.
-func (t *heartbeatTransport) GetConnection(ctx context.Context, target string) (raftio.IConnection, error) {
-	conn, err := t.ITransport.GetConnection(ctx, target)
-	if err != nil {
-		return nil, err
-	}
-	return &heartbeatConn{conn, t.heartbeats}, nil
-}
-
-type heartbeatConn struct {
-	raftio.IConnection
-	heartbeats *heartbeats
-}
-
-// SendMessageBatch implements raftio.IConnection.
-func (c *heartbeatConn) SendMessageBatch(batch raftpb.MessageBatch) error {
-	now := time.Now()
-	batch.Requests = slices.DeleteFunc(batch.Requests, func(m raftpb.Message) bool { return !c.heartbeats.passes(&m, now) })
-	if len(batch.Requests) == 0 {
-		return nil
-	}
-	return c.IConnection.SendMessageBatch(batch)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
@@ -38,6 +39,7 @@ type Host struct {
 	log      *slog.Logger
 	store    *store.Store
 	node     *dragonboat.NodeHost
+	logs     raftio.ILogDB // nil for the library's own store, which it does not let others read
 	registry *registry
 	markers  Markers
 	metrics  *metrics
@@ -101,21 +103,28 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 		s, err := h.shard(shards.ShardID(sender.shard))
 		return err != nil || s.replicaID != sender.replica
 	})
-	h.entrance = &gate{TransportFactory: h.cfg.Transport, heartbeats: h.heartbeats, streams: h.streams, refuses: h.refuses}
+	h.entrance = &gate{
+		TransportFactory: h.cfg.Transport, heartbeats: h.heartbeats, streams: h.streams,
+		refuses: h.refuses, admitsSnapshot: h.admitsSnapshot, awaitSaved: h.awaitSaved,
+	}
 	h.entrance.takeovers.lasts = electionTicks * h.cfg.RTT / 2
 	logs, err := findLogs(cfg.Dir, log)
 	if err != nil {
 		return nil, fmt.Errorf("look at the Raft logs: %w", err)
 	}
+	if logs != nil {
+		logs = keepingFactory{logs, &h.logs}
+	}
 	node, err := dragonboat.NewNodeHost(h.nodeConfig(h.entrance, logs))
 	if err != nil {
 		return nil, fmt.Errorf("start the Raft engine: %w", err)
 	}
-	h.entrance.open.Store(true)
 	h.node = node
+	h.metrics.tornTails.Add(float64(raftlog.TornTails(h.logs)))
 	// Maintenance ends by Stop, in its turn, not with the caller's context.
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	h.ctx, h.stop = ctx, stop
+	h.entrance.open.Store(true)
 	h.workers.Go(func() { h.maintain(ctx) })
 	h.workers.Go(func() { h.reclaimRoom(ctx) })
 	h.workers.Go(func() { h.expireLeases(ctx) })
@@ -136,6 +145,18 @@ func findLogs(dir string, log *slog.Logger) (config.LogDBFactory, error) {
 		return nil, err
 	}
 	return raftlog.Factory(dir, log)
+}
+
+// keepingFactory keeps a reference to the logs that the engine creates.
+type keepingFactory struct {
+	config.LogDBFactory
+	created *raftio.ILogDB
+}
+
+// Create implements config.LogDBFactory.
+func (f keepingFactory) Create(cfg config.NodeHostConfig, busy config.LogDBCallback, dirs, fastDirs []string) (_ raftio.ILogDB, err error) {
+	*f.created, err = f.LogDBFactory.Create(cfg, busy, dirs, fastDirs)
+	return *f.created, err
 }
 
 func (h *Host) nodeConfig(transport config.TransportFactory, logStore config.LogDBFactory) config.NodeHostConfig {

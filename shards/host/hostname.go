@@ -29,6 +29,14 @@ func statusSum(status []byte) []byte {
 	return sum[md5.Size-statusSumBytes:]
 }
 
+// cutStatusSum returns what follows the checksum in one of the engine's small files, and whether the checksum matches.
+func cutStatusSum(content []byte) (encoded []byte, ok bool) {
+	if len(content) < statusSumBytes {
+		return nil, false
+	}
+	return content[statusSumBytes:], bytes.Equal(content[:statusSumBytes], statusSum(content[statusSumBytes:]))
+}
+
 // adoptHostname makes the engine's directory that of a machine with this name. After a crash it can be called again.
 func adoptHostname(dir, name string) error {
 	path := filepath.Join(dir, statusName)
@@ -40,8 +48,7 @@ func adoptHostname(dir, name string) error {
 		return err
 	}
 	var status raftpb.RaftDataStatus
-	if len(content) < statusSumBytes || !bytes.Equal(content[:statusSumBytes], statusSum(content[statusSumBytes:])) ||
-		status.Unmarshal(content[statusSumBytes:]) != nil {
+	if encoded, ok := cutStatusSum(content); !ok || status.Unmarshal(encoded) != nil {
 		return fmt.Errorf("%s is damaged", path)
 	}
 	if status.Hostname == name || status.Hostname == "" {

@@ -29,12 +29,12 @@ func (h *Host) refuses(m *raftpb.Message) bool {
 	if s.lost.Load() || s.deaf.Load() || shards.Verdict(s.verdict.Load()) == shards.VerdictOutvoted {
 		return true
 	}
-	if m.Type != raftpb.Heartbeat || m.Commit == 0 {
-		return false
-	}
 	log := s.log.Load()
 	if log == nil {
-		return true // it is starting: the next one will do
+		return true // it is starting, and Raft sends again
+	}
+	if m.Type != raftpb.Heartbeat || m.Commit == 0 {
+		return false
 	}
 	// An entry is in there before it is acknowledged.
 	if _, last := (*log).GetRange(); m.Commit <= last {
@@ -91,15 +91,18 @@ func (h *Host) distrust(shard shards.ShardID, replica uint64) {
 	if err := h.markers.DistrustReplica(shard, replica); err != nil {
 		h.log.Error("it is not kept that a replica must not start again", "shard_id", uint64(shard), "replica_id", replica, "err", err)
 	}
-	s, err := h.shard(shard)
-	if err != nil || s.replicaID != replica {
-		return
+	if s, err := h.shard(shard); err == nil && s.replicaID == replica {
+		h.stopReplica(s)
 	}
+}
+
+// stopReplica stops a replica and keeps its data. It needs changing.
+func (h *Host) stopReplica(s *shard) {
 	h.remove(s)
-	err = h.node.StopReplica(uint64(shard), replica)
+	err := h.node.StopReplica(uint64(s.id), s.replicaID)
 	h.forget(s, shards.ErrShardNotFound)
 	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) && !errors.Is(err, dragonboat.ErrClosed) {
-		h.log.Error("replica is not stopped", "shard_id", uint64(shard), "replica_id", replica, "err", err)
+		h.log.Error("replica is not stopped", "shard_id", uint64(s.id), "replica_id", s.replicaID, "err", err)
 	}
 }
 

@@ -18,6 +18,7 @@ type metrics struct {
 	queued, logged, applied, readWait                                                         *prometheus.HistogramVec
 	leader                                                                                    *prometheus.GaugeVec
 	leaseDelay                                                                                prometheus.Histogram
+	tornTails                                                                                 prometheus.Counter
 	reg                                                                                       prometheus.Registerer
 }
 
@@ -50,8 +51,12 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		Name: "flotilla_lease_end_delay_seconds", Help: "How long after their time leases ended on the shards that this node leads; of those that ended at once, the first.",
 		Buckets: []float64{0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 30},
 	})
-	reg.MustRegister(leaseDelay)
+	tornTails := prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "flotilla_raft_log_torn_tails_total", Help: "Incomplete writes that were dropped from the end of the Raft log at startup. Normal after a power failure.",
+	})
+	reg.MustRegister(leaseDelay, tornTails)
 	return &metrics{
+		tornTails:     tornTails,
 		queries:       counter("flotilla_shard_queries_total", "Reads that this node's replica was asked for."),
 		queued:        histogram("flotilla_shard_queue_seconds", "Time that commands waited in line for their log entry, on the node that leads."),
 		logged:        histogram("flotilla_shard_log_seconds", "Time until a log entry was written, synced and committed, and came to its turn to be applied, on the node that leads."),

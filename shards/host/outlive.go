@@ -21,6 +21,9 @@ type Copy struct {
 	// Votes reports whether the replica is a voter. One that is not may have anything from nothing
 	// to all, and cannot lead.
 	Votes bool
+	// Damaged reports whether the replica has lost its log: see OpenDamaged. It then does not know the other voters, and Term is a
+	// lower bound.
+	Damaged bool
 	// Others are the nodes of the group's other voters, as far as this replica knows.
 	Others []string
 	// Term and Index are those of the last entry in the log, and Committed is up to where the
@@ -46,6 +49,11 @@ func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 		return Copy{}, err
 	}
 	c := Copy{Shard: id, Replica: s.replicaID}
+	if s.offline {
+		c.Votes, c.Damaged, c.Term, c.Written = !s.isEmpty(), true, s.term.Load(), s.lastWrite()
+		c.Index, c.Committed = s.replica.AppliedIndex(), s.replica.AppliedIndex()
+		return c, nil
+	}
 	reader, err := h.node.GetLogReader(uint64(id))
 	if err != nil {
 		return Copy{}, fmt.Errorf("read the log of shard %d: %w", id, err)
@@ -75,10 +83,16 @@ func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 		}
 	}
 	slices.Sort(c.Others)
-	if ms := s.replica.TimeMS(); ms != 0 {
-		c.Written = time.UnixMilli(int64(ms)).UTC()
-	}
+	c.Written = s.lastWrite()
 	return c, nil
+}
+
+// lastWrite is when the last applied entry was proposed, or the zero time if there is none.
+func (s *shard) lastWrite() time.Time {
+	if ms := s.replica.TimeMS(); ms != 0 {
+		return time.UnixMilli(int64(ms)).UTC()
+	}
+	return time.Time{}
 }
 
 // A replay is how far a replica comes when it applies what its log has committed. The state may be there from the start, as it is
@@ -167,6 +181,11 @@ func (h *Host) Outlive(ctx context.Context, id shards.ShardID) error {
 	s, err := h.shard(id)
 	if err != nil {
 		return err
+	}
+	if s.offline {
+		if s, err = h.revive(s); err != nil {
+			return fmt.Errorf("give the replica of shard %d a new Raft log: %w", id, err)
+		}
 	}
 	if err := h.waitReady(ctx, s); err != nil {
 		return fmt.Errorf("have the replica of shard %d lead: %w", id, err)

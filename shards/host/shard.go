@@ -51,6 +51,12 @@ type shard struct {
 	// to lack entries: see refuses.
 	log  atomic.Pointer[dragonboat.ReadonlyLogReader]
 	lost atomic.Bool
+	// saved is what awaitSaved waits on.
+	saved savedIndex
+	// offline reports whether the replica was opened without the engine: see offline.go.
+	offline bool
+	// opened reports whether the engine has loaded the replica's state.
+	opened atomic.Bool
 	// leader is the replica that leads as far as this one knows, 0 for none.
 	leader atomic.Uint64
 	term   atomic.Uint64
@@ -149,6 +155,10 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 			}
 		}
 	}
+	applied, err := h.storedIndex(spec.Shard)
+	if err != nil {
+		return fmt.Errorf("start shard %d: %w", spec.Shard, err)
+	}
 	s := h.newShard(spec.Shard, spec.Replica)
 	h.registry.Add(uint64(spec.Shard), spec.Replica, h.cfg.NodeID)
 	// It is known before it starts: the engine tells of leaders from then on.
@@ -166,6 +176,13 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 		return fmt.Errorf("start replica %d of shard %d: %w", spec.Replica, spec.Shard, err)
 	}
 	if log, err := h.node.GetLogReader(uint64(spec.Shard)); err == nil { // else it has ended already
+		// Verify finds this earlier, but cannot read the library's own store.
+		if _, last := log.GetRange(); last < applied {
+			h.log.Error("the Raft log is damaged: it ends before the stored state", "shard_id", uint64(s.id), "replica_id", s.replicaID,
+				"dir", h.cfg.Dir, "last_index", last, "applied_index", applied)
+			h.stopReplica(s)
+			return &shards.LogMissingError{Shard: spec.Shard, Replica: spec.Replica}
+		}
 		s.log.Store(&log)
 	}
 	// Marked after its log exists: were it the other way round, a crash in
@@ -176,7 +193,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 // forgetRemoval lets a shard begin anew where its first replica was removed once, as after the loss of all others. The engine
 // keeps a directory for each replica, marks it when the replica is removed, and would refuse it for good.
 func (h *Host) forgetRemoval(spec shards.ReplicaSpec) error {
-	marked, err := fs.Glob(os.DirFS(h.cfg.Dir), fmt.Sprintf("*/*/snapshot-part-*/snapshot-%d-%d", spec.Shard, spec.Replica))
+	marked, err := fs.Glob(os.DirFS(h.cfg.Dir), snapshotsPattern(spec))
 	if err != nil {
 		return fmt.Errorf("look for what was removed: %w", err)
 	}
@@ -289,6 +306,12 @@ type measuredReplica struct {
 	streams *streams
 }
 
+// Open implements statemachine.IOnDiskStateMachine.
+func (r *measuredReplica) Open(stop <-chan struct{}) (uint64, error) {
+	defer r.shard.opened.Store(true)
+	return r.Replica.Open(stop)
+}
+
 // SaveSnapshot implements statemachine.IOnDiskStateMachine. The engine calls it for what it
 // sends to others alone.
 func (r *measuredReplica) SaveSnapshot(prepared any, w io.Writer, _ <-chan struct{}) error {
@@ -297,6 +320,7 @@ func (r *measuredReplica) SaveSnapshot(prepared any, w io.Writer, _ <-chan struc
 
 // Update implements statemachine.IOnDiskStateMachine.
 func (r *measuredReplica) Update(entries []statemachine.Entry) ([]statemachine.Entry, error) {
+	r.shard.saved.advance(entries[len(entries)-1].Index)
 	r.shard.applying = shards.Now()
 	r.shard.views.changes.Add(1)
 	applied, err := r.Replica.Update(entries)

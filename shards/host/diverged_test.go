@@ -1,0 +1,140 @@
+package host_test
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/store"
+	"github.com/flotillakv/flotilla/shards/store/storetest"
+)
+
+// beyondHistory is more entries than a replica keeps the history of.
+const beyondHistory = 4200
+
+// leaveThirdBehind has three nodes commit the key "last", and the first two continue with more writes while the third is
+// stopped. If diverge is set, the two have lost that key before, without noticing.
+func (g *group) leaveThirdBehind(diverge bool, writes int) (n1, n2 *host.Host) {
+	g.t.Helper()
+	n1, n2, n3 := g.three()
+	g.keepHistory(n1)
+	g.put([]*host.Host{n1}, "base", "1")
+	require.NoError(g.t, n2.Current(g.ctx(), dataShard))
+	var restore []func()
+	for _, id := range []string{"01", "02"} {
+		g.stop(id)
+		restore = append(restore, g.keepDir(id))
+	}
+	n1, n2 = g.again("01", 1), g.again("02", 2)
+	g.put([]*host.Host{n1, n2, n3}, "last", "acknowledged")
+	require.NoError(g.t, n3.Current(g.ctx(), dataShard))
+	for _, id := range []string{"03", "01", "02"} {
+		g.stop(id)
+	}
+	if diverge {
+		for _, back := range restore {
+			back()
+		}
+	}
+	n1, n2 = g.again("01", 1), g.again("02", 2)
+	for i := range writes {
+		g.put([]*host.Host{n1, n2}, "since", fmt.Sprint(i))
+	}
+	require.NoError(g.t, n1.Current(g.ctx(), dataShard))
+	require.NoError(g.t, n2.Current(g.ctx(), dataShard))
+	return n1, n2
+}
+
+// setAside returns the value of the key "last" in what the third node sets aside; ok is false if it sets nothing aside.
+func (g *group) setAside(n3 *host.Host) (value string, ok bool) {
+	g.t.Helper()
+	var state bytes.Buffer
+	require.Eventually(g.t, func() bool { // as placement does
+		return n3.SetAside(g.ctx(), dataShard, 3, []string{nodeID("01"), nodeID("02")}, func(d host.Diverged) error {
+			ok = true
+			return d.WriteState(&state)
+		}) == nil
+	}, waitMax, 10*time.Millisecond)
+	if !ok {
+		return "", false
+	}
+	st, err := store.Open(storetest.NewDisk().Config())
+	require.NoError(g.t, err)
+	defer func() { require.NoError(g.t, st.Close()) }()
+	rows := st.Shard(uint64(dataShard))
+	require.NoError(g.t, rows.Restore(&state, nil))
+	view := rows.NewView()
+	defer func() { require.NoError(g.t, view.Close()) }()
+	row, _, err := view.Row(machine.TableState, 10, nil)
+	require.NoError(g.t, err)
+	counters, _, err := machine.DecodeNamespaceState(row)
+	require.NoError(g.t, err)
+	response, err := mvcc.Get(view.NamespaceAt(10, counters.Revision), &counters, &flotillav1.GetRequest{Key: []byte("last")})
+	require.NoError(g.t, err)
+	return string(response.GetKv().GetValue()), true
+}
+
+func TestOnlyADivergedReplicaIsSetAside(t *testing.T) {
+	t.Parallel()
+	for _, writes := range []int{0, 20} {
+		for _, diverge := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%d writes since, diverged %v", writes, diverge), func(t *testing.T) {
+				t.Parallel()
+				g := newGroup(t, host.Config{})
+				g.leaveThirdBehind(diverge, writes)
+				// Its state was never flushed, so that everything is only in its log.
+				n3 := g.start("03")
+				require.NoError(t, g.members["03"].store.Shard(uint64(dataShard)).Destroy())
+				value, ok := g.setAside(n3)
+				require.Equal(t, diverge, ok)
+				require.Equal(t, diverge, value == "acknowledged")
+			})
+		}
+	}
+}
+
+func TestReplicaIsKeptWhileNobodyCanBeAsked(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, host.Config{})
+	g.leaveThirdBehind(true, 1)
+	g.stop("02") // the first has no quorum, so it may not know what was committed
+	err := g.start("03").SetAside(g.ctx(), dataShard, 3, []string{nodeID("01"), nodeID("02")}, func(host.Diverged) error { return nil })
+	require.ErrorContains(t, err, "no member that is up to date responds")
+}
+
+// The third node returns when the others have compacted their logs, and no longer know their history at its last entry.
+func TestSnapshotOverwritesNoDivergedReplica(t *testing.T) {
+	t.Parallel()
+	for _, diverge := range []bool{false, true} {
+		t.Run(fmt.Sprint("diverged ", diverge), func(t *testing.T) {
+			t.Parallel()
+			g := newGroup(t, host.Config{SnapshotEntries: 64})
+			n1, n2 := g.leaveThirdBehind(diverge, beyondHistory)
+			require.Eventually(t, func() bool { return min(n1.FirstLogIndex(dataShard), n2.FirstLogIndex(dataShard)) > 100 }, waitMax, 10*time.Millisecond)
+			n3 := g.again("03", 3)
+			if !diverge {
+				require.NoError(t, n3.WaitReady(g.ctx()))
+				require.Equal(t, fmt.Sprint(beyondHistory-1), g.get(n3, "since"))
+				return
+			}
+			require.Eventually(t, func() bool {
+				status, _ := n3.ShardStatus(dataShard)
+				return status.Verdict == shards.VerdictOutvoted
+			}, waitMax, 10*time.Millisecond)
+			value, _ := g.setAside(n3)
+			require.Equal(t, "acknowledged", value)
+
+			g.stop("03") // the verdict is forgotten
+			value, _ = g.setAside(g.start("03"))
+			require.Equal(t, "acknowledged", value)
+		})
+	}
+}

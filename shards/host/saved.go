@@ -1,0 +1,88 @@
+package host
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/shards"
+)
+
+// The engine sends Replicate messages before it saves the leader's own log, so that the disks of a group work in parallel.
+// That is safe with several voters: an entry is committed by a response, which the leader handles after the save. But a sole
+// voter commits an entry as soon as it has it in memory, and its message says so. A non-voting replica would apply an entry
+// that a crash can still undo. A sole voter also wins its election in memory, so it could use the same term and index again
+// for another entry. Such a message therefore waits until the leader has saved its log (D1).
+//
+// The engine sends all other messages after the save. Before it, the engine also applies entries that were saved earlier,
+// and confirms linearizable reads, which then wait for their index to be applied.
+
+// savedPoll is how often a waiting message looks at the log. Applying a command wakes it sooner; Raft's own entries do not.
+const savedPoll = 5 * time.Millisecond
+
+// savedIndex is an index up to which a replica's log is known to be saved.
+type savedIndex struct {
+	index atomic.Uint64
+	// advanced is closed at the next change. It is nil while nobody waits.
+	advanced atomic.Pointer[chan struct{}]
+}
+
+// advance is called with the entries that are about to be applied, which the engine has saved.
+func (s *savedIndex) advance(index uint64) {
+	s.index.Store(index)
+	if advanced := s.advanced.Swap(nil); advanced != nil {
+		close(*advanced)
+	}
+}
+
+// next returns a channel that the next call of advance closes.
+func (s *savedIndex) next() <-chan struct{} {
+	for {
+		if advanced := s.advanced.Load(); advanced != nil {
+			return *advanced
+		}
+		s.advanced.CompareAndSwap(nil, new(make(chan struct{})))
+	}
+}
+
+// hasSaved reports whether the replica's log is saved up to an index.
+func (s *shard) hasSaved(index uint64) bool {
+	if index <= s.saved.index.Load() {
+		return true
+	}
+	log := s.log.Load()
+	if log == nil {
+		return false
+	}
+	_, last := (*log).GetRange() // the engine adds entries to it after it has saved them
+	return index <= last
+}
+
+// awaitSaved waits until the sender of a message has saved the entries that the message calls committed. It returns false
+// if the replica stops first, and the message must be dropped. It has no timeout, or a leader with a slow disk would never
+// reach its non-voting replicas.
+func (h *Host) awaitSaved(m *raftpb.Message) bool {
+	if m.Type != raftpb.Replicate {
+		return true
+	}
+	for {
+		s, err := h.shard(shards.ShardID(m.ShardID))
+		if err != nil || s.replicaID != m.From {
+			return false
+		}
+		if s.hasSaved(m.Commit) {
+			return true
+		}
+		advanced := s.saved.next()
+		if s.hasSaved(m.Commit) {
+			return true
+		}
+		select {
+		case <-advanced:
+		case <-time.After(savedPoll):
+		case <-h.ctx.Done():
+			return false
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package host_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+// verify opens the store of a stopped node as a node does. It returns why the log is damaged, and the store's error.
+func (g *group) verify(id string, replica uint64) (logDamage string, err error) {
+	g.t.Helper()
+	dir := g.members[id].dir
+	st, err := store.Open(store.Config{Dir: dir + "/state", Verify: func(state store.Stored) error {
+		return host.Verify(host.Config{Dir: dir + "/raft"}, []shards.ReplicaSpec{{Shard: dataShard, Replica: replica}}, state, func(d *host.DamagedLog) error {
+			logDamage = d.Reason
+			return nil
+		})
+	}})
+	if err != nil {
+		return logDamage, err
+	}
+	return logDamage, st.Close()
+}
+
+// keepPart copies a part of a stopped node's directory, and returns how to put it back.
+func (g *group) keepPart(id, part string) (restore func()) {
+	g.t.Helper()
+	dir, kept := filepath.Join(g.members[id].dir, part), g.t.TempDir()
+	require.NoError(g.t, os.CopyFS(kept, os.DirFS(dir)))
+	return func() {
+		require.NoError(g.t, os.RemoveAll(dir))
+		require.NoError(g.t, os.CopyFS(dir, os.DirFS(kept)))
+	}
+}
+
+// kindsOfLog prepare the directory of a node that has not started.
+var kindsOfLog = map[string]func(t *testing.T, dir string){
+	"our log": func(*testing.T, string) {},
+	"the library's log": func(t *testing.T, dir string) {
+		t.Helper()
+		name, err := os.Hostname()
+		require.NoError(t, err)
+		require.NoError(t, os.MkdirAll(filepath.Join(dir, "raft", name, fmt.Sprintf("%020d", 1), "logdb-0"), 0o700))
+	},
+}
+
+// runAlone starts a node with the only replica of the data shard, writes, and stops it.
+func (g *group) runAlone(writes int) {
+	g.t.Helper()
+	h := g.again("01", 1)
+	require.NoError(g.t, h.WaitReady(g.ctx()))
+	for i := range writes {
+		g.put([]*host.Host{h}, "key", fmt.Sprint(i))
+	}
+	if writes > int(g.cfg.SnapshotEntries) {
+		require.Eventually(g.t, func() bool { return h.LogBoundedAt(dataShard) > g.cfg.SnapshotEntries }, waitMax, 10*time.Millisecond)
+	}
+	g.stop("01")
+}
+
+func loneGroup(t *testing.T, prepare func(*testing.T, string)) *group {
+	t.Helper()
+	g := newGroup(t, host.Config{SnapshotEntries: 64})
+	g.members["01"] = &member{id: "01", dir: t.TempDir(), markers: &markers{known: map[string]bool{}}}
+	t.Cleanup(func() { g.stop("01") })
+	prepare(t, g.members["01"].dir)
+	g.runAlone(1)
+	return g
+}
+
+func TestLogThatEndsBeforeTheStateIsDamaged(t *testing.T) {
+	t.Parallel()
+	for kind, prepare := range kindsOfLog {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			g := loneGroup(t, prepare)
+			restore := g.keepPart("01", "raft") // with its length file, so the log looks complete
+			g.runAlone(10)
+			restore()
+			damage, err := g.verify("01", 1)
+			require.NoError(t, err)
+			if kind == "our log" {
+				require.Contains(t, damage, "the log of shard 2 ends at entry")
+			}
+			h := g.start("01")
+			require.ErrorAs(t, h.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, Again: true}), new(*shards.LogMissingError))
+			require.False(t, h.HasReplica(dataShard))
+		})
+	}
+}
+
+func TestStateBehindItsSnapshotIsDamaged(t *testing.T) {
+	t.Parallel()
+	for kind, prepare := range kindsOfLog {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			g := loneGroup(t, prepare)
+			restore := g.keepPart("01", "state")
+			g.runAlone(10)
+			restore()
+			_, err := g.verify("01", 1)
+			require.NoError(t, err, "the log has everything that the state lacks, as after a crash")
+
+			g.runAlone(1200)
+			_, err = g.verify("01", 1)
+			require.NoError(t, err)
+			restore()
+			_, err = g.verify("01", 1)
+			damaged, ok := errors.AsType[*store.DamagedError](err)
+			require.True(t, ok, "%v", err)
+			require.Contains(t, damaged.File, "MANIFEST")
+		})
+	}
+}
+
+func TestStateBehindAReceivedSnapshot(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, host.Config{SnapshotEntries: 64})
+	n1, n2, _ := g.three()
+	g.stop("03")
+	restore := g.keepPart("03", "state")
+	for i := range 1500 {
+		g.put([]*host.Host{n1, n2}, "key", fmt.Sprint(i))
+	}
+	require.Eventually(t, func() bool { return min(n1.FirstLogIndex(dataShard), n2.FirstLogIndex(dataShard)) > 100 }, waitMax, 10*time.Millisecond)
+	require.NoError(t, g.again("03", 3).WaitReady(g.ctx()))
+	g.stop("03")
+	damage, err := g.verify("03", 3)
+	require.NoError(t, err)
+	require.Empty(t, damage)
+
+	restore()
+	_, err = g.verify("03", 3)
+	require.ErrorAs(t, err, new(*store.DamagedError), "the snapshot was shrunk, so nothing has its state")
+
+	// Before the engine shrinks it, the file has the state, and a start restores it.
+	files, err := filepath.Glob(g.members["03"].dir + "/raft/*/*/snapshot-part-*/snapshot-2-3/*/*.gbsnap")
+	require.NoError(t, err)
+	require.Len(t, files, 1)
+	require.NoError(t, os.Truncate(files[0], 1100))
+	damage, err = g.verify("03", 3)
+	require.NoError(t, err)
+	require.Empty(t, damage)
+
+	require.NoError(t, os.Remove(files[0]))
+	damage, err = g.verify("03", 3)
+	require.NoError(t, err)
+	require.Equal(t, "the snapshot is missing", damage)
+}
