@@ -54,6 +54,9 @@ Then run it on the others with --after and the file that the first one has writt
 All other nodes are given up, and kept out until they are started with empty data
 directories. It may be stopped at any moment, and goes on when it is run again.
 
+It also recovers a node whose Raft log is damaged, if no quorum of other nodes is left
+to replace its replicas. The node keeps its stored state and the log up to the damage.
+
 With --export, the command recovers nothing and leaves the data directory unchanged.
 It exports the replicas that the node has set aside because they hold committed writes
 that their shard lost. Each namespace becomes a backup, which 'flotilla backup restore'
@@ -195,6 +198,7 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 	if err := printTable(w, header, rows); err != nil {
 		return err
 	}
+	printDamaged(w, r)
 	switch {
 	case len(r.Obstacles) > 0 && !obstacles:
 		return nil
@@ -214,6 +218,23 @@ are not let in again. If they still run somewhere, stop them for good. If the di
 of enough of them can be saved, do not go on: start them, and nothing is lost.
 `, strings.Join(lost, ", "))
 	return err
+}
+
+// printDamaged says which shards may have lost writes on this node.
+func printDamaged(w io.Writer, r *recovery.Report) {
+	var damaged []string
+	for _, s := range r.Shards {
+		if s.Damaged {
+			damaged = append(damaged, strconv.FormatUint(s.Shard, 10))
+		}
+	}
+	if len(damaged) > 0 {
+		tellf(w, `
+The Raft log of these shards is damaged or missing: %s.
+The table shows what is left. Later writes are lost unless another node has them,
+even if they were acknowledged, and their revisions and fencing tokens are issued again.
+`, strings.Join(damaged, ", "))
+	}
 }
 
 func shardName(id uint64) string {

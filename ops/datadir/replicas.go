@@ -104,6 +104,14 @@ func (d *Dir) HasReplica(shard shards.ShardID, replica uint64) bool {
 	return slices.Contains(d.Replicas(), Replica{Shard: shard, Replica: replica})
 }
 
+// ReplicaSpecs returns Replicas as they are started again.
+func (d *Dir) ReplicaSpecs() (specs []shards.ReplicaSpec) {
+	for _, r := range d.Replicas() {
+		specs = append(specs, shards.ReplicaSpec{Shard: r.Shard, Replica: r.Replica, Again: true})
+	}
+	return specs
+}
+
 // Replicas returns all replicas that were ever started here, ordered by shard.
 func (d *Dir) Replicas() []Replica {
 	d.replicas.mu.Lock()

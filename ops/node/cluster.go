@@ -204,7 +204,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	n.loads = placement.NewLoads(n.directory, n.loadOf)
 	parts := []func(context.Context) error{n.catalog.Run, n.saveDirectory, n.keyUses.Run, n.measure}
 	if n.host != nil {
-		agent := placement.NewAgent(id, doubtingHost{n.host, n}, n.catalog, n.directory, n.cfg.Log)
+		agent := placement.NewAgent(id, keepingHost{doubtingHost{n.host, n}, n, ctx}, n.catalog, n.directory, n.cfg.Log)
 		for _, r := range append(n.dir.Replicas(), n.dir.Outdated()...) {
 			if !n.host.HasReplica(r.Shard) {
 				agent.Lost(r.Shard, r.Replica)

@@ -71,6 +71,9 @@ func awaitedBy(records *internalv1.Directory, node string) (first uint64, waits 
 
 // settled reports whether the node knows its cluster, and its shards have leaders.
 func (n *Node) settled() error {
+	if err := n.damaged.err(); err != nil {
+		return err
+	}
 	if n.directory.ClusterID() == "" {
 		return errors.New("the catalog was not read yet")
 	}

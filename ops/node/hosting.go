@@ -21,9 +21,7 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 	if !n.hosts() {
 		return nothing, nil
 	}
-	identity := n.dir.Identity()
-	cfg := n.cfg.Shards
-	cfg.NodeID, cfg.Dir, cfg.LogStores = identity.NodeID, n.dir.Raft(), identity.LogStoreShards
+	identity, cfg := n.dir.Identity(), n.hostConfig()
 	if n.ports.raft != nil {
 		cfg.Transport = transport.New(transport.Config{
 			NodeID: identity.NodeID, ClusterID: identity.ClusterID,
@@ -41,6 +39,8 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 		return nil, err
 	}
 	n.host = host
+	n.noteDamaged()
+	n.metrics.MustRegister(n.damaged.gauge())
 	n.metrics.MustRegister(newStoreCollector(n.store.Metrics, n.dir.Path(), n.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
 	return func() error {
 		ctx, cancel := n.life.until(ctx, shardsBy)
@@ -50,6 +50,13 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 		}
 		return nil
 	}, nil
+}
+
+// hostConfig is the part of the host's configuration that needs no running part of the node.
+func (n *Node) hostConfig() host.Config {
+	cfg := n.cfg.Shards
+	cfg.NodeID, cfg.Dir, cfg.LogStores = n.dir.Identity().NodeID, n.dir.Raft(), n.dir.Identity().LogStoreShards
+	return cfg
 }
 
 // askReplica implements host.Asker.
@@ -99,8 +106,9 @@ func (n *Node) startKnown(inDoubt bool) error {
 			continue
 		}
 		err := n.host.StartReplica(shards.ReplicaSpec{Shard: r.Shard, Replica: r.Replica, Again: true})
-		if missing, ok := errors.AsType[*shards.LogMissingError](err); ok && (missing.Partly || n.replaceable(r.Shard, r.Replica)) {
+		if missing, ok := errors.AsType[*shards.LogMissingError](err); ok && (missing.Partly || n.replaceable(r.Shard, r.Replica) || !n.isOnlyNode()) {
 			if !missing.Partly { // else settlePast has told it of all
+				n.damaged.add(r)
 				n.cfg.Log.Error("a replica is not started and has to be replaced", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", missing)
 			}
 			continue

@@ -67,6 +67,9 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	if known && n.cfg.BootstrapExpect > 0 && isRetired(n.met, dir.Identity()) {
 		n.cfg.Log.Warn("the node was removed from the cluster and other nodes have all its replicas: it empties its data directory and joins as a new node",
 			"node", dir.Identity().NodeID, "data_dir", dir.Path())
+		if err := n.setAsideAll(ctx); err != nil {
+			return nil, errors.Join(err, dir.Close())
+		}
 		return n.beginAnew(ctx)
 	}
 	n.tellOfRenaming()
@@ -101,7 +104,7 @@ func isAdmitted(other *internalv1.HelloResponse) bool {
 }
 
 // isRetired reports whether another node knows that this one was removed from their cluster, and that
-// no shard counts on it any more. Neither is ever undone, so its data is of no use to anybody.
+// no shard counts on it any more. Neither is ever undone, so its replicas can never take part again.
 func isRetired(met []*internalv1.HelloResponse, id datadir.Identity) bool {
 	return slices.ContainsFunc(met, func(other *internalv1.HelloResponse) bool {
 		records := other.GetDirectory()

@@ -52,6 +52,7 @@ type Node struct {
 	// replicas wait for more.
 	past       past
 	doubts     bool
+	damaged    damagedReplicas
 	ports      listeners
 	directory  *catalog.Directory
 	store      *store.Store // nil without replicas, as is host
@@ -174,14 +175,18 @@ func (n *Node) openStore(context.Context) (func() error, error) {
 	if !n.hosts() {
 		return nothing, nil
 	}
-	cfg := n.cfg.Store
-	cfg.Dir, cfg.Logger, cfg.OnFatal = n.dir.State(), n.cfg.Log, n.fail
-	st, err := store.Open(cfg)
+	st, err := store.Open(n.storeConfig())
 	if err != nil {
 		return nil, err
 	}
 	n.store = st
 	return st.Close, nil
+}
+
+func (n *Node) storeConfig() store.Config {
+	cfg := n.cfg.Store
+	cfg.Dir, cfg.Logger, cfg.OnFatal, cfg.Verify = n.dir.State(), n.cfg.Log, n.fail, n.verify
+	return cfg
 }
 
 // background runs a part on a goroutine, and returns what ends it and waits.

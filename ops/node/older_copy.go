@@ -95,7 +95,7 @@ func (n *Node) noteStart() error {
 // forgot reports whether the node was started, as others recorded, on another state of the
 // data directory than this one.
 func (n *Node) forgot(recorded *internalv1.NodeRecord) bool {
-	return !n.cfg.AcceptOlderCopy && recorded.GetLevel() >= levelStarts && recorded.GetBootId() != n.bootID && n.dir.IsOlderCopy(recorded.GetBootId())
+	return !n.cfg.AcceptOlderCopy && catalog.SupportedLevel(recorded) >= levelStarts && recorded.GetBootId() != n.bootID && n.dir.IsOlderCopy(recorded.GetBootId())
 }
 
 // askPast waits until it is settled what this node's replicas do.
@@ -346,7 +346,7 @@ func (n *Node) ballot(shard shards.ShardID, answers map[string]*internalv1.Hello
 // tellPast adds to an answer what another node must know of this one's past. It is for the
 // node that asks.
 func (n *Node) tellPast(asks string, answer *internalv1.HelloResponse) {
-	outdated := n.dir.Outdated()
+	outdated := append(n.dir.Outdated(), n.damaged.all()...)
 	p := &n.past
 	p.mu.Lock()
 	defer p.mu.Unlock()

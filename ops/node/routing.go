@@ -27,9 +27,7 @@ func (n *Node) startRouting(ctx context.Context) (func() error, error) {
 		cfg.Local = n.host
 	}
 	if !n.alone() {
-		pool := peer.NewPool(context.WithoutCancel(ctx), peer.PoolConfig{
-			ClusterID: n.dir.Identity().ClusterID, Address: n.peerAddress, TLS: n.tls.clusterClient, Source: source(n.cfg.ListenPeer), Log: n.cfg.Log,
-		})
+		pool := n.newPool(ctx)
 		n.peers = pool
 		cfg.Remote, cfg.Directory = pool, n.directory
 		metering.Remote, metering.Directory = pool, n.directory
@@ -57,6 +55,13 @@ func (n *Node) startRouting(ctx context.Context) (func() error, error) {
 		Issuers: oidc.New(oidc.Config{AllowPrivate: n.cfg.PrivateIssuers, Now: fault.Now, Log: n.cfg.Log}),
 	})
 	return stop, nil
+}
+
+// newPool makes the connections to other nodes. They last until the pool is closed.
+func (n *Node) newPool(ctx context.Context) *peer.Pool {
+	return peer.NewPool(context.WithoutCancel(ctx), peer.PoolConfig{
+		ClusterID: n.dir.Identity().ClusterID, Address: n.peerAddress, TLS: n.tls.clusterClient, Source: source(n.cfg.ListenPeer), Log: n.cfg.Log,
+	})
 }
 
 // startMeter has the rates of tenants shared with other nodes, and their usage

@@ -48,14 +48,14 @@ func (r *Report) choose(left []*Report, lost func(Other) bool, empty []uint) (ob
 	if r.Begun {
 		return obstacles
 	}
-	if objections := r.objections(lost); len(objections) > 0 {
+	if objections := r.objections(left, lost); len(objections) > 0 {
 		return objections // there is more than this node knows
 	}
 	return obstacles
 }
 
 // objections say why the nodes that are there need no recovery, or cannot be had yet.
-func (r *Report) objections(lost func(Other) bool) []string {
+func (r *Report) objections(left []*Report, lost func(Other) bool) []string {
 	var living, names []string // what answers, and who would vote
 	for _, other := range r.Others {
 		if other.Answers && !lost(other) {
@@ -65,7 +65,7 @@ func (r *Report) objections(lost func(Other) bool) []string {
 			names = append(names, other.Name)
 		}
 	}
-	needed := slices.ContainsFunc(r.Shards, func(s Shard) bool { return s.lacksQuorum(names) })
+	needed := slices.ContainsFunc(r.Shards, func(s Shard) bool { return s.lacksQuorum(withoutDamaged(names, left, s.Shard)) })
 	switch {
 	case !needed && len(names) == 0:
 		return []string{fmt.Sprintf("node %s needs nobody else for a quorum: start it as always", r.Node)}
@@ -80,10 +80,20 @@ func (r *Report) objections(lost func(Other) bool) []string {
 	}
 }
 
+// withoutDamaged returns the nodes that have not reported their replica of a shard as damaged.
+func withoutDamaged(names []string, reports []*Report, shard uint64) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return slices.ContainsFunc(reports, func(r *Report) bool { return r.Node == name && r.shard(shard) != nil && r.shard(shard).Damaged })
+	})
+}
+
 // lacksQuorum reports whether this node and others are no quorum of the shard.
 func (s *Shard) lacksQuorum(others []string) bool {
 	voters, there := len(s.OtherVoters), 0
-	if s.Replica != 0 {
+	switch {
+	case s.Damaged:
+		voters++
+	case s.Replica != 0:
 		voters, there = voters+1, 1
 	}
 	for _, node := range s.OtherVoters {

@@ -53,7 +53,7 @@ const (
 	atOnce = 16
 )
 
-// A Recovery holds a data directory. It has changed nothing until Run.
+// A Recovery holds a data directory. Until Run it changes no data, though it moves a damaged Raft log aside.
 type Recovery struct {
 	cfg     Config
 	dir     *datadir.Dir
@@ -95,18 +95,29 @@ func (r *Recovery) open() (err error) {
 	if len(r.dir.Replicas()) == 0 {
 		return &ObstacleError{[]string{fmt.Sprintf("the data directory %s has no replicas, so there is nothing to recover from: recover a node that has some, and start this one with an empty directory", r.dir.Path())}}
 	}
-	if r.store, err = store.Open(store.Config{Dir: r.dir.State(), Logger: r.cfg.Log, OnFatal: r.failed}); err != nil {
-		return err
-	}
 	identity := r.dir.Identity()
-	r.host, err = host.Start(r.ctx, host.Config{
+	cfg := host.Config{
 		NodeID: identity.NodeID, Dir: r.dir.Raft(), LogStores: identity.LogStoreShards, Transport: &r.standIn,
 		StaleAfter: time.Millisecond, // there is no leader to wait for
-	}, r.store, r.dir, prometheus.NewRegistry(), r.cfg.Log, r.failed)
-	if err != nil {
+	}
+	verify := func(state store.Stored) error { return host.Verify(cfg, r.dir.ReplicaSpecs(), state, r.quarantine) }
+	if r.store, err = store.Open(store.Config{Dir: r.dir.State(), Logger: r.cfg.Log, OnFatal: r.failed, Verify: verify}); err != nil {
+		return err
+	}
+	if r.host, err = host.Start(r.ctx, cfg, r.store, r.dir, prometheus.NewRegistry(), r.cfg.Log, r.failed); err != nil {
 		return err
 	}
 	return r.look()
+}
+
+// quarantine moves a damaged log aside, as a node with peers does when it starts. The engine cannot start on it.
+func (r *Recovery) quarantine(log *host.DamagedLog) error {
+	moved, err := log.Quarantine()
+	if err != nil {
+		return fmt.Errorf("move the damaged Raft log aside: %w", err)
+	}
+	r.cfg.Log.Error("the Raft log is damaged and was moved aside", "file", log.File, "reason", log.Reason, "moved_to", moved)
+	return nil
 }
 
 // Close ends the recovery, and gives the directory back.
@@ -205,15 +216,26 @@ func (r *Recovery) directory(ctx context.Context, knowsCatalog bool) (*internalv
 	return records.Directory, nil
 }
 
-// copies starts the replicas, and tells what they have. Those whose log is gone are left out.
+// copies starts the replicas, and reports what they have. Those whose log is gone have what is left of it, and their state.
 func (r *Recovery) copies(ctx context.Context) (map[shards.ShardID]host.Copy, error) {
 	copies := make(map[shards.ShardID]host.Copy)
-	for _, replica := range r.dir.Replicas() {
-		err := r.host.StartReplica(shards.ReplicaSpec{Shard: replica.Shard, Replica: replica.Replica})
+	var damaged []shards.ReplicaSpec
+	for _, replica := range r.dir.ReplicaSpecs() {
+		err := r.host.StartReplica(replica)
 		if _, missing := errors.AsType[*shards.LogMissingError](err); missing {
+			damaged = append(damaged, replica)
 			continue
 		}
 		if err != nil {
+			return nil, err
+		}
+		copies[replica.Shard] = host.Copy{}
+	}
+	for _, replica := range damaged {
+		if r.host.HasReplica(replica.Shard) {
+			continue // the state is that of its successor
+		}
+		if err := r.host.OpenDamaged(ctx, replica.Shard, replica.Replica); err != nil {
 			return nil, err
 		}
 		copies[replica.Shard] = host.Copy{}
@@ -236,18 +258,21 @@ func isUnborn(placed *internalv1.PlacementRecord, node string) bool {
 
 func describe(id shards.ShardID, found host.Copy, placed *internalv1.PlacementRecord, self string, name func(string) string) Shard {
 	s := Shard{Shard: uint64(id), OtherVoters: []string{}}
-	if !found.Votes {
+	if !found.Votes || found.Damaged {
+		found.Others = nil
 		for _, r := range placed.GetReplicas() {
 			if r.GetNodeId() != self && r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER {
-				s.OtherVoters = append(s.OtherVoters, name(r.GetNodeId()))
+				found.Others = append(found.Others, r.GetNodeId())
 			}
 		}
-		return s
 	}
-	s.Copy = Copy{Replica: found.Replica, LastTerm: found.Term, LastIndex: found.Index, CommittedIndex: found.Committed}
-	if !found.Written.IsZero() {
-		s.LastWrite = &found.Written
+	if found.Votes {
+		s.Copy = Copy{Replica: found.Replica, LastTerm: found.Term, LastIndex: found.Index, CommittedIndex: found.Committed}
+		if !found.Written.IsZero() {
+			s.LastWrite = &found.Written
+		}
 	}
+	s.Damaged = found.Damaged
 	for _, node := range found.Others {
 		s.OtherVoters = append(s.OtherVoters, name(node))
 	}

@@ -53,6 +53,8 @@ type Copy struct {
 	CommittedIndex uint64 `json:"committed_index"`
 	// LastWrite is when the last write was made that it knows to be committed.
 	LastWrite *time.Time `json:"last_write,omitempty"`
+	// Damaged reports whether its Raft log is damaged or missing. It may have lost acknowledged writes, and counts for no quorum.
+	Damaged bool `json:"damaged,omitempty"`
 }
 
 // hasMore reports whether a replica has more than another one, as Raft judges it when it votes: what a
@@ -61,6 +63,10 @@ func (c *Copy) hasMore(than *Copy) bool {
 	switch {
 	case c.Replica == 0 || than.Replica == 0:
 		return than.Replica == 0 && c.Replica != 0
+	case c.Damaged && c.CommittedIndex > than.LastIndex: // its term may be later than it knows
+		return true
+	case than.Damaged && than.CommittedIndex > c.LastIndex:
+		return false
 	case c.LastTerm != than.LastTerm:
 		return c.LastTerm > than.LastTerm
 	default:

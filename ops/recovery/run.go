@@ -45,7 +45,7 @@ func (r *Recovery) act(cluster string) error {
 	ctx, cancel := context.WithTimeout(r.ctx, actTimeout)
 	defer cancel()
 	r.standIn.Speak()
-	if err := r.outlive(ctx); err != nil {
+	if err := errors.Join(r.outlive(ctx), r.dropEmptied(ctx)); err != nil {
 		return err
 	}
 	directory, err := r.settle(ctx, cluster)
@@ -105,6 +105,18 @@ func (r *Recovery) outlive(ctx context.Context) error {
 	}
 	changing.Wait()
 	return errors.Join(errs...)
+}
+
+// dropEmptied drops the damaged replicas of shards that start again empty. Their first replica may get the same id.
+func (r *Recovery) dropEmptied(ctx context.Context) error {
+	for _, replica := range r.dir.Replicas() {
+		if s := r.report.shard(uint64(replica.Shard)); s != nil && s.Damaged && s.Replica == 0 && s.Kept == r.report.NodeID {
+			if err := r.host.DropReplica(ctx, replica.Shard, replica.Replica); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // givenUp are the replicas here of shards that go on elsewhere.

@@ -1,0 +1,103 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+// A replica whose Raft log is damaged may have forgotten a vote or an acknowledged entry, so it must never vote again. The node
+// moves the damaged log aside before the engine starts. The replica is then one that ran here and has no log, which placement
+// replaces as soon as the other voters are a quorum. Until then the node waits, and is not ready.
+
+// damagedReplicas are the replicas that ran on this node, have lost their logs, and are not dropped yet.
+type damagedReplicas struct {
+	mu   sync.Mutex
+	list []datadir.Replica
+}
+
+func (d *damagedReplicas) add(r datadir.Replica) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !slices.Contains(d.list, r) {
+		d.list = append(d.list, r)
+	}
+}
+
+func (d *damagedReplicas) remove(r datadir.Replica) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.list = slices.DeleteFunc(d.list, func(other datadir.Replica) bool { return other == r })
+}
+
+func (d *damagedReplicas) all() []datadir.Replica {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.list)
+}
+
+func (d *damagedReplicas) gauge() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "flotilla_damaged_replicas", Help: "Replicas on this node that do not start because their Raft log is damaged or missing, and are not replaced yet.",
+	}, func() float64 { return float64(len(d.all())) })
+}
+
+// err explains why the node is not ready, or is nil if no replica is damaged.
+func (d *damagedReplicas) err() error {
+	var ids []shards.ShardID
+	for _, r := range d.all() {
+		ids = append(ids, r.Shard)
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the Raft log of shards %v is damaged or missing, and their replicas on this node are replaced once a quorum of the other nodes runs: "+
+		"start the other nodes, or run 'flotilla recover' if they are lost for good", ids)
+}
+
+// verify implements store.Config.Verify.
+func (n *Node) verify(state store.Stored) error {
+	return host.Verify(n.hostConfig(), n.dir.ReplicaSpecs(), state, func(log *host.DamagedLog) error {
+		if n.isOnlyNode() {
+			return fmt.Errorf("the Raft log is damaged: %s: %s. Nothing was deleted, and no other node has the data. "+
+				"Restore a complete copy of the data directory or a backup, or run 'flotilla recover --data-dir %s' to continue with what is left",
+				log.File, log.Reason, n.dir.Path())
+		}
+		moved, err := log.Quarantine()
+		if err != nil {
+			return fmt.Errorf("move the damaged Raft log aside: %w", err)
+		}
+		n.cfg.Log.Error("the Raft log is damaged and was moved aside: its replicas will not vote again, and are replaced once a quorum of the other nodes runs. "+
+			"Start the other nodes, or run 'flotilla recover' if they are lost for good", "file", log.File, "reason", log.Reason, "moved_to", moved)
+		return nil
+	})
+}
+
+// isOnlyNode reports whether there is no other node to wait for.
+func (n *Node) isOnlyNode() bool { return n.alone() || len(n.others()) == 0 }
+
+// noteDamaged records which replicas have no log. It deletes the damaged files if there is none any more.
+func (n *Node) noteDamaged() {
+	for _, r := range n.dir.Replicas() {
+		if !n.host.HasLog(r.Shard, r.Replica) {
+			n.damaged.add(r)
+		}
+	}
+	n.removeDamagedFiles()
+}
+
+func (n *Node) removeDamagedFiles() {
+	if len(n.damaged.all()) > 0 {
+		return
+	}
+	if err := n.host.RemoveQuarantined(); err != nil {
+		n.cfg.Log.Warn("cannot delete the files of a damaged Raft log that is no longer needed", "err", err)
+	}
+}

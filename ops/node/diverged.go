@@ -1,0 +1,104 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/internal/setaside"
+	"github.com/flotillakv/flotilla/placement"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+// A node deletes a replica by itself in two cases: placement has removed it from its group, or the node was removed from the
+// cluster and joins again. Both first set the replica aside if it has committed entries that its group lacks.
+
+// dropTimeout limits the removal of a replica's files.
+const dropTimeout = 5 * time.Second
+
+// keepingHost is a host that loses no committed entry when it drops a replica.
+type keepingHost struct {
+	placement.Host
+	node *Node
+	// life ends when the node stops. Copying a large replica takes longer than the agent allows for an action.
+	life context.Context //nolint:containedctx // see above
+}
+
+// DropReplica implements placement.Host.
+func (h keepingHost) DropReplica(_ context.Context, shard shards.ShardID, replica uint64) error { //nolint:contextcheck // see life
+	n, r := h.node, datadir.Replica{Shard: shard, Replica: replica}
+	if err := n.setAside(h.life, n.host, r); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(h.life, dropTimeout)
+	defer cancel()
+	if err := h.Host.DropReplica(ctx, shard, replica); err != nil {
+		return err
+	}
+	n.damaged.remove(r)
+	n.removeDamagedFiles()
+	return nil
+}
+
+// setAside saves a replica outside the store if it has committed entries that its group lacks.
+func (n *Node) setAside(ctx context.Context, h *host.Host, r datadir.Replica) error {
+	var members []string
+	for _, other := range n.directory.Placement(r.Shard).GetReplicas() {
+		if other.GetReplicaId() == r.Replica && other.GetNodeId() == n.dir.Identity().NodeID {
+			return fmt.Errorf("the directory does not show yet that replica %d of shard %d was removed", r.Replica, r.Shard)
+		}
+		if other.GetNodeId() != n.dir.Identity().NodeID {
+			members = append(members, other.GetNodeId())
+		}
+	}
+	return h.SetAside(ctx, r.Shard, r.Replica, members, func(d host.Diverged) error {
+		n.cfg.Log.Warn("a replica has committed entries that the other replicas lack, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
+		path, err := setaside.Save(n.dir.Path(), setaside.Replica{
+			Shard: uint64(r.Shard), Replica: r.Replica, AppliedIndex: d.AppliedIndex, LastWrite: d.LastWrite,
+			SetAside: time.Now(), ClusterID: n.dir.Identity().ClusterID,
+		}, d.WriteState)
+		if err != nil {
+			return err
+		}
+		n.cfg.Log.Error("a replica was set aside, because the cluster has lost writes that it holds: export them with 'flotilla recover --export'",
+			"shard_id", uint64(r.Shard), "replica_id", r.Replica, "applied_index", d.AppliedIndex, "file", path)
+		return nil
+	})
+}
+
+// setAsideAll calls setAside for all replicas of a node whose store and host have not started.
+func (n *Node) setAsideAll(ctx context.Context) (err error) {
+	if len(n.dir.Replicas()) == 0 {
+		return nil
+	}
+	st, err := store.Open(n.storeConfig())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, st.Close()) }()
+	n.peers = n.newPool(ctx)
+	defer n.peers.Close()
+	cfg := n.hostConfig()
+	cfg.Ask = n.askReplica
+	h, err := host.Start(ctx, cfg, st, n.dir, prometheus.NewRegistry(), n.cfg.Log, n.fail)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, h.Stop(ctx)) }()
+	for _, r := range n.dir.Replicas() {
+		err := again(ctx, n.cfg.Log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
+			_, _ = n.askAround(ctx) // it updates the directory; setAside fails if that is still too old
+			return n.setAside(ctx, h, r)
+		})
+		if err != nil {
+			return fmt.Errorf("compare shard %d with the cluster: %w", r.Shard, err)
+		}
+	}
+	return nil
+}
