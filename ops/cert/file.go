@@ -103,7 +103,7 @@ func writeNew(path, kind string, der []byte, mode os.FileMode) error {
 	if err != nil {
 		return fmt.Errorf("write a new file: %w", err)
 	}
-	return errors.Join(pem.Encode(file, &pem.Block{Type: kind, Bytes: der}), file.Close())
+	return errors.Join(pem.Encode(file, &pem.Block{Type: kind, Bytes: der}), file.Sync(), file.Close())
 }
 
 // replace puts a file that everybody may read in the place of another, at once.
