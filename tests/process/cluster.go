@@ -50,6 +50,8 @@ type ClusterConfig struct {
 	Network *faultnet.Network
 	// Faults has the nodes do wrong what SetFaults says.
 	Faults bool
+	// Disks gives each node a file system of its own in slow tests, so that PowerOff loses what was not synced.
+	Disks bool
 	// Program is that of Home.
 	Program string
 }
@@ -112,6 +114,11 @@ func (c *Cluster) node(t *testing.T, flags ...string) *Process {
 	i := len(c.Nodes)
 	c.ports = append(c.ports, c.newPorts(t, i))
 	p := &Process{Home: c.Home.With(faultsVariable + "=" + c.faultsFile(i)), DataDir: filepath.Join(c.dir, nodeName(i))}
+	if c.cfg.Disks && Slow() {
+		if p.disk = newDisk(t, p.DataDir); p.disk != nil {
+			p.DataDir = filepath.Join(p.DataDir, "data")
+		}
+	}
 	c.Nodes = append(c.Nodes, p)
 	if i == 0 {
 		p.args = append(c.args(0, ""), "--bootstrap", "--tenant", clusterTenant)

@@ -62,6 +62,8 @@ type Process struct {
 	out    *output
 	exited chan struct{}          // closed when cmd has ended
 	api    atomic.Pointer[string] // host:port of the API; nil while it does not serve
+	// disk is its own file system, or nil.
+	disk *disk
 }
 
 // Dev starts a dev node on a new data directory and waits until it is ready.

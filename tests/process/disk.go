@@ -1,0 +1,67 @@
+package process
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+)
+
+// A disk is an ext4 file system in a file, which can lose its power.
+type disk struct{ image, mount string }
+
+// diskBytes is the size of a disk. Its file is sparse.
+const diskBytes = 8 << 30
+
+// newDisk mounts a new disk until the test ends. That requires Linux and root; elsewhere it returns nil.
+func newDisk(t *testing.T, mount string) *disk {
+	t.Helper()
+	d := &disk{image: mount + ".ext4", mount: mount}
+	require.NoError(t, os.Mkdir(mount, 0o700))
+	require.NoError(t, os.WriteFile(d.image, nil, 0o600))
+	require.NoError(t, os.Truncate(d.image, diskBytes))
+	for _, command := range [][]string{{"mkfs.ext4", "-q", d.image}, {"mount", "-o", "loop", d.image, d.mount}} {
+		if output, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {
+			t.Logf("power failures only kill the node, because %s failed: %v: %s", command[0], err, output)
+			return nil
+		}
+	}
+	t.Cleanup(func() { run(t, "umount", d.mount) })
+	return d
+}
+
+func run(t *testing.T, program string, args ...string) {
+	t.Helper()
+	output, err := exec.Command(program, args...).CombinedOutput() //nolint:noctx // it also runs after the test's context has ended
+	require.NoError(t, err, "%s", output)
+}
+
+// shutDown stops the file system at once. It writes neither its journal nor its cache.
+func (d *disk) shutDown(t *testing.T) {
+	t.Helper()
+	const shutdown, noLogFlush = 0x8004587D, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+	root, err := os.Open(d.mount)
+	require.NoError(t, err)
+	require.NoError(t, unix.IoctlSetPointerInt(int(root.Fd()), shutdown, noLogFlush))
+	require.NoError(t, root.Close())
+}
+
+// PowerOff kills nodes at the same moment. Those that have a disk (ClusterConfig.Disks) lose what was not synced.
+func PowerOff(t *testing.T, nodes ...*Process) {
+	t.Helper()
+	for _, p := range nodes {
+		p.Pause(t) // or it would see errors of its disk, and exit by itself
+	}
+	for _, p := range nodes {
+		if p.disk != nil {
+			p.disk.shutDown(t)
+		}
+		p.Kill(t)
+		if p.disk != nil {
+			run(t, "umount", p.disk.mount)
+			run(t, "mount", "-o", "loop", p.disk.image, p.disk.mount)
+		}
+	}
+}
