@@ -109,6 +109,16 @@ groups:
           description: If no quorum agrees, the shard refuses writes and linearizable reads.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicasdiffer
 
+      - alert: FlotillaReplicaDamaged
+        expr: flotilla_damaged_replicas > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} has damaged replicas that have not been replaced.
+          description: The number of such replicas is {{ $value }}. They do not vote, and wait for a healthy quorum of other nodes.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicadamaged
+
       - alert: FlotillaReplicaSetAside
         expr: flotilla_set_aside_replicas > 0
         labels:
