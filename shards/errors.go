@@ -153,7 +153,7 @@ func (e *LogMissingError) Error() string {
 	if e.Partly {
 		return fmt.Sprintf("the Raft log of replica %d of shard %d is an older copy, and lacks what the replica has acknowledged since: have the replica replaced", e.Replica, e.Shard)
 	}
-	return fmt.Sprintf("the Raft log of replica %d of shard %d is missing or damaged: restore a complete copy of the data directory, or have the replica replaced. "+
+	return fmt.Sprintf("the Raft log of replica %d of shard %d is missing, or was damaged and moved aside (log-*.damaged-*): restore a complete copy of the data directory, or have the replica replaced. "+
 		"If no other node has the shard, run 'flotilla recover' to continue with what is left", e.Replica, e.Shard)
 }
 

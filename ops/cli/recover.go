@@ -85,7 +85,7 @@ the replica with --delete-set-aside.`,
 	f.StringVar(&opts.after, "after", "", "file "+recovery.ReportFile+" from the data directory of the node that was recovered first")
 	f.StringSliceVar(&opts.lost, "lost", nil, "names of nodes, by comma, that are lost for good although something answers at their address")
 	f.UintSliceVar(&opts.empty, "empty", nil, "numbers of shards, by comma, that begin anew with nothing in them if no copy is left")
-	f.BoolVar(&opts.dryRun, "dry-run", false, "tell what the node has and what would be lost, and change nothing")
+	f.BoolVar(&opts.dryRun, "dry-run", false, "show what the node has and what would be lost; it only moves a damaged Raft log aside")
 	f.BoolVar(&opts.yes, "yes", false, "go on without asking")
 	f.StringVar(&opts.export, "export", "", "export the set-aside replicas as backups to this `location`, a directory or a bucket, instead of recovering")
 	f.StringVar(&opts.deleteAside, "delete-set-aside", "", "permanently delete the set-aside replica with this file `name`, instead of recovering")

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/ops/datadir"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -16,6 +17,9 @@ import (
 // A replica whose Raft log is damaged may have forgotten a vote or an acknowledged entry, so it must never vote again. The node
 // moves the damaged log aside before the engine starts. The replica is then one that ran here and has no log, which placement
 // replaces as soon as the other voters are a quorum. Until then the node waits, and is not ready.
+
+const damageAdvice = "The replicas on this node will not vote again, and are replaced once the other voters are a quorum: start all other nodes. " +
+	"If those are lost, are damaged too, or do not vote, stop all nodes and run 'flotilla recover' with the reports of all that are left"
 
 // damagedReplicas are the replicas that ran on this node, have lost their logs, and are not dropped yet.
 type damagedReplicas struct {
@@ -58,8 +62,7 @@ func (d *damagedReplicas) err() error {
 	if len(ids) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the Raft log of shards %v is damaged or missing, and their replicas on this node are replaced once a quorum of the other nodes runs: "+
-		"start the other nodes, or run 'flotilla recover' if they are lost for good", ids)
+	return fmt.Errorf("the Raft log of shards %v is damaged or missing. %s", ids, damageAdvice)
 }
 
 // verify implements store.Config.Verify.
@@ -74,14 +77,21 @@ func (n *Node) verify(state store.Stored) error {
 		if err != nil {
 			return fmt.Errorf("move the damaged Raft log aside: %w", err)
 		}
-		n.cfg.Log.Error("the Raft log is damaged and was moved aside: its replicas will not vote again, and are replaced once a quorum of the other nodes runs. "+
-			"Start the other nodes, or run 'flotilla recover' if they are lost for good", "file", log.File, "reason", log.Reason, "moved_to", moved)
+		n.cfg.Log.Error("the Raft log is damaged and was moved aside. "+damageAdvice, "file", log.File, "reason", log.Reason, "moved_to", moved)
 		return nil
 	})
 }
 
 // isOnlyNode reports whether there is no other node to wait for.
-func (n *Node) isOnlyNode() bool { return n.alone() || len(n.others()) == 0 }
+func (n *Node) isOnlyNode() bool {
+	known := n.directory.Nodes()
+	for id, node := range known {
+		if id != n.dir.Identity().NodeID && node.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
+			return n.alone()
+		}
+	}
+	return len(known) > 0 || n.alone() || len(n.cfg.Join) == 0
+}
 
 // noteDamaged records which replicas have no log. It deletes the damaged files if there is none any more.
 func (n *Node) noteDamaged() {

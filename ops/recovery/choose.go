@@ -93,7 +93,7 @@ func (s *Shard) lacksQuorum(others []string) bool {
 	switch {
 	case s.Damaged:
 		voters++
-	case s.Replica != 0:
+	case s.Replica != 0 && !s.NonVoting:
 		voters, there = voters+1, 1
 	}
 	for _, node := range s.OtherVoters {

@@ -95,19 +95,29 @@ func (r *Recovery) open() (err error) {
 	if len(r.dir.Replicas()) == 0 {
 		return &ObstacleError{[]string{fmt.Sprintf("the data directory %s has no replicas, so there is nothing to recover from: recover a node that has some, and start this one with an empty directory", r.dir.Path())}}
 	}
-	identity := r.dir.Identity()
-	cfg := host.Config{
-		NodeID: identity.NodeID, Dir: r.dir.Raft(), LogStores: identity.LogStoreShards, Transport: &r.standIn,
-		StaleAfter: time.Millisecond, // there is no leader to wait for
+	verify := func(state store.Stored) error {
+		return host.Verify(r.hostConfig(), r.dir.ReplicaSpecs(), state, r.quarantine)
 	}
-	verify := func(state store.Stored) error { return host.Verify(cfg, r.dir.ReplicaSpecs(), state, r.quarantine) }
 	if r.store, err = store.Open(store.Config{Dir: r.dir.State(), Logger: r.cfg.Log, OnFatal: r.failed, Verify: verify}); err != nil {
 		return err
 	}
-	if r.host, err = host.Start(r.ctx, cfg, r.store, r.dir, prometheus.NewRegistry(), r.cfg.Log, r.failed); err != nil {
+	if err := r.startHost(); err != nil {
 		return err
 	}
 	return r.look()
+}
+
+func (r *Recovery) hostConfig() host.Config {
+	identity := r.dir.Identity()
+	return host.Config{
+		NodeID: identity.NodeID, Dir: r.dir.Raft(), LogStores: identity.LogStoreShards, Transport: &r.standIn,
+		StaleAfter: time.Millisecond, // there is no leader to wait for
+	}
+}
+
+func (r *Recovery) startHost() (err error) {
+	r.host, err = host.Start(r.ctx, r.hostConfig(), r.store, r.dir, prometheus.NewRegistry(), r.cfg.Log, r.failed)
+	return err
 }
 
 // quarantine moves a damaged log aside, as a node with peers does when it starts. The engine cannot start on it.
@@ -155,7 +165,7 @@ func (r *Recovery) look() error {
 	}
 	id := r.dir.Identity()
 	r.report = Report{DataDir: r.dir.Path(), NodeID: id.NodeID, ClusterID: id.ClusterID, Begun: r.dir.IsRecovering(), Shards: []Shard{}, Others: []Other{}}
-	knowsCatalog := copies[shards.SystemShard].Votes
+	knowsCatalog := copies[shards.SystemShard].Votes || copies[shards.SystemShard].Revivable
 	directory, err := r.directory(ctx, knowsCatalog)
 	if err != nil {
 		return err
@@ -219,11 +229,15 @@ func (r *Recovery) directory(ctx context.Context, knowsCatalog bool) (*internalv
 // copies starts the replicas, and reports what they have. Those whose log is gone have what is left of it, and their state.
 func (r *Recovery) copies(ctx context.Context) (map[shards.ShardID]host.Copy, error) {
 	copies := make(map[shards.ShardID]host.Copy)
-	var damaged []shards.ReplicaSpec
+	var offline []shards.ReplicaSpec
 	for _, replica := range r.dir.ReplicaSpecs() {
+		if r.keepsNonVoting(replica) {
+			offline = append(offline, replica)
+			continue
+		}
 		err := r.host.StartReplica(replica)
 		if _, missing := errors.AsType[*shards.LogMissingError](err); missing {
-			damaged = append(damaged, replica)
+			offline = append(offline, replica)
 			continue
 		}
 		if err != nil {
@@ -231,7 +245,7 @@ func (r *Recovery) copies(ctx context.Context) (map[shards.ShardID]host.Copy, er
 		}
 		copies[replica.Shard] = host.Copy{}
 	}
-	for _, replica := range damaged {
+	for _, replica := range offline {
 		if r.host.HasReplica(replica.Shard) {
 			continue // the state is that of its successor
 		}
@@ -250,6 +264,12 @@ func (r *Recovery) copies(ctx context.Context) (map[shards.ShardID]host.Copy, er
 	return copies, nil
 }
 
+// keepsNonVoting reports whether a shard was chosen to continue from a non-voting replica here.
+func (r *Recovery) keepsNonVoting(replica shards.ReplicaSpec) bool {
+	s := r.report.shard(uint64(replica.Shard))
+	return s != nil && s.NonVoting && s.Kept == r.report.NodeID && s.KeptReplica == replica.Replica
+}
+
 // isUnborn reports whether a shard was to begin on this node, and has not.
 func isUnborn(placed *internalv1.PlacementRecord, node string) bool {
 	first := placed.GetReplicas()
@@ -258,7 +278,7 @@ func isUnborn(placed *internalv1.PlacementRecord, node string) bool {
 
 func describe(id shards.ShardID, found host.Copy, placed *internalv1.PlacementRecord, self string, name func(string) string) Shard {
 	s := Shard{Shard: uint64(id), OtherVoters: []string{}}
-	if !found.Votes || found.Damaged {
+	if !found.Votes {
 		found.Others = nil
 		for _, r := range placed.GetReplicas() {
 			if r.GetNodeId() != self && r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER {
@@ -266,13 +286,18 @@ func describe(id shards.ShardID, found host.Copy, placed *internalv1.PlacementRe
 			}
 		}
 	}
-	if found.Votes {
+	// A replica that does not vote may also be one that its group has removed.
+	member := slices.ContainsFunc(placed.GetReplicas(), func(r *internalv1.ReplicaRecord) bool {
+		return r.GetReplicaId() == found.Replica && r.GetState() != internalv1.ReplicaState_REPLICA_STATE_REMOVING
+	})
+	nonVoting := found.Revivable && !found.Damaged && member
+	if found.Votes || found.Revivable && found.Damaged || nonVoting {
 		s.Copy = Copy{Replica: found.Replica, LastTerm: found.Term, LastIndex: found.Index, CommittedIndex: found.Committed}
 		if !found.Written.IsZero() {
 			s.LastWrite = &found.Written
 		}
 	}
-	s.Damaged = found.Damaged
+	s.Damaged, s.NonVoting = found.Damaged, nonVoting
 	for _, node := range found.Others {
 		s.OtherVoters = append(s.OtherVoters, name(node))
 	}

@@ -55,7 +55,12 @@ type Copy struct {
 	LastWrite *time.Time `json:"last_write,omitempty"`
 	// Damaged reports whether its Raft log is damaged or missing. It may have lost acknowledged writes, and counts for no quorum.
 	Damaged bool `json:"damaged,omitempty"`
+	// NonVoting reports whether it was no voter. It counts for no quorum, but may have what a damaged voter has lost.
+	NonVoting bool `json:"non_voting,omitempty"`
 }
+
+// isPartial reports whether only the committed entries of a copy can be kept. LastTerm is then a lower bound.
+func (c *Copy) isPartial() bool { return c.Damaged || c.NonVoting }
 
 // hasMore reports whether a replica has more than another one, as Raft judges it when it votes: what a
 // quorum acknowledged is on the one that has most.
@@ -63,9 +68,9 @@ func (c *Copy) hasMore(than *Copy) bool {
 	switch {
 	case c.Replica == 0 || than.Replica == 0:
 		return than.Replica == 0 && c.Replica != 0
-	case c.Damaged && c.CommittedIndex > than.LastIndex: // its term may be later than it knows
+	case c.isPartial() && c.CommittedIndex > than.LastIndex:
 		return true
-	case than.Damaged && than.CommittedIndex > c.LastIndex:
+	case than.isPartial() && than.CommittedIndex > c.LastIndex:
 		return false
 	case c.LastTerm != than.LastTerm:
 		return c.LastTerm > than.LastTerm

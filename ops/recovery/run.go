@@ -44,6 +44,9 @@ func (r *Recovery) Run() error {
 func (r *Recovery) act(cluster string) error {
 	ctx, cancel := context.WithTimeout(r.ctx, actTimeout)
 	defer cancel()
+	if err := r.reopenNonVoting(ctx); err != nil {
+		return err
+	}
 	r.standIn.Speak()
 	if err := errors.Join(r.outlive(ctx), r.dropEmptied(ctx)); err != nil {
 		return err
@@ -66,6 +69,23 @@ func (r *Recovery) act(cluster string) error {
 		return err
 	}
 	return r.dir.FinishRecovery(r.givenUp())
+}
+
+// reopenNonVoting restarts the engine without the non-voting replicas that shards continue from. They get new logs, which
+// is not possible while the engine has them loaded.
+func (r *Recovery) reopenNonVoting(ctx context.Context) error {
+	if !slices.ContainsFunc(r.dir.ReplicaSpecs(), r.keepsNonVoting) {
+		return nil
+	}
+	err := r.host.Stop(ctx)
+	if r.host = nil; err != nil {
+		return err
+	}
+	if err := r.startHost(); err != nil {
+		return err
+	}
+	_, err = r.copies(ctx)
+	return err
 }
 
 // ReportFile is the file in a data directory that keeps the report of its recovery, for those that

@@ -219,13 +219,16 @@ func (h *Host) askVote(ctx context.Context, s *shard, node string, first, last u
 		return vote{}, false, err
 	}
 	current = response.GetAppliedIndex() != 0
+	v = voteOf(response, first, s.replica.HistoryAt(response.GetIndex()))
 	switch theirs := response.GetProposer(); {
 	case current && response.GetAppliedIndex() < last:
 		return vote{behind: true}, true, nil
 	case mine != 0 && theirs != 0 && mine != theirs:
 		return vote{index: last, history: theirs}, current, nil
+	case mine != 0 && mine == theirs && current && !v.differs():
+		return vote{same: true}, true, nil
 	default:
-		return voteOf(response, first, s.replica.HistoryAt(response.GetIndex())), current, nil
+		return v, current, nil
 	}
 }
 

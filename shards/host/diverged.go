@@ -63,6 +63,9 @@ func (h *Host) hasDiverged(ctx context.Context, s *shard, nodes []string) (bool,
 	errs := []error{fmt.Errorf("compare replica %d of shard %d with the others: no member that is up to date responds", s.replicaID, s.id)}
 	for _, node := range nodes {
 		v, current, err := h.askVote(ctx, s, node, first, last)
+		if current && v == (vote{}) {
+			h.log.Warn("a replica is too far behind to be compared with the others, and is dropped unchecked", "shard_id", uint64(s.id), "replica_id", s.replicaID)
+		}
 		if current {
 			return v.differs(), nil
 		}

@@ -29,8 +29,8 @@ func (h *Host) HasLog(id shards.ShardID, replica uint64) bool {
 	return h.node.HasNodeInfo(uint64(id), replica)
 }
 
-// OpenDamaged opens a replica that StartReplica has rejected because its log is missing. The replica serves serializable
-// reads, Inspect and Outlive. It is for a node that reaches no others.
+// OpenDamaged opens a replica that cannot lead, because its log is missing or it does not vote. The replica serves
+// serializable reads, Inspect and Outlive. It is for a node that reaches no others.
 func (h *Host) OpenDamaged(ctx context.Context, id shards.ShardID, replica uint64) error {
 	h.changing.Lock()
 	defer h.changing.Unlock()
@@ -130,11 +130,16 @@ func (h *Host) revive(s *shard) (*shard, error) {
 	if err := s.replica.Sync(); err != nil {
 		return nil, err
 	}
-	shard, index, term := uint64(s.id), s.replica.AppliedIndex(), max(s.term.Load(), 1)
-	err := h.logs.SaveRaftState([]raftpb.Update{{
+	shard, applied, term := uint64(s.id), s.replica.AppliedIndex(), max(s.term.Load(), 1)
+	former, err := h.logs.GetSnapshot(shard, s.replicaID)
+	if err != nil {
+		return nil, err
+	}
+	index := max(applied, former.Index+1) // only a newer snapshot replaces a log
+	err = h.logs.SaveRaftState([]raftpb.Update{{
 		ShardID: shard, ReplicaID: s.replicaID, State: raftpb.State{Term: term, Commit: index},
 		Snapshot: raftpb.Snapshot{
-			ShardID: shard, Index: index, Term: term, OnDiskIndex: index, Dummy: true, Type: raftpb.OnDiskStateMachine,
+			ShardID: shard, Index: index, Term: term, OnDiskIndex: applied, Dummy: true, Type: raftpb.OnDiskStateMachine,
 			Membership: raftpb.Membership{ConfigChangeId: index, Addresses: map[uint64]string{s.replicaID: h.cfg.NodeID}},
 		},
 	}}, 0)

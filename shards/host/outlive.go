@@ -24,6 +24,9 @@ type Copy struct {
 	// Damaged reports whether the replica has lost its log: see OpenDamaged. It then does not know the other voters, and Term is a
 	// lower bound.
 	Damaged bool
+	// Revivable reports whether Outlive can continue from a replica that is damaged or does not vote, once OpenDamaged has opened
+	// it. That keeps only committed entries, so Index is that of the last one.
+	Revivable bool
 	// Others are the nodes of the group's other voters, as far as this replica knows.
 	Others []string
 	// Term and Index are those of the last entry in the log, and Committed is up to where the
@@ -50,9 +53,8 @@ func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 	}
 	c := Copy{Shard: id, Replica: s.replicaID}
 	if s.offline {
-		c.Votes, c.Damaged, c.Term, c.Written = !s.isEmpty(), true, s.term.Load(), s.lastWrite()
-		c.Index, c.Committed = s.replica.AppliedIndex(), s.replica.AppliedIndex()
-		return c, nil
+		c.Damaged, c.Term = true, s.term.Load()
+		return h.committedPart(s, c), nil
 	}
 	reader, err := h.node.GetLogReader(uint64(id))
 	if err != nil {
@@ -83,8 +85,19 @@ func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 		}
 	}
 	slices.Sort(c.Others)
+	if !c.Votes {
+		c.Term, _ = reader.Term(s.replica.AppliedIndex()) // 0 is a lower bound
+		return h.committedPart(s, c), nil
+	}
 	c.Written = s.lastWrite()
 	return c, nil
+}
+
+// committedPart limits a copy to the entries that its replica has applied.
+func (h *Host) committedPart(s *shard, c Copy) Copy {
+	c.Index, c.Committed, c.Written = s.replica.AppliedIndex(), s.replica.AppliedIndex(), s.lastWrite()
+	c.Revivable = h.logs != nil && !s.isEmpty()
+	return c
 }
 
 // lastWrite is when the last applied entry was proposed, or the zero time if there is none.

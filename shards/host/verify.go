@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
@@ -36,6 +37,10 @@ func Verify(cfg Config, replicas []shards.ReplicaSpec, state store.Stored, damag
 	if err != nil {
 		return fmt.Errorf("look at the Raft logs: %w", err)
 	}
+	// A shard's state belongs to its newest replica. An earlier one may still be marked if dropping it has failed.
+	replicas = slices.DeleteFunc(slices.Clone(replicas), func(r shards.ReplicaSpec) bool {
+		return slices.ContainsFunc(replicas, func(other shards.ReplicaSpec) bool { return other.Shard == r.Shard && other.Replica > r.Replica })
+	})
 	if logs == nil {
 		return verifySnapshotFiles(cfg.Dir, replicas, state)
 	}

@@ -274,6 +274,36 @@ func TestDamagedNodeIsRecoveredWithoutTheOthers(t *testing.T) {
 	require.NotContains(t, have, keys[20])
 }
 
+// TestTwoNodesAreRecoveredFromTheIntactOne damages the log of the only voter. The non-voting replica has what it has lost.
+func TestTwoNodesAreRecoveredFromTheIntactOne(t *testing.T) {
+	t.Parallel()
+	c := startTwoNodes(t)
+	voter, intact := c.Nodes[0], c.Nodes[1]
+	keys := writeKeys(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV)
+	for shard := uint64(1); shard <= tenantShard; shard++ {
+		applied := c.Progress(0, shard).Applied
+		require.Eventually(t, func() bool { return c.Progress(1, shard).Applied >= applied }, outageMax, 20*time.Millisecond)
+	}
+	voter.Kill(t)
+	intact.Kill(t)
+	cutLog(t, voter, keys[10], cuts["inside a batch"])
+	voter.Launch(t)
+	awaitPage(t, c, 0, "/readyz", "flotilla recover")
+	voter.Kill(t)
+
+	report := filepath.Join(t.TempDir(), "n1.json")
+	require.NoError(t, os.WriteFile(report, []byte(c.Home.Run(t, "recover", "--data-dir", voter.DataDir, "--dry-run", "-o", "json").Stdout), 0o600))
+	recovered := c.Home.Run(t, "recover", "--data-dir", intact.DataDir, "--with", report, "--yes")
+	require.Zero(t, recovered.Code, recovered.Stderr)
+	intact.Start(t)
+	put(t, c, 1, "later")
+	intact.Kill(t)
+	intact.Start(t)
+	voter.Wipe(t)
+	voter.Start(t)
+	requireKeys(t, c, append(keys, "first", "later")...)
+}
+
 // TestDamagedManifestDeletesNothing flips a bit in the store's MANIFEST, which Pebble takes for the end of the file.
 func TestDamagedManifestDeletesNothing(t *testing.T) {
 	t.Parallel()

@@ -34,7 +34,7 @@ func newDisk(t *testing.T, mount string) *disk {
 
 func run(t *testing.T, program string, args ...string) {
 	t.Helper()
-	output, err := exec.Command(program, args...).CombinedOutput() //nolint:noctx // it also runs after the test's context has ended
+	output, err := exec.Command(program, args...).CombinedOutput() // it also runs after the test's context has ended
 	require.NoError(t, err, "%s", output)
 }
 
