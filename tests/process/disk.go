@@ -3,10 +3,11 @@ package process
 import (
 	"os"
 	"os/exec"
+	"syscall"
 	"testing"
+	"unsafe"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
 )
 
 // A disk is an ext4 file system in a file, which can lose its power.
@@ -44,7 +45,9 @@ func (d *disk) shutDown(t *testing.T) {
 	const shutdown, noLogFlush = 0x8004587D, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
 	root, err := os.Open(d.mount)
 	require.NoError(t, err)
-	require.NoError(t, unix.IoctlSetPointerInt(int(root.Fd()), shutdown, noLogFlush))
+	flags := uint32(noLogFlush)
+	_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, root.Fd(), shutdown, uintptr(unsafe.Pointer(&flags)))
+	require.Zero(t, errno)
 	require.NoError(t, root.Close())
 }
 
