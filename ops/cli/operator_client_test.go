@@ -40,7 +40,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 
 	lines := map[string]string{
 		"audit": "list", "backup": "create acme backups", "debug": "bundle", "key": "list --tenant acme", "namespace": "list --tenant acme", "node": "list",
-		"operator": "list", "placement": "status", "shard": "list", "tenant": "list",
+		"operator": "list", "placement": "status", "shard": "list", "tenant": "list", "upgrade": "status",
 	}
 	for _, noun := range New(&Env{}).Commands() {
 		asksPort := slices.ContainsFunc(allCommands(noun), func(cmd *cobra.Command) bool { return cmd.Flags().Lookup("ops-url") != nil })
