@@ -37,7 +37,7 @@ func electionService() *grpc.ServiceDesc {
 				}
 				ctx, _ := meter.WithCall(stream.Context())
 				server := srv.(*electionServer) //nolint:forcetypeassert,errcheck // it was registered as such
-				return server.queues.guard("the election", func(g *guard) error {
+				return server.queues.guard(ctx, "the election", func(g *guard) error {
 					return withoutCode(server.observe(ctx, request, func(r *v3electionpb.LeaderResponse) error {
 						return g.send(stream, r)
 					}))

@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -19,17 +20,25 @@ type guard struct {
 }
 
 // guard runs the work of a stream, and ends the stream when one of its sends
-// takes too long. Work that is stuck is let go when the handler returns, which
-// is why that does not wait for it: it must free what it has by itself.
-func (s *Server) guard(what string, work func(*guard) error) error {
+// takes too long or the caller's credential is revoked. Work that is stuck is released when the handler
+// returns, so the handler does not wait for it: the work must free its own resources.
+func (s *Server) guard(ctx context.Context, what string, work func(*guard) error) error {
 	g := newGuard(s.cfg.StallMax)
 	done := make(chan error, 1)
 	go func() { done <- g.run(work) }()
-	select {
-	case err := <-done:
-		return err
-	case <-g.stalled.C:
-		return g.stall(what)
+	check := time.NewTicker(intercept.StillValidEvery)
+	defer check.Stop()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-g.stalled.C:
+			return g.stall(what)
+		case <-check.C:
+			if err := s.door.auth.StillValid(ctx); err != nil {
+				return err
+			}
+		}
 	}
 }
 

@@ -33,7 +33,7 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingSe
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	return s.guard("the range", func(g *guard) error {
+	return s.guard(stream.Context(), "the range", func(g *guard) error {
 		sent := false
 		err := s.streamRange(stream.Context(), callerFrom(stream.Context()), r, func(part *pb.RangeStreamResponse, hold *hold) error {
 			sent = true

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -82,6 +83,29 @@ func TestUnreadRangeStream(t *testing.T) {
 	stream, err = pb.NewKVClient(conn).RangeStream(ctx, all)
 	require.NoError(t, err)
 	require.ErrorIs(t, awaitEnd(t, stream), io.EOF)
+}
+
+// TestRevocationEndsDownloads revokes a key in the middle of a snapshot and of a streamed range.
+func TestRevocationEndsDownloads(t *testing.T) {
+	t.Parallel()
+	s := serve(t, etcd.Config{StallMax: time.Hour})
+	s.newTenant("tenant")
+	conn, key := dial(t, s.address), s.newKey("tenant", "")
+	ctx := as(t.Context(), key)
+	fill(ctx, t, conn, 16, 1<<20)
+	snapshot, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, new(pb.SnapshotRequest))
+	require.NoError(t, err)
+	keys, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
+	require.NoError(t, err)
+	for _, stream := range []grpc.ClientStream{snapshot, keys} {
+		_, err := stream.Header()
+		require.NoError(t, err)
+	}
+	require.NoError(t, s.catalog.RevokeAPIKey(t.Context(), "tenant", strings.Split(key, "_")[1]))
+	s.awaitStall(t, snapshot, "/etcdserverpb.Maintenance/Snapshot")
+	s.awaitStall(t, keys, "/etcdserverpb.KV/RangeStream")
+	require.Equal(t, codes.Unauthenticated, status.Code(awaitEnd(t, snapshot)))
+	require.Equal(t, codes.Unauthenticated, status.Code(awaitEnd(t, keys)))
 }
 
 // awaitStall waits until the server ended a stream that is not read.

@@ -32,6 +32,10 @@ func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, 
 		if err := verify(key.Secret(id, record.SecretHash)); err != nil {
 			return nil, err
 		}
+		// verify reads the body, and the key may have been revoked during a slow upload.
+		if record, err = a.records.APIKey(ctx, id); err != nil {
+			return nil, err
+		}
 		return a.principalOf(ctx, record)
 	})
 	if logged := access.From(ctx); logged != nil && err == nil {

@@ -13,10 +13,13 @@ const StillValidEvery = time.Second
 
 // WhileServed returns a context that ends, with the reason as its cause, when the caller's
 // credential does or the node begins to stop. It takes no goroutine: there are many callers.
-// whenStopping has a function called at that stop, unless it is taken back before.
+// whenStopping has a function called at that stop, unless it is taken back before. If it is nil, the call outlasts the stop.
 func (a *Authenticator) WhileServed(ctx context.Context, whenStopping func(func()) (takeBack func() bool)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := whenStopping(func() { cancel(shards.ErrStopping) })
+	stop := func() bool { return false }
+	if whenStopping != nil {
+		stop = whenStopping(func() { cancel(shards.ErrStopping) })
+	}
 	var mu sync.Mutex // guards look, which looks again by itself
 	var look *time.Timer
 	mu.Lock()

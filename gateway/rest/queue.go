@@ -38,7 +38,7 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
 	if message.Attributes, err = attributesOf(r); err != nil {
 		return err
 	}
-	if message.Body, err = readBody(w, r, t.limits); err != nil {
+	if message.Body, err = h.readBody(w, r, t.limits); err != nil {
 		return err
 	}
 	response, err := route.Do[*flotillav1.SendMessagesResponse](r.Context(), h.kv, &flotillav1.SendMessagesRequest{

@@ -158,7 +158,16 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, m *match) error 
 		return m.err
 	}
 	m.query, m.limits = onlyParams(r, m.operation.Query), principal.Limits
-	return m.operation.serve(h, w, r.WithContext(ctx), m.target)
+	if !m.operation.waits {
+		return m.operation.serve(h, w, r.WithContext(ctx), m.target)
+	}
+	served, cancel := h.auth.WhileServed(ctx, nil)
+	defer cancel()
+	err = m.operation.serve(h, w, r.WithContext(served), m.target)
+	if err != nil && served.Err() != nil && ctx.Err() == nil {
+		return context.Cause(served)
+	}
+	return err
 }
 
 func (h *Handler) get(w http.ResponseWriter, r *http.Request, t target) error {
@@ -219,7 +228,7 @@ func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target) error {
 	if err := checkContent(r); err != nil {
 		return err
 	}
-	value, err := readBody(w, r, t.limits)
+	value, err := h.readBody(w, r, t.limits)
 	if err != nil {
 		return err
 	}
@@ -266,8 +275,9 @@ type codingError struct{ error }
 // Unwrap returns the refusal.
 func (e codingError) Unwrap() error { return e.error }
 
-// readBody reads a value, at most one byte more than may be stored.
-func readBody(w http.ResponseWriter, r *http.Request, limits tenancy.Limits) ([]byte, error) {
+// readBody reads a value, at most one byte more than may be stored. The caller decides how long that takes, so its
+// credential is checked again afterwards.
+func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, limits tenancy.Limits) ([]byte, error) {
 	if r.ContentLength > int64(limits.ValueBytesMax) { // a caller that waits for "100 Continue" need not send it
 		return nil, &mvcc.TooLargeError{Limit: "value_bytes_max", Value: uint64(r.ContentLength), Max: uint64(limits.ValueBytesMax)}
 	}
@@ -278,7 +288,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limits tenancy.Limits) ([]
 	if err != nil {
 		return nil, &mvcc.InvalidError{Field: "body", Message: "could not be read to its end; nothing was written"}
 	}
-	return value, nil
+	return value, h.auth.StillValid(r.Context())
 }
 
 func setRevision(w http.ResponseWriter, revision uint64) {

@@ -1,0 +1,76 @@
+package gateway_test
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/unread"
+)
+
+// request sends a plain HTTP request in the background, and returns the status once the server responds.
+func (s *served) request(ctx context.Context, key, method, path string, body io.Reader) <-chan int {
+	s.t.Helper()
+	request, err := http.NewRequestWithContext(ctx, method, s.url+path, body)
+	require.NoError(s.t, err)
+	request.Header.Set("Authorization", "Bearer "+key)
+	request.Header.Set("Expect", "100-continue")
+	status := make(chan int, 1)
+	go func() {
+		defer close(status)
+		client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, ExpectContinueTimeout: waitMax}}
+		if response, err := client.Do(request); err == nil {
+			response.Body.Close()
+			status <- response.StatusCode
+		}
+	}()
+	return status
+}
+
+func (s *served) revoke(key string) {
+	s.t.Helper()
+	id, _, _ := strings.Cut(strings.TrimPrefix(key, "flk_"), "_")
+	require.NoError(s.t, s.catalog.RevokeAPIKey(s.t.Context(), "tenant", id))
+}
+
+// TestRevocationEndsPlainWaits expects 401. A wait that outlived its key would end with 204 or 409.
+func TestRevocationEndsPlainWaits(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"/v1/queues/mails/receive?wait=30s", "/v1/locks/deploy?ttl=24h&wait=30s"} {
+		t.Run(path, func(t *testing.T) {
+			t.Parallel()
+			waiting := unread.New(unread.BytesMax)
+			s := serve(t, gateway.Config{Unread: waiting})
+			require.Equal(t, http.StatusOK, <-s.request(t.Context(), s.key, http.MethodPost, "/v1/locks/deploy?ttl=1h", http.NoBody))
+			key := s.newKey()
+			status := s.request(t.Context(), key, http.MethodPost, path, http.NoBody)
+			require.Eventually(t, func() bool { return waiting.Bytes() >= intercept.CallBytes }, waitMax, time.Millisecond)
+			s.revoke(key)
+			require.Equal(t, http.StatusUnauthorized, <-status)
+		})
+	}
+}
+
+// TestRevocationRejectsASlowUpload revokes the key after the server has accepted the headers.
+func TestRevocationRejectsASlowUpload(t *testing.T) {
+	t.Parallel()
+	s := serve(t, gateway.Config{})
+	for path, method := range map[string]string{"/v1/kv/key": http.MethodPut, "/v1/queues/mails/messages": http.MethodPost} {
+		key, accepted := s.newKey(), make(chan struct{})
+		body, upload := io.Pipe()
+		status := s.request(httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{Got100Continue: func() { close(accepted) }}), key, method, path, body)
+		<-accepted
+		s.revoke(key)
+		_, _ = io.WriteString(upload, "value")
+		require.NoError(t, upload.Close())
+		require.Equal(t, http.StatusUnauthorized, <-status, path)
+	}
+}
