@@ -3,7 +3,6 @@ package gateway_test
 import (
 	"context"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -61,45 +60,6 @@ func TestRequestsOverTheRate(t *testing.T) {
 	w := s.watch(s.key)
 	w.create(onKey("key"))
 	require.Equal(t, "0: canceled QUOTA_EXCEEDED @0", w.next())
-}
-
-// TestConnectionsOfATenant counts connections from their first request until they
-// are closed.
-func TestConnectionsOfATenant(t *testing.T) {
-	t.Parallel()
-	s := serve(t, gateway.Config{})
-	s.limit(&flotillav1.Limits{ConnectionsMax: 2})
-	client := func() (flotillav1connect.KVServiceClient, *http.Client) {
-		c := http2()
-		return flotillav1connect.NewKVServiceClient(c, s.url, connect.WithInterceptors(bearer(s.key))), c
-	}
-	get := func(kv flotillav1connect.KVServiceClient) error {
-		_, err := kv.Get(t.Context(), &flotillav1.GetRequest{Key: []byte("key")})
-		return err
-	}
-	first, _ := client()
-	second, closing := client()
-	third, _ := client()
-	for range 3 {
-		require.NoError(t, get(first))
-		require.NoError(t, get(second))
-	}
-	info := infoOf(t, get(third))
-	require.Equal(t, "connections_max", info.GetMetadata()["limit"])
-	require.Nil(t, info.GetRetryAfter())
-	closing.CloseIdleConnections()
-	require.Eventually(t, func() bool { return get(third) == nil }, waitMax, 10*time.Millisecond)
-	require.Error(t, get(second), "it has come too late")
-
-	other, err := http.NewRequestWithContext(t.Context(), http.MethodPut, s.url+"/v1/kv/key", strings.NewReader("value"))
-	require.NoError(t, err)
-	other.Header.Set("Authorization", "Bearer "+s.key)
-	transport := &http.Transport{}
-	defer transport.CloseIdleConnections()
-	response, err := (&http.Client{Transport: transport}).Do(other)
-	require.NoError(t, err)
-	defer response.Body.Close()
-	require.Equal(t, http.StatusTooManyRequests, response.StatusCode, "HTTP/1 has connections too")
 }
 
 // TestUnaryCallsTellTheirCost reads the headers of all doors.

@@ -58,6 +58,8 @@ type Config struct {
 	// StallMax is how long a caller may take to take one message of a stream,
 	// before the stream is ended. Default 30 s.
 	StallMax time.Duration
+	// PingAfter is how long an HTTP/2 client may be silent before it gets a ping, and how long it then has to respond. Default 25 s.
+	PingAfter time.Duration
 	// Ready returns nil when the node serves, which health checks of gRPC are told. By default it does.
 	Ready func() error
 	// Access logs the calls; nil does not.
@@ -87,6 +89,7 @@ func New(
 ) *Server {
 	cfg.RequestBytesMax = cmp.Or(cfg.RequestBytesMax, 4<<20)
 	cfg.StallMax = cmp.Or(cfg.StallMax, 30*time.Second)
+	cfg.PingAfter = cmp.Or(cfg.PingAfter, 25*time.Second)
 	cfg.WatchSilenceMax = cmp.Or(cfg.WatchSilenceMax, watch.SilenceMax)
 	if cfg.Unread == nil {
 		cfg.Unread = unread.New(unread.BytesMax)
@@ -154,16 +157,19 @@ func New(
 			MaxReceiveBufferPerConnection: 4 << 20,
 			MaxReceiveBufferPerStream:     2 << 20,
 			MaxReadFrameSize:              256 << 10,
+			// A frozen client with an open stream is never idle. It is recognized by not responding to a ping.
+			SendPingTimeout: cfg.PingAfter,
+			PingTimeout:     cfg.PingAfter,
 		},
 		ConnContext: meter.ConnContext,
 		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelDebug),
-		Handler: cfg.Proxies.Handler(cfg.Access.Handler(cfg.Origins.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		Handler: meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(cfg.Origins.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if rest.Serves(r.URL.Path) {
 				plain.ServeHTTP(w, r)
 				return
 			}
 			calls.ServeHTTP(w, r)
-		})))))),
+		}))))))),
 	}
 	return s
 }

@@ -49,10 +49,16 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 	protocols.SetHTTP2(true)
 	return &http.Server{
 		Protocols: protocols, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: 64 << 10,
-		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: httpStreamsMax, MaxReceiveBufferPerConnection: windowBytes, MaxReceiveBufferPerStream: windowBytes},
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams: httpStreamsMax, MaxReceiveBufferPerConnection: windowBytes, MaxReceiveBufferPerStream: windowBytes,
+			SendPingTimeout: pingAfter, PingTimeout: pingTimeout,
+		},
 		ErrorLog:    slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		ConnContext: withPeer,
 		Handler: s.logHTTP(func(w http.ResponseWriter, r *http.Request) {
+			connection := connectionOf(r.Context())
+			connection.Begin()
+			defer connection.End()
 			if isGRPC(r) {
 				s.grpcInHTTP.ServeHTTP(w, r)
 				return

@@ -174,17 +174,13 @@ func TestJSONCounts(t *testing.T) {
 	s := serve(t, etcd.Config{})
 	c := s.web(s.newTenant("tenant"))
 	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{
-		RequestsPerSecond: 1, RequestsBurst: 2, ConnectionsMax: 1,
+		RequestsPerSecond: 1, RequestsBurst: 2,
 	}})
 	require.NoError(t, err)
 	put := `{"key": "YQ==", "value": "` + strings.Repeat("YWFh", 1000) + `"}`
 	response := c.ask(http.MethodPost, "/v3/kv/put", put)
 	require.Equal(t, http.StatusOK, response.status)
 	require.Equal(t, "3", response.header.Get("Flotilla-Write-Units"))
-	_, _ = io.Copy(io.Discard, response.body) // the connection is used again
-
-	_, err = pb.NewKVClient(dial(t, s.address)).Range(as(t.Context(), c.token), &pb.RangeRequest{Key: []byte("a")})
-	require.ErrorContains(t, err, "too many requests", "the connection is one too many")
 	for response.status == http.StatusOK {
 		_, _ = io.Copy(io.Discard, response.body)
 		response = c.ask(http.MethodPost, "/v3/kv/put", put)

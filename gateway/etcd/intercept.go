@@ -24,6 +24,9 @@ import (
 // is on the way of every request: measure, trace, error table, recover, authenticate.
 func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	start := time.Now()
+	connection := connectionOf(ctx)
+	connection.Begin()
+	defer connection.End()
 	ctx, traced := s.tracing.begin(ctx, info.FullMethod)
 	response, err := s.answer(ctx, req, info.FullMethod, handler)
 	if err != nil {
@@ -106,6 +109,9 @@ const (
 // stream is all that runs around a stream.
 func (s *Server) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	start := time.Now()
+	connection := connectionOf(stream.Context())
+	connection.Begin()
+	defer connection.End()
 	open := s.metrics.streams.WithLabelValues(info.FullMethod)
 	open.Inc()
 	defer open.Dec()

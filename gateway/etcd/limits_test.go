@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"context"
+	"net/http"
 	"testing"
 	"time"
 
@@ -50,23 +51,35 @@ func TestRequestsOverTheRate(t *testing.T) {
 	require.Greater(t, time.Since(begin), 500*time.Millisecond, "they have waited for their turn")
 }
 
-// TestConnectionsOfATenant counts connections of gRPC.
+// TestConnectionsOfATenant counts connections of gRPC and of JSON. Only an idle one makes way for a new one.
 func TestConnectionsOfATenant(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
-	ctx := as(t.Context(), s.newTenant("tenant"))
-	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{ConnectionsMax: 1}})
+	key := s.newTenant("tenant")
+	ctx := as(t.Context(), key)
+	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{ConnectionsMax: 2}})
 	require.NoError(t, err)
-	first, second := dial(t, s.address), dial(t, s.address)
 	put := func(conn *grpc.ClientConn) error {
-		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("key")})
+		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("a")})
 		return rpctypes.Error(err)
 	}
-	require.NoError(t, put(first))
-	require.NoError(t, put(first))
+	first, second, third := dial(t, s.address), dial(t, s.address), dial(t, s.address)
+	stays, err := pb.NewWatchClient(first).Watch(ctx)
+	require.NoError(t, err)
+	require.NoError(t, stays.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}))
+	_, err = stays.Recv()
+	require.NoError(t, err)
+	overJSON := s.web(key).ask(http.MethodPost, "/v3/watch", `{"create_request": {"key": "YQ=="}}`)
+	require.Equal(t, http.StatusOK, overJSON.status)
 	require.Equal(t, rpctypes.ErrTooManyRequests, put(second))
-	require.NoError(t, first.Close())
+	require.NoError(t, overJSON.body.Close())
 	require.Eventually(t, func() bool { return put(second) == nil }, waitMax, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return put(third) == nil }, waitMax, 50*time.Millisecond, "the second connection is idle")
+	for events := 0; events < 2; {
+		response, err := stays.Recv()
+		require.NoError(t, err)
+		events += len(response.GetEvents())
+	}
 }
 
 // TestStreamsOfATenant refuses what is over the bound, so that its caller knows, and

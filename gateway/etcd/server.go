@@ -124,6 +124,8 @@ const (
 	// there. What passes connections on without reading them, and ends idle ones, sees that
 	// this one is not.
 	pingAfter = 12 * time.Second
+	// pingTimeout is how long a client may take to respond to that ping.
+	pingTimeout = 20 * time.Second
 )
 
 // A Server serves the etcd v3 API.
@@ -180,7 +182,7 @@ func New(cfg Config, kv *route.KV, node Node, authenticator *intercept.Authentic
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(windowBytes),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: 20 * time.Second}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 	)
 	s.grpc, s.grpcInHTTP, s.calls = grpc.NewServer(options...), grpc.NewServer(inHTTP...), newCalls(s)
 	s.health = newHealthServer(s.ready)

@@ -3,9 +3,12 @@ package meter
 import (
 	"context"
 	"crypto/tls"
+	"io"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -14,17 +17,46 @@ import (
 // a proxy.
 const tenantsOfConnectionMax = 64
 
-// A Connection counts as one of each tenant that makes requests on it, from the
-// first request until it is closed.
+// A Connection counts towards connections_max of each tenant that makes requests on it, from the first request until it is closed.
 type Connection struct {
+	// socket is closed to make way for a new connection. If it is nil, the connection never does.
+	socket io.Closer
+	// calls is the number of calls and streams in progress, and lastCall is the uptime at which one last ended.
+	calls    atomic.Int32
+	lastCall atomic.Int64
+
 	mu      sync.Mutex
 	tenants []*Tenant
 	closed  bool
 }
 
-// Enter counts the connection for a principal's tenant, unless it does already. It
-// returns a *tenancy.QuotaError when the tenant has as many as it may. A nil
-// Connection is not counted.
+// Begin marks the connection as busy until End is called. Both do nothing on a nil Connection.
+func (c *Connection) Begin() {
+	if c != nil {
+		c.calls.Add(1)
+	}
+}
+
+// End ends a call that Begin has started.
+func (c *Connection) End() {
+	if c != nil {
+		c.lastCall.Store(int64(uptime()))
+		c.calls.Add(-1)
+	}
+}
+
+// Calls marks the connection of each request as busy while next serves it. The server must use ConnContext.
+func Calls(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c := ConnectionFrom(r.Context())
+		c.Begin()
+		defer c.End()
+		next.ServeHTTP(w, r)
+	})
+}
+
+// Enter counts the connection for a principal's tenant, unless it is counted already. If the tenant is at its limit, its
+// longest idle connection is closed. Without one, Enter returns a *tenancy.QuotaError. A nil Connection is not counted.
 func (m *Meter) Enter(c *Connection, p *tenancy.Principal) error {
 	if m == nil || c == nil {
 		return nil
@@ -41,8 +73,7 @@ func (m *Meter) Enter(c *Connection, p *tenancy.Principal) error {
 	if err != nil {
 		return err
 	}
-	if most := p.Limits.ConnectionsMax; a.connections.Add(1) > int64(most) && most > 0 {
-		a.connections.Add(-1)
+	if most := p.Limits.ConnectionsMax; !a.connections.add(c, most) {
 		m.metrics.connections.Inc()
 		return &tenancy.QuotaError{Limit: limitConnections, Value: uint64(most)}
 	}
@@ -54,7 +85,7 @@ func (c *Connection) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, a := range c.tenants {
-		a.connections.Add(-1)
+		a.connections.remove(c)
 	}
 	c.tenants, c.closed = nil, true
 }
@@ -70,7 +101,7 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{Conn: accepted}
+	c := &conn{Conn: accepted, connection: Connection{socket: accepted}}
 	c.address = Address{Addr: accepted.RemoteAddr(), text: accepted.RemoteAddr().String(), connection: &c.connection}
 	return c, nil
 }

@@ -24,7 +24,7 @@ type Tenant struct {
 
 	requests, bytes lane
 	// connections are those that are open.
-	connections atomic.Int64
+	connections connectionSet
 	used        counters
 
 	// mu guards the changes of direct and leased, and what follows.
@@ -244,6 +244,6 @@ func (t *Tenant) lend(l *lane, rate quota.Rate) bool {
 func (t *Tenant) droppable(sweeps uint32) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return sweeps-t.swept.Load() >= idleSweeps && t.connections.Load() == 0 &&
+	return sweeps-t.swept.Load() >= idleSweeps && t.connections.isEmpty() &&
 		!t.used.dirty.Load() && t.used.watches.count() == 0 && t.requests.isSettled() && t.bytes.isSettled()
 }

@@ -75,7 +75,7 @@ func New(cfg Config, kv *route.KV, keys intercept.PairKeys, auth *intercept.Auth
 		MaxHeaderBytes:    64 << 10,
 		ConnContext:       meter.ConnContext,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
-		Handler:           cfg.Proxies.Handler(cfg.Access.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(s.serveHTTP))))),
+		Handler:           meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(s.serveHTTP)))))),
 	}
 	return s
 }

@@ -1,0 +1,82 @@
+package meter
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// idleAfter is how long a connection must have had no call before a new one replaces it. Without this delay, a tenant
+	// with too many active clients would have them close each other's connections between two calls.
+	idleAfter = 2 * time.Second
+	// searchEvery limits how often a full set is searched in vain, because each rejected request would search it.
+	searchEvery = 100 * time.Millisecond
+)
+
+var processStart = time.Now() //nolint:gochecknoglobals // the origin of uptime
+
+// uptime is a monotonic clock that fits an atomic integer.
+func uptime() time.Duration { return time.Since(processStart) }
+
+// A connectionSet holds the connections of one tenant. The zero value is empty.
+type connectionSet struct {
+	mu   sync.Mutex
+	open map[*Connection]struct{}
+	// nextSearch is the uptime before which no idle connection is searched for.
+	nextSearch time.Duration
+}
+
+// add adds a connection, and closes idle connections to stay within the limit. It reports false if too few are idle.
+// A limit of 0 is no limit.
+func (s *connectionSet) add(c *Connection, limit int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for limit > 0 && len(s.open) >= limit {
+		idle := s.longestIdle()
+		if idle == nil {
+			return false
+		}
+		delete(s.open, idle)
+		_ = idle.socket.Close() // its server's next read fails, which releases the rest
+	}
+	if s.open == nil {
+		s.open = make(map[*Connection]struct{})
+	}
+	s.open[c] = struct{}{}
+	return true
+}
+
+// longestIdle returns nil if no connection is idle. It requires mu.
+func (s *connectionSet) longestIdle() (longest *Connection) {
+	now := uptime()
+	if now < s.nextSearch {
+		return nil
+	}
+	since := now - idleAfter
+	for c := range s.open {
+		if c.socket == nil || c.calls.Load() > 0 {
+			continue
+		}
+		if last := time.Duration(c.lastCall.Load()); last <= since {
+			longest, since = c, last
+		}
+	}
+	if longest == nil {
+		s.nextSearch = now + searchEvery
+	}
+	return longest
+}
+
+func (s *connectionSet) remove(c *Connection) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if delete(s.open, c); len(s.open) == 0 {
+		s.open = nil
+	}
+}
+
+func (s *connectionSet) isEmpty() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.open) == 0
+}
