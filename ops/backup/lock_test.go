@@ -1,6 +1,9 @@
 package backup
 
 import (
+	"bytes"
+	"crypto/md5"
+	"encoding/base64"
 	"encoding/xml"
 	"io"
 	"net/http"
@@ -31,6 +34,10 @@ func (v *vault) answer(w http.ResponseWriter, r *http.Request) (answered bool) {
 	case q.Has("object-lock"):
 		_, _ = io.WriteString(w, "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>")
 		return true
+	case r.Method == http.MethodPut && !hasContentMD5(r):
+		// MinIO requires it to change a retention, and for all writes to a bucket with a default retention.
+		http.Error(w, "<Error><Code>MissingContentMD5</Code></Error>", http.StatusBadRequest)
+		return true
 	case q.Has("retention"):
 		var lock struct{ Mode, RetainUntilDate string }
 		if xml.NewDecoder(r.Body).Decode(&lock) != nil || lock.Mode != "COMPLIANCE" || lock.RetainUntilDate < v.until[r.URL.Path] {
@@ -39,7 +46,7 @@ func (v *vault) answer(w http.ResponseWriter, r *http.Request) (answered bool) {
 		}
 		v.until[r.URL.Path] = lock.RetainUntilDate
 		return true
-	case r.Method == http.MethodPut && r.Header.Get(mode) == "COMPLIANCE" && r.Header.Get("Content-Md5") != "" && !v.deaf:
+	case r.Method == http.MethodPut && r.Header.Get(mode) == "COMPLIANCE" && !v.deaf:
 		v.until[r.URL.Path] = r.Header.Get(date)
 	case r.Method == http.MethodHead && v.until[r.URL.Path] != "":
 		w.Header().Set(mode, "COMPLIANCE")
@@ -48,6 +55,13 @@ func (v *vault) answer(w http.ResponseWriter, r *http.Request) (answered bool) {
 	r.Header.Del(mode) // the server behind would keep them as they are now
 	r.Header.Del(date)
 	return false
+}
+
+func hasContentMD5(r *http.Request) bool {
+	body, err := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	sum := md5.Sum(body)
+	return err == nil && r.Header.Get("Content-Md5") == base64.StdEncoding.EncodeToString(sum[:])
 }
 
 // locksOf are the different locks of a folder's files.

@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go/logging"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 	"gocloud.dev/blob"
 	"gocloud.dev/blob/s3blob"
 
@@ -88,10 +89,21 @@ var errNamed = errors.New("the name is known")
 func (b s3Bucket) Write(ctx context.Context, name string, data []byte) error {
 	in, err := b.upload(ctx, name)
 	if err == nil {
-		in.Body, in.ContentLength = bytes.NewReader(data), aws.Int64(int64(len(data)))
-		_, err = b.client.PutObject(ctx, in)
+		err = b.put(ctx, in, data)
 	}
 	return err
+}
+
+func (b s3Bucket) put(ctx context.Context, in *s3.PutObjectInput, data []byte) error {
+	in.Body, in.ContentLength = bytes.NewReader(data), aws.Int64(int64(len(data)))
+	_, err := b.client.PutObject(ctx, in, withContentMD5)
+	return err
+}
+
+// withContentMD5 adds the header Content-MD5 to a request. S3 requires a checksum for every write under an object lock,
+// which includes a bucket's default retention, and older compatible stores accept no other checksum.
+func withContentMD5(o *s3.Options) {
+	o.APIOptions = append(o.APIOptions, smithyhttp.AddContentChecksumMiddleware)
 }
 
 // upload is the request that writes an object, without its bytes.

@@ -1,10 +1,7 @@
 package clouds
 
 import (
-	"bytes"
 	"context"
-	"crypto/md5" //nolint:gosec // S3 wants this checksum with a lock
-	"encoding/base64"
 	"errors"
 	"time"
 
@@ -36,10 +33,8 @@ func (b lockingS3) CanLock(ctx context.Context) (bool, error) {
 func (b lockingS3) WriteLocked(ctx context.Context, name string, data []byte, until time.Time) error {
 	in, err := b.s3.upload(ctx, name)
 	if err == nil {
-		sum := md5.Sum(data) //nolint:gosec // see the import
-		in.Body, in.ContentLength, in.ContentMD5 = bytes.NewReader(data), aws.Int64(int64(len(data))), aws.String(base64.StdEncoding.EncodeToString(sum[:]))
 		in.ObjectLockMode, in.ObjectLockRetainUntilDate = types.ObjectLockModeCompliance, &until
-		_, err = b.s3.client.PutObject(ctx, in)
+		err = b.s3.put(ctx, in, data)
 	}
 	return failureOf(err)
 }
@@ -61,7 +56,7 @@ func (b lockingS3) Extend(ctx context.Context, name string, until time.Time) err
 	if err == nil {
 		_, err = b.s3.client.PutObjectRetention(ctx, &s3.PutObjectRetentionInput{
 			Bucket: in.Bucket, Key: in.Key, Retention: &types.ObjectLockRetention{Mode: types.ObjectLockRetentionModeCompliance, RetainUntilDate: &until},
-		})
+		}, withContentMD5)
 	}
 	return failureOf(err)
 }
