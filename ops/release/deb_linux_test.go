@@ -132,6 +132,13 @@ func TestLifeOfThePackage(t *testing.T) {
 	d.awaitLog("127.0.0.1:1: connect: connection refused")
 	d.run("rm /etc/flotilla/environment; sed -i /^backup_to/d /etc/flotilla/flotilla.yaml; systemctl restart flotilla; " + ready)
 
+	t.Log("a node that crashes with the status of a panic comes back")
+	before = d.run(pid)
+	d.run("kill -QUIT " + before)
+	d.awaitLog("status=2/INVALIDARGUMENT")
+	d.run(ready)
+	require.NotEqual(t, before, d.run(pid))
+
 	t.Log("going back is refused before anything has changed")
 	before = d.run(pid)
 	refusal, err := d.try("dpkg -i /root/old.deb")
