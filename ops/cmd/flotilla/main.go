@@ -3,12 +3,14 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/signal"
 	"syscall"
 	_ "time/tzdata" // schedules have time zones, and many a container has none
 
 	"github.com/flotillakv/flotilla/ops/cli"
+	"github.com/flotillakv/flotilla/ops/internal/workdir"
 )
 
 func main() {
@@ -16,5 +18,8 @@ func main() {
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	code := cli.Main(ctx, cli.System(), os.Args[1:])
 	stop()
+	if code != 0 && workdir.Left {
+		fmt.Fprintln(os.Stderr, "Note: this user cannot access the working directory, so relative paths do not work.")
+	}
 	os.Exit(code)
 }
