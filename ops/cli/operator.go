@@ -13,7 +13,7 @@ import (
 
 func newOperatorCommand(env *Env) *cobra.Command {
 	return group("operator", "Create, list and delete the credentials of operators",
-		newOperatorCreateCommand(env), newOperatorListCommand(env), newOperatorDeleteCommand(env), newOperatorConsoleCommand(env))
+		newOperatorCreateCommand(env), newOperatorListCommand(env), newOperatorDeleteCommand(env), newOperatorRecoverCommand(env), newOperatorConsoleCommand(env))
 }
 
 func newOperatorCreateCommand(env *Env) *cobra.Command {

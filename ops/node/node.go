@@ -146,6 +146,7 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 		{"the membership", n.join},           // from then on the catalog knows the node
 		{"the placement", n.startPlacement},
 		{"the operators' service", n.startAdmin},
+		{"the recovery of an owner credential", n.watchNewOwners},
 		{"the metering", n.startMeter},
 		{"the etcd port", n.serveEtcd},
 		{"the SQS port", n.serveSQS},
