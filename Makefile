@@ -187,6 +187,7 @@ test-release: ## Make a release for this machine twice, and install and run all 
 	@$(call need,debootstrap,debootstrap)
 	@$(call need,systemd-nspawn,systemd-container)
 	@$(call need,ip,iproute2)
+	@$(call need-modules,httpx wheel pip,python3-httpx python3-wheel python3-pip)
 	$(MAKE) release PLATFORMS=linux/$$($(GO) env GOARCH) RELEASE_DIR=bin/test-release
 	cd ops/release && FLOTILLA_RELEASE=$(CURDIR)/bin/test-release FLOTILLA_RELEASED=$(lastword $(RELEASED)) GOTOOLCHAIN=$(RELEASE_GO) \
 		$(GO) test -timeout 40m -count 1 -v .

@@ -103,3 +103,13 @@ func TestNpmPackageLoads(t *testing.T) {
 	must(t, "env", "-C", project, "node", "--input-type=module", "-e", `import * as f from "@flotilla/client"; if (!Object.keys(f).length) process.exit(1)`)
 	must(t, "env", "-C", project, "node", "-e", `if (!Object.keys(require("@flotilla/client")).length) process.exit(1)`)
 }
+
+// TestWheelInstalls with pip, after Python's own tool has verified its checksums.
+func TestWheelInstalls(t *testing.T) {
+	dir, version := made(t)
+	const python = "/usr/bin/python3"
+	wheel, target := filepath.Join(dir, stamp{version: version}.wheelName()), t.TempDir()
+	must(t, python, "-m", "wheel", "unpack", "--dest", t.TempDir(), wheel)
+	must(t, python, "-m", "pip", "install", "--no-index", "--no-deps", "--target", target, wheel)
+	require.Equal(t, version, must(t, "env", "-C", target, python, "-c", "import flotilla; print(flotilla.__version__)"))
+}

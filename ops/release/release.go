@@ -51,6 +51,7 @@ func (r *release) write(dir string, tell func(step string)) error {
 	}
 	packers := map[string]func() ([]byte, error){
 		r.npmName():                      func() ([]byte, error) { return compress(r.npm) },
+		r.wheelName():                    r.wheel,
 		"flotilla-" + r.version + ".tgz": r.chart,
 		"compose.yaml":                   func() ([]byte, error) { return fs.ReadFile(r.tree, "ops/deploy/compose.yaml") },
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"archive/tar"
+	"archive/zip"
 	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
@@ -103,6 +104,7 @@ func TestChecksumsCoverAllAndStayTheSame(t *testing.T) {
 		sumsName, "compose.yaml", "flotilla-1.2.3.tgz", "flotilla-client-1.2.3.tgz", "flotilla_1.2.3_arm64.deb",
 		"flotilla_1.2.3_darwin_amd64.cdx.json", "flotilla_1.2.3_darwin_amd64.tar.gz",
 		"flotilla_1.2.3_linux_arm64.cdx.json", "flotilla_1.2.3_linux_arm64.image.tar", "flotilla_1.2.3_linux_arm64.tar.gz",
+		"flotilla_client-1.2.3-py3-none-any.whl",
 	}, names)
 	require.Equal(t, sums.String(), string(read(t, dir, sumsName)))
 
@@ -126,6 +128,22 @@ func TestArchiveHasProgramsAndManual(t *testing.T) {
 	for _, name := range []string{"LICENSE", "THIRD-PARTY-LICENSES", "docs/install.md", "man/flotilla.1", "completion/flotilla.zsh", "monitoring/alerts.yaml"} {
 		require.NotEmpty(t, entries[dir+name].data, name)
 	}
+}
+
+func TestWheelHasTheSDKAndItsRequirements(t *testing.T) {
+	t.Parallel()
+	packed, err := standIn().wheel()
+	require.NoError(t, err)
+	wheel, err := zip.NewReader(bytes.NewReader(packed), int64(len(packed)))
+	require.NoError(t, err)
+	metadata, err := fs.ReadFile(wheel, "flotilla_client-1.2.3.dist-info/METADATA")
+	require.NoError(t, err)
+	require.Contains(t, string(metadata), "\nName: flotilla-client\nVersion: 1.2.3\n")
+	require.Contains(t, string(metadata), "\nRequires-Dist: httpx")
+	record, err := fs.ReadFile(wheel, "flotilla_client-1.2.3.dist-info/RECORD")
+	require.NoError(t, err)
+	require.Contains(t, string(record), "flotilla/py.typed,sha256=")
+	require.Len(t, wheel.File, bytes.Count(record, []byte("\n")))
 }
 
 func TestImageHasNoShellAndIsNotRoot(t *testing.T) {
