@@ -53,15 +53,15 @@ func saveNamespace(t *testing.T, c *process.Cluster, namespace string) (b made, 
 	return b, ""
 }
 
-// contentOf is the hash of all that a backup has, whatever its parts are: keys with their history, leases and what is on them, and the
-// rows of locks, queues, schedules and the others. What tells times by a clock is left out.
-func contentOf(t *testing.T, c *process.Cluster, b made) [sha256.Size]byte {
+// contentOf hashes each table of a backup, however the backup is split into parts: keys with their history, leases, and the rows of
+// locks, queues, schedules and the other primitives. Clock readings are left out.
+func contentOf(t *testing.T, c *process.Cluster, b made) map[machine.Table]string {
 	t.Helper()
 	dir, folder := backup.Dir(filepath.Join(c.Home.Dir, filepath.Dir(b.Path))), filepath.Base(b.Path)
 	m, err := backup.Open(t.Context(), dir, folder)
 	require.NoError(t, err)
 	type name [16]byte
-	rows := make(map[name]name)
+	tables := make(map[machine.Table]map[name]name)
 	short := func(data []byte) name {
 		sum := sha256.Sum256(data)
 		return name(sum[:])
@@ -76,7 +76,8 @@ func contentOf(t *testing.T, c *process.Cluster, b made) [sha256.Size]byte {
 			var row internalv1.MovedRow
 			require.NoError(t, proto.Unmarshal(encoded, &row))
 			key := short(fmt.Appendf(nil, "%d %q %d %d", row.GetTable(), row.GetKey(), row.GetRevision(), row.GetSub()))
-			switch machine.Table(row.GetTable()) {
+			table := machine.Table(row.GetTable())
+			switch table {
 			case machine.TableAges, machine.TableTimers, machine.TableStoredHours:
 				continue
 			case machine.TableLeases:
@@ -85,18 +86,27 @@ func contentOf(t *testing.T, c *process.Cluster, b made) [sha256.Size]byte {
 				row.Value = fmt.Append(nil, lease.TTLSeconds)
 			default:
 			}
-			if rows[key] = short(row.GetValue()); row.GetRemoved() {
-				delete(rows, key)
+			if tables[table] == nil {
+				tables[table] = make(map[name]name)
+			}
+			if tables[table][key] = short(row.GetValue()); row.GetRemoved() {
+				delete(tables[table], key)
 			}
 		}
 	}
-	sum := sha256.New()
-	for _, key := range slices.SortedFunc(maps.Keys(rows), func(a, b name) int { return slices.Compare(a[:], b[:]) }) {
-		value := rows[key]
-		_, _ = sum.Write(append(key[:], value[:]...))
+	content := make(map[machine.Table]string)
+	for table, rows := range tables {
+		sum := sha256.New()
+		for _, key := range slices.SortedFunc(maps.Keys(rows), func(a, b name) int { return slices.Compare(a[:], b[:]) }) {
+			value := rows[key]
+			_, _ = sum.Write(append(key[:], value[:]...))
+		}
+		if len(rows) > 0 {
+			content[table] = fmt.Sprintf("%d rows, %x", len(rows), sum.Sum(nil))
+		}
 	}
-	require.NotEmpty(t, rows)
-	return [sha256.Size]byte(sum.Sum(nil))
+	require.NotEmpty(t, content)
+	return content
 }
 
 // TestBackupsOutliveKills kills nodes at random moments of backups and restores. Each goes on, or fails and leaves nothing: a namespace
@@ -115,7 +125,8 @@ func TestBackupsOutliveKills(t *testing.T) {
 	require.NoError(t, err)
 	_, err = ns.KV.Put(t.Context(), "leased", nil, &flotilla.PutOptions{Lease: lease.ID})
 	require.NoError(t, err)
-	_, err = ns.Locks.Acquire(t.Context(), "lock", nil)
+	// Nothing renews the leases of a copy, so the lock must not have the default TTL of 15 seconds.
+	_, err = ns.Locks.Acquire(t.Context(), "lock", &flotilla.AcquireOptions{TTL: time.Hour})
 	require.NoError(t, err)
 	_, err = ns.Queue("queue").Send(t.Context(), []byte("message"), nil)
 	require.NoError(t, err)
