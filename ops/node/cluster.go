@@ -45,20 +45,29 @@ var errNotAdmitted = errors.New("the cluster takes no new node: its system shard
 // it, because it has nothing to do before; one that was there goes on, because the
 // catalog may wait for it to have a quorum.
 func (n *Node) join(ctx context.Context) (func() error, error) {
+	timeout := registerTimeoutMin
+	register := func(ctx context.Context) error {
+		began := time.Now()
+		err := n.register(ctx, timeout)
+		if time.Since(began) >= timeout {
+			timeout = min(2*timeout, registerTimeoutMax)
+		}
+		return err
+	}
 	if n.alone() { // it waits for nobody but its own log
 		defer close(n.registered)
-		return nothing, again(ctx, n.cfg.Log, "reading the catalog", n.register)
+		return nothing, again(ctx, n.cfg.Log, "reading the catalog", register)
 	}
 	if n.bootstraps || n.directory.Node(n.dir.Identity().NodeID) == nil {
 		waiting, cancel := context.WithTimeoutCause(ctx, n.cfg.JoinTimeout, errNotAdmitted)
 		defer cancel()
 		defer close(n.registered)
-		return nothing, again(waiting, n.cfg.Log, "joining the cluster", n.register)
+		return nothing, again(waiting, n.cfg.Log, "joining the cluster", register)
 	}
 	return n.background(ctx, func(ctx context.Context) error {
 		err := n.askPast(ctx)
 		if err == nil {
-			err = again(ctx, n.cfg.Log, "joining the cluster", n.register)
+			err = again(ctx, n.cfg.Log, "joining the cluster", register)
 		}
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // it was to end
@@ -80,7 +89,7 @@ func (n *Node) live(ctx context.Context) error {
 }
 
 // register makes one attempt to have the catalog know the node.
-func (n *Node) register(ctx context.Context) error {
+func (n *Node) register(ctx context.Context, timeout time.Duration) error {
 	if n.dir.HasReplica(shards.SystemShard, shards.FirstReplica) {
 		if err := n.catalog.EnsureCluster(ctx, n.bootstrap()); err != nil {
 			return fmt.Errorf("make the cluster: %w", err)
@@ -103,7 +112,7 @@ func (n *Node) register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := n.checkShards(ctx); err != nil {
 		return err // before the catalog knows a node that does not start
@@ -157,9 +166,13 @@ func (n *Node) holdUpgrade(ctx context.Context) error {
 	return nil
 }
 
-// registerTimeout is how long one attempt may take: one that began before there
-// was a leader should not keep the next from it.
-const registerTimeout = 5 * time.Second
+// The time limit of one attempt to register. It starts short, so that an attempt that began before there was a leader
+// does not delay the next. It doubles after each timeout: an attempt makes about a dozen round trips in a row, which
+// take longer than the first limit on a slow network or in an overloaded cluster.
+const (
+	registerTimeoutMin = 5 * time.Second
+	registerTimeoutMax = 40 * time.Second
+)
 
 // askAround takes over what other nodes know of the cluster, and where they are.
 func (n *Node) askAround(ctx context.Context) ([]*internalv1.HelloResponse, error) {
