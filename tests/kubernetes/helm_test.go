@@ -21,7 +21,12 @@ const chartDir = "../../ops/deploy/helm/flotilla"
 // load reads the chart, and values in YAML.
 func load(t *testing.T, values string) (*chart.Chart, map[string]any) {
 	t.Helper()
-	c, err := loader.Load(chartDir)
+	return loadFrom(t, chartDir, values)
+}
+
+func loadFrom(t *testing.T, dir, values string) (*chart.Chart, map[string]any) {
+	t.Helper()
+	c, err := loader.Load(dir)
 	require.NoError(t, err)
 	parsed, err := common.ReadValues([]byte(values))
 	require.NoError(t, err)
@@ -36,6 +41,21 @@ func render(t *testing.T, name, kubeVersion, values string) (*release.Release, e
 	var err error
 	install.KubeVersion, err = common.ParseKubeVersion(kubeVersion)
 	require.NoError(t, err)
+	rendered, err := install.Run(load(t, values))
+	if err != nil {
+		return nil, err
+	}
+	return rendered.(*release.Release), nil
+}
+
+// ownSecrets are the values without which the chart cannot be rendered offline.
+const ownSecrets = "tls: {source: certManager}\noperator: {existingSecret: own}\n"
+
+// preview does what helm install --dry-run=server does.
+func (s *server) preview(t *testing.T, name, values string) (*release.Release, error) {
+	t.Helper()
+	install := action.NewInstall(s.helm(t))
+	install.ReleaseName, install.Namespace, install.DryRunStrategy = name, namespace, action.DryRunServer
 	rendered, err := install.Run(load(t, values))
 	if err != nil {
 		return nil, err
@@ -78,9 +98,14 @@ func (s *server) helm(t *testing.T) *action.Configuration {
 
 func (s *server) install(t *testing.T, values string) func() error {
 	t.Helper()
+	return s.installFrom(t, chartDir, values)
+}
+
+func (s *server) installFrom(t *testing.T, dir, values string) func() error {
+	t.Helper()
 	install := action.NewInstall(s.helm(t))
 	install.ReleaseName, install.Namespace, install.WaitStrategy, install.Timeout = "flotilla", namespace, kube.HookOnlyStrategy, patience
-	c, parsed := load(t, values)
+	c, parsed := loadFrom(t, dir, values)
 	return func() error {
 		_, err := install.Run(c, parsed)
 		return err
@@ -91,6 +116,18 @@ func (s *server) upgrade(t *testing.T, values string) func() error {
 	t.Helper()
 	upgrade := action.NewUpgrade(s.helm(t))
 	upgrade.Namespace, upgrade.WaitStrategy, upgrade.Timeout, upgrade.ResetValues = namespace, kube.HookOnlyStrategy, patience, true
+	c, parsed := load(t, values)
+	return func() error {
+		_, err := upgrade.Run("flotilla", c, parsed)
+		return err
+	}
+}
+
+// upgradeReusingValues also keeps the defaults of the installed chart, so newer values have none.
+func (s *server) upgradeReusingValues(t *testing.T, values string) func() error {
+	t.Helper()
+	upgrade := action.NewUpgrade(s.helm(t))
+	upgrade.Namespace, upgrade.WaitStrategy, upgrade.Timeout, upgrade.ReuseValues = namespace, kube.HookOnlyStrategy, patience, true
 	c, parsed := load(t, values)
 	return func() error {
 		_, err := upgrade.Run("flotilla", c, parsed)

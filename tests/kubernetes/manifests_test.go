@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,6 +51,7 @@ func TestValuesThatCannotWorkAreRefused(t *testing.T) {
 		`backup: {to: "s3://a", every: nightly}`:                 "/backup/every",
 		`serviceAccount: {create: false, annotations: {a: b}}`:   "annotate your own",
 		`extraArgs: [--bootstrap]`:                               "leave it out",
+		`extraPorts: [{name: leases, port: 2379}]`:               "that name or number is in use",
 		`fullnameOverride: 1st`:                                  "beginning with a letter",
 	} {
 		_, err := render(t, "flotilla", "1.37.0", values)
@@ -57,10 +59,52 @@ func TestValuesThatCannotWorkAreRefused(t *testing.T) {
 	}
 }
 
+func TestOfflineRenderingNeverGeneratesSecrets(t *testing.T) {
+	t.Parallel()
+	for _, values := range []string{``, `tls: {source: certManager}`, `operator: {existingSecret: own}`} {
+		_, err := render(t, "flotilla", "1.37.0", values)
+		require.ErrorContains(t, err, "each rendering would generate new secrets", values)
+	}
+	r, err := render(t, "flotilla", "1.37.0", ownSecrets)
+	require.NoError(t, err)
+	require.NotContains(t, r.Manifest, "kind: Secret")
+}
+
+func TestAllPodsGetLabelsAndAnnotations(t *testing.T) {
+	t.Parallel()
+	r, err := render(t, "flotilla", "1.37.0", ownSecrets+"podLabels: {team: platform, app.kubernetes.io/component: mine}\npodAnnotations: {a: b}")
+	require.NoError(t, err)
+	var components []string
+	for _, object := range objectsOf(t, r) {
+		if labels, found, _ := unstructured.NestedStringMap(object.Object, "spec", "template", "metadata", "labels"); found {
+			annotations, _, _ := unstructured.NestedStringMap(object.Object, "spec", "template", "metadata", "annotations")
+			require.Equal(t, []string{"platform", "b"}, []string{labels["team"], annotations["a"]}, object.GetName())
+			components = append(components, labels["app.kubernetes.io/component"])
+		}
+	}
+	require.ElementsMatch(t, []string{"node", "scaling", "scaling"}, components)
+}
+
+// TestLoadBalancersAreNotAskedToProbeHTTPS covers Azure, which probes GET / on a port with that appProtocol.
+func TestLoadBalancersAreNotAskedToProbeHTTPS(t *testing.T) {
+	t.Parallel()
+	for kind, https := range map[string]bool{"ClusterIP": true, "LoadBalancer": false} {
+		r, err := render(t, "flotilla", "1.37.0", ownSecrets+"sqs: {enabled: true}\nservice: {type: "+kind+"}")
+		require.NoError(t, err)
+		objects := objectsOf(t, r)
+		service := objects[slices.IndexFunc(objects, func(o *unstructured.Unstructured) bool { return o.GetKind() == "Service" && o.GetName() == "flotilla" })]
+		ports, _, _ := unstructured.NestedSlice(service.Object, "spec", "ports")
+		require.Len(t, ports, 3)
+		for _, port := range ports {
+			require.Equal(t, https, port.(map[string]any)["appProtocol"] == "https", kind)
+		}
+	}
+}
+
 func TestNotesWarnOfZonesOnOlderKubernetes(t *testing.T) {
 	t.Parallel()
 	for version, warns := range map[string]bool{"1.34.2-eks.1": true, "1.35.0": false} {
-		r, err := render(t, "flotilla", version, "replicas: 5")
+		r, err := render(t, "flotilla", version, ownSecrets+"replicas: 5")
 		require.NoError(t, err)
 		require.Equal(t, warns, strings.Contains(r.Info.Notes, "does not tell pods their zone"), version)
 	}
@@ -72,6 +116,7 @@ func TestAPIServerTakesEachManifest(t *testing.T) {
 	s.define(t, certManagerSource+"/deploy/crds/cert-manager.io_certificates.yaml")
 	s.define(t, certManagerSource+"/deploy/crds/cert-manager.io_issuers.yaml")
 	s.define(t, prometheusSource+"/example/prometheus-operator-crd/monitoring.coreos.com_podmonitors.yaml")
+	s.addStorageClass(t, "fast", true)
 	mapper, err := s.flags().ToRESTMapper()
 	require.NoError(t, err)
 	dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}, FieldValidation: metav1.FieldValidationStrict}
@@ -94,6 +139,11 @@ serviceAccount: {name: backups, annotations: {eks.amazonaws.com/role-arn: role}}
 service: {type: LoadBalancer, annotations: {a: b}}
 scaling: {fewerZones: true}
 extraArgs: [--data-shards=32]
+etcd: {tlsSecret: etcd, clientCASecret: etcd}
+sqs: {enabled: true, region: eu-west-1}
+extraPorts: [{name: leases, port: 2381}]
+extraVolumes: [{name: logs, emptyDir: {}}]
+extraVolumeMounts: [{name: logs, mountPath: /var/log/flotilla}]
 extraEnv: [{name: GOGC, value: "100"}]
 podLabels: {team: platform}
 podAnnotations: {a: b}
@@ -103,7 +153,7 @@ tolerations: [{key: dedicated, operator: Exists}]
 priorityClassName: system-cluster-critical
 `,
 	} {
-		r, err := render(t, name, "1.37.0", values)
+		r, err := s.preview(t, name, values)
 		require.NoError(t, err, name)
 		for _, object := range objectsOf(t, r) { // Helm puts service accounts before what uses them
 			what := fmt.Sprint(name, ": ", object.GetKind(), " ", object.GetName())

@@ -25,6 +25,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // machines plays the kubelets and the controllers of StatefulSets and Jobs, on the test's goroutine.
@@ -43,6 +44,8 @@ type machines struct {
 	zones []string
 	// jobs is what the Jobs have printed.
 	jobs string
+	// unschedulable names a pod that is not started.
+	unschedulable string
 }
 
 type pod struct {
@@ -62,8 +65,8 @@ func startMachines(t *testing.T, zones ...string) *machines {
 		server: startServer(t), t: t, dns: startNameServer(t), dir: t.TempDir(), zones: zones,
 		ports: map[string]string{}, pods: map[string]*pod{}, last: netip.AddrFrom4([4]byte{127, byte(1 + rand.IntN(250)), byte(rand.IntN(250)), 1}),
 	}
-	for i, free := range freePorts(t, 5) {
-		m.ports[[]string{"7700", "7701", "7702", "7703", "2379"}[i]] = free
+	for i, free := range freePorts(t, 7) {
+		m.ports[[]string{"7700", "7701", "7702", "7703", "2379", "2381", "9324"}[i]] = free
 	}
 	for i, zone := range zones {
 		_, err := m.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{
@@ -111,30 +114,39 @@ func (m *machines) settle() {
 }
 
 // reconcile takes one step of the StatefulSet's controller, and reports whether nothing is left to do.
+//
+// It follows updateStatefulSet in Kubernetes' pkg/controller/statefulset for the policy Parallel, without the feature gate
+// MaxUnavailableStatefulSet: from the highest ordinal down, it deletes the first outdated pod or waits for the first unready one.
 func (m *machines) reconcile() bool {
 	sets, err := m.AppsV1().StatefulSets(namespace).List(m.t.Context(), metav1.ListOptions{})
 	require.NoError(m.t, err)
-	var names, outdated []string
+	var names []string
+	var template corev1.PodTemplateSpec
 	for _, set := range sets.Items {
+		template = set.Spec.Template
 		for i := range int(*set.Spec.Replicas) {
 			name := fmt.Sprint(set.Name, "-", i)
-			if names = append(names, name); m.pods[name] == nil {
-				object := podOf(name, set.Spec.Template, set.Spec.VolumeClaimTemplates[0].Name)
+			if names = append(names, name); m.pods[name] == nil && name != m.unschedulable {
+				object := podOf(name, template, set.Spec.VolumeClaimTemplates[0].Name)
 				object.Spec.Hostname, object.Spec.Subdomain = name, set.Spec.ServiceName
 				m.pods[name] = m.run(object, i)
-				m.pods[name].template = set.Spec.Template
-			}
-			if !equality.Semantic.DeepEqual(m.pods[name].template, set.Spec.Template) {
-				outdated = append(outdated, name)
+				m.pods[name].template = template
 			}
 		}
 	}
 	m.delete(syscall.SIGTERM, slices.DeleteFunc(slices.Collect(maps.Keys(m.pods)), func(name string) bool { return slices.Contains(names, name) })...)
-	ready := m.probe()
-	if ready && len(outdated) > 0 {
-		m.delete(syscall.SIGTERM, outdated[len(outdated)-1])
+	m.probe()
+	for _, name := range slices.Backward(names) {
+		p := m.pods[name]
+		if p != nil && !equality.Semantic.DeepEqual(p.template, template) {
+			m.delete(syscall.SIGTERM, name)
+			return false
+		}
+		if p == nil || !p.ready {
+			return false
+		}
 	}
-	return ready && len(outdated) == 0
+	return true
 }
 
 // probe updates the pods' Secrets, their readiness and their names, and reports whether all are ready.
@@ -143,11 +155,23 @@ func (m *machines) probe() bool {
 	for name, p := range m.pods {
 		require.True(m.t, p.running(), "%s has ended", name)
 		m.mount(p.object)
-		p.ready, p.reason = m.ask(p, p.object.Spec.Containers[0].ReadinessProbe)
+		was := p.ready
+		if p.ready, p.reason = m.ask(p, p.object.Spec.Containers[0].ReadinessProbe); p.ready != was {
+			m.setReady(m.t, name, p.ready)
+		}
 		all = all && p.ready
 	}
 	m.publish()
 	return all
+}
+
+// setReady sets the condition Ready of a pod, as its kubelet does.
+func (s *server) setReady(t *testing.T, name string, ready bool) {
+	t.Helper()
+	status := map[bool]corev1.ConditionStatus{true: corev1.ConditionTrue, false: corev1.ConditionFalse}[ready]
+	patch := fmt.Appendf(nil, `{"status": {"conditions": [{"type": "Ready", "status": %q}]}}`, status)
+	_, err := s.CoreV1().Pods(namespace).Patch(t.Context(), name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+	require.NoError(t, err)
 }
 
 // ask makes a probe.

@@ -66,6 +66,21 @@ operator:
   # A Secret whose key "token" holds the first operator's credential. Default: one is made at install.
   existingSecret: ""
 
+# The etcd port. Kubernetes control planes log in with client certificates: see docs/kubernetes.md.
+etcd:
+  # The host name that etcd clients use. The port's certificate must be valid for it. Default: each pod's own name.
+  host: ""
+  # A Secret with the port's own tls.crt and tls.key. Default: the certificate of the other ports.
+  tlsSecret: ""
+  # A Secret whose ca.crt signs the certificates of etcd clients. Do not use the nodes' CA. Default: no client certificates.
+  clientCASecret: ""
+
+# The SQS protocol, on port 9324: see docs/sqs.md.
+sqs:
+  enabled: false
+  # The region that clients sign requests for. Default: us-east-1.
+  region: ""
+
 backup:
   # s3://..., gs://..., azblob://..., or /backups with existingClaim. Default: no backups.
   to: ""
@@ -83,6 +98,9 @@ backup:
   googleCredentialsKey: ""
   # A ReadWriteMany claim, which is mounted at /backups.
   existingClaim: ""
+
+# Allow an upgrade to restart pods while another pod is not ready, which can cause an outage. Set it for one upgrade only.
+upgradeWithPodsDown: false
 
 # The Jobs that drain and remove nodes when replicas changes.
 scaling:
@@ -117,9 +135,15 @@ logFormat: json
 # More flags of flotilla serve, as --name=value.
 extraArgs: []
 extraEnv: []
+# More ports of the pods and the Services, as {name: leases, port: 2381}, for listeners that extraArgs opens.
+extraPorts: []
+# More volumes of the nodes' pods, in the syntax of Kubernetes.
+extraVolumes: []
+extraVolumeMounts: []
 
 fullnameOverride: ""
 clusterDomain: cluster.local
+# For the pods of both nodes and Jobs.
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}

@@ -69,7 +69,42 @@
 {{- end -}}
 
 {{- if and $running (not $v.operator.existingSecret) (not (lookup "v1" "Secret" .Release.Namespace (include "flotilla.operatorSecret" .))) -}}
-  {{- $faults = append $faults (printf "the Secret %s is missing, and the running cluster would not know a new credential: put an owner's credential into a Secret under the key token, and name it in operator.existingSecret." (include "flotilla.operatorSecret" .)) -}}
+  {{- $faults = append $faults (printf "the Secret %s is missing, and the running cluster would not know a new credential: put an owner's credential into a Secret under the key token, and name it in operator.existingSecret. If none is left, run 'flotilla operator recover --data-dir /var/lib/flotilla' in a pod." (include "flotilla.operatorSecret" .)) -}}
+{{- end -}}
+
+{{/* A list of Secrets is an object even if it has no items, and Helm needs the permission for it anyway. */}}
+{{- if and (or (eq $tls.source "helm") (not $v.operator.existingSecret)) (not (lookup "v1" "Secret" .Release.Namespace "")) -}}
+  {{- $faults = append $faults "the chart is rendered without access to a cluster, as by helm template and Argo CD, so each rendering would generate new secrets and overwrite the only owner credential or the certificate authority. Set operator.existingSecret, and set tls.source to certManager or secret: see docs/helm.md. To preview an install, use helm install --dry-run=server." -}}
+{{- end -}}
+
+{{/* Kubernetes restarts pods from the highest ordinal down, and waits only for the pods that it has reached. */}}
+{{- if and $running (not $v.upgradeWithPodsDown) (ne (dig "metadata" "annotations" "flotilla/pod-template" "" $running) (include "flotilla.nodePod" . | sha256sum)) -}}
+  {{- $down := list -}}
+  {{- $next := "" -}}
+  {{- range until (min $replicas (dig "spec" "replicas" 0 $running) | int) -}}
+    {{- $podName := printf "%s-%d" $name . -}}
+    {{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName -}}
+    {{- $ready := false -}}
+    {{- range dig "status" "conditions" list $pod -}}
+      {{- $ready = or $ready (and (eq .type "Ready") (eq .status "True")) -}}
+    {{- end -}}
+    {{- if or (not $ready) (dig "metadata" "deletionTimestamp" "" $pod) -}}
+      {{- $down = append $down $podName -}}
+    {{- else if $down -}}
+      {{- $next = $podName -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if $next -}}
+    {{- $faults = append $faults (printf "this upgrade would restart %s although other pods are not ready (%s), and shards could lose their quorum. Wait until all pods are ready, or repair them. If the upgrade is the repair, accept a possible outage with --set upgradeWithPodsDown=true." $next (join ", " $down)) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $ports := list "api" "peer" "raft" "ops" "etcd" "7700" "7701" "7702" "7703" "2379" -}}
+{{- range include "flotilla.optionalPorts" . | fromYamlArray -}}
+  {{- if or (has .name $ports) (has (int .port | toString) $ports) -}}
+    {{- $faults = append $faults (printf "extraPorts has %s on port %d, but that name or number is in use: choose another." .name (int .port)) -}}
+  {{- end -}}
+  {{- $ports = concat $ports (list .name (int .port | toString)) -}}
 {{- end -}}
 
 {{- $backup := $v.backup -}}

@@ -70,6 +70,26 @@ labels:
 {{- mulf (trimSuffix $unit $text | float64) (get $units $unit | default 0) | int64 -}}
 {{- end }}
 
+{{/* The ports for clients besides api and etcd, as a YAML list with name and port. */}}
+{{- define "flotilla.optionalPorts" -}}
+{{- $ports := .Values.extraPorts | default list -}}
+{{- if (.Values.sqs | default dict).enabled -}}
+  {{- $ports = prepend $ports (dict "name" "sqs" "port" 9324) -}}
+{{- end -}}
+{{- toYaml $ports -}}
+{{- end }}
+
+{{/* The labels and annotations of a pod. Takes the context and the component. */}}
+{{- define "flotilla.podMetadata" -}}
+{{- $ := first . -}}
+labels:
+  {{- merge (dict "app.kubernetes.io/component" (last .)) (include "flotilla.releaseLabels" $ | fromYaml) $.Values.podLabels | toYaml | nindent 2 }}
+{{- with $.Values.podAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
 {{/* What the pods of nodes and of Jobs have in common. */}}
 {{- define "flotilla.pod" -}}
 automountServiceAccountToken: false

@@ -26,9 +26,7 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      labels:
-        {{- include "flotilla.releaseLabels" $ | nindent 8 }}
-        app.kubernetes.io/component: scaling
+      {{- include "flotilla.podMetadata" (list $ "scaling") | nindent 6 }}
     spec:
       {{- include "flotilla.pod" $ | nindent 6 }}
       restartPolicy: Never

@@ -1,3 +1,4 @@
+{{- $optional := include "flotilla.optionalPorts" . | fromYamlArray -}}
 # For programs.
 apiVersion: v1
 kind: Service
@@ -12,8 +13,15 @@ spec:
   selector:
     {{- include "flotilla.selector" . | nindent 4 }}
   ports:
-    - {name: api, port: 7700, targetPort: api, appProtocol: https}
-    - {name: etcd, port: 2379, targetPort: etcd, appProtocol: https}
+    {{- range concat (list (dict "name" "api" "port" 7700) (dict "name" "etcd" "port" 2379)) $optional }}
+    - name: {{ quote .name }}
+      port: {{ int .port }}
+      targetPort: {{ quote .name }}
+      {{- /* With appProtocol https, Azure's load balancer probes GET /, and takes the 404 for a failure. */}}
+      {{- if ne $.Values.service.type "LoadBalancer" }}
+      appProtocol: https
+      {{- end }}
+    {{- end }}
 ---
 # For operators. It is apart so that a load balancer never exposes metrics and status, which need no credential.
 apiVersion: v1
@@ -42,3 +50,6 @@ spec:
     - {name: raft, port: 7702}
     - {name: ops, port: 7703}
     - {name: etcd, port: 2379}
+    {{- range $optional }}
+    - {name: {{ quote .name }}, port: {{ int .port }}}
+    {{- end }}
