@@ -608,7 +608,9 @@ type CallAnswer struct {
 	// The answer, which the table tells the type of.
 	Answer []byte `protobuf:"bytes,1,opt,name=answer,proto3" json:"answer,omitempty"`
 	// Whoever waits can have it, and it is too large to be brought unasked: read it.
-	Withheld      bool `protobuf:"varint,2,opt,name=withheld,proto3" json:"withheld,omitempty"`
+	Withheld bool `protobuf:"varint,2,opt,name=withheld,proto3" json:"withheld,omitempty"`
+	// The number of existing rows that a read visited, for billing. Never set for a command.
+	RowsVisited   uint64 `protobuf:"varint,3,opt,name=rows_visited,json=rowsVisited,proto3" json:"rows_visited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -655,6 +657,13 @@ func (x *CallAnswer) GetWithheld() bool {
 		return x.Withheld
 	}
 	return false
+}
+
+func (x *CallAnswer) GetRowsVisited() uint64 {
+	if x != nil {
+		return x.RowsVisited
+	}
+	return 0
 }
 
 // KeyPrefixes is the keys that begin with one of them; with none it is no key.
@@ -1558,11 +1567,12 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
 	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12=\n" +
-	"\bsendable\x18\x05 \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bsendable\"@\n" +
+	"\bsendable\x18\x05 \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bsendable\"c\n" +
 	"\n" +
 	"CallAnswer\x12\x16\n" +
 	"\x06answer\x18\x01 \x01(\fR\x06answer\x12\x1a\n" +
-	"\bwithheld\x18\x02 \x01(\bR\bwithheld\")\n" +
+	"\bwithheld\x18\x02 \x01(\bR\bwithheld\x12!\n" +
+	"\frows_visited\x18\x03 \x01(\x04R\vrowsVisited\")\n" +
 	"\vKeyPrefixes\x12\x1a\n" +
 	"\bprefixes\x18\x01 \x03(\fR\bprefixes\"E\n" +
 	"\x12DropNamespaceSlice\x12\x19\n" +

@@ -415,7 +415,12 @@ type QueueLane struct {
 	// When it is served again at the latest, by the shard's clock, if it is held by the calendar.
 	HeldLatestMs uint64 `protobuf:"varint,16,opt,name=held_latest_ms,json=heldLatestMs,proto3" json:"held_latest_ms,omitempty"`
 	// How many of those that wait are QueueMessage.taken_out.
-	TakenOut      uint64 `protobuf:"varint,17,opt,name=taken_out,json=takenOut,proto3" json:"taken_out,omitempty"`
+	TakenOut uint64 `protobuf:"varint,17,opt,name=taken_out,json=takenOut,proto3" json:"taken_out,omitempty"`
+	// The QueueDelivered.turn of each message in flight, sorted, if the lane is FIFO and a run was received with
+	// ReceiveMessagesRequest.sqs_rules. Otherwise empty.
+	Turns []uint64 `protobuf:"varint,18,rep,packed,name=turns,proto3" json:"turns,omitempty"`
+	// When the first waiting message was sent, in milliseconds since 1970; 0 if it was taken out. Absent if unknown.
+	HeadSentMs    *uint64 `protobuf:"varint,19,opt,name=head_sent_ms,json=headSentMs,proto3,oneof" json:"head_sent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -569,6 +574,20 @@ func (x *QueueLane) GetTakenOut() uint64 {
 	return 0
 }
 
+func (x *QueueLane) GetTurns() []uint64 {
+	if x != nil {
+		return x.Turns
+	}
+	return nil
+}
+
+func (x *QueueLane) GetHeadSentMs() uint64 {
+	if x != nil && x.HeadSentMs != nil {
+		return *x.HeadSentMs
+	}
+	return 0
+}
+
 // QueueMessage is the row of a message.
 type QueueMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -593,7 +612,8 @@ type QueueMessage struct {
 	// Orders those that came back to a queue that is first in, first out: one more than its place when it was first
 	// received in a run; 0 comes before all others.
 	Turn uint64 `protobuf:"varint,9,opt,name=turn,proto3" json:"turn,omitempty"`
-	// It has had all its deliveries, and becomes a dead letter once the rest of its run is settled.
+	// It has used up its deliveries. It becomes a dead letter once the rest of its run is settled, or, if it was
+	// received with ReceiveMessagesRequest.sqs_rules, when a receive reaches it.
 	Spent         bool `protobuf:"varint,10,opt,name=spent,proto3" json:"spent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -783,7 +803,11 @@ type QueueDelivered struct {
 	// It was received with ReceiveMessagesRequest.runs.
 	InRun bool `protobuf:"varint,8,opt,name=in_run,json=inRun,proto3" json:"in_run,omitempty"`
 	// When it was delivered, in milliseconds since 1970, if the message is to remember that.
-	DatedMs       uint64 `protobuf:"varint,9,opt,name=dated_ms,json=datedMs,proto3" json:"dated_ms,omitempty"`
+	DatedMs uint64 `protobuf:"varint,9,opt,name=dated_ms,json=datedMs,proto3" json:"dated_ms,omitempty"`
+	// It was received with ReceiveMessagesRequest.sqs_rules.
+	SqsRules bool `protobuf:"varint,10,opt,name=sqs_rules,json=sqsRules,proto3" json:"sqs_rules,omitempty"`
+	// Its position in its group, as in QueueMessage.turn. Set only if QueueLane.turns lists it.
+	Turn          uint64 `protobuf:"varint,11,opt,name=turn,proto3" json:"turn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -877,6 +901,20 @@ func (x *QueueDelivered) GetInRun() bool {
 func (x *QueueDelivered) GetDatedMs() uint64 {
 	if x != nil {
 		return x.DatedMs
+	}
+	return 0
+}
+
+func (x *QueueDelivered) GetSqsRules() bool {
+	if x != nil {
+		return x.SqsRules
+	}
+	return false
+}
+
+func (x *QueueDelivered) GetTurn() uint64 {
+	if x != nil {
+		return x.Turn
 	}
 	return 0
 }
@@ -986,7 +1024,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\bpriority\x18\x01 \x01(\rR\bpriority\x12\x12\n" +
 	"\x04load\x18\x02 \x01(\rR\x04load\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\tR\x05first\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\tR\x04last\"\xe8\x03\n" +
+	"\x04last\x18\x04 \x01(\tR\x04last\"\xb6\x04\n" +
 	"\tQueueLane\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x1d\n" +
@@ -1008,7 +1046,11 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05mixed\x18\x0e \x01(\bR\x05mixed\x12(\n" +
 	"\x10held_by_calendar\x18\x0f \x01(\bR\x0eheldByCalendar\x12$\n" +
 	"\x0eheld_latest_ms\x18\x10 \x01(\x04R\fheldLatestMs\x12\x1b\n" +
-	"\ttaken_out\x18\x11 \x01(\x04R\btakenOut\"\xd8\x02\n" +
+	"\ttaken_out\x18\x11 \x01(\x04R\btakenOut\x12\x14\n" +
+	"\x05turns\x18\x12 \x03(\x04R\x05turns\x12%\n" +
+	"\fhead_sent_ms\x18\x13 \x01(\x04H\x00R\n" +
+	"headSentMs\x88\x01\x01B\x0f\n" +
+	"\r_head_sent_ms\"\xd8\x02\n" +
 	"\fQueueMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12\"\n" +
 	"\rkept_until_ms\x18\x02 \x01(\x04R\vkeptUntilMs\x12\x14\n" +
@@ -1025,7 +1067,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\xe5\x01\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\x96\x02\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -1035,7 +1077,10 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05owned\x18\x06 \x01(\bR\x05owned\x12\x14\n" +
 	"\x05check\x18\a \x01(\rR\x05check\x12\x15\n" +
 	"\x06in_run\x18\b \x01(\bR\x05inRun\x12\x19\n" +
-	"\bdated_ms\x18\t \x01(\x04R\adatedMs\"^\n" +
+	"\bdated_ms\x18\t \x01(\x04R\adatedMs\x12\x1b\n" +
+	"\tsqs_rules\x18\n" +
+	" \x01(\bR\bsqsRules\x12\x12\n" +
+	"\x04turn\x18\v \x01(\x04R\x04turn\"^\n" +
 	"\n" +
 	"QueueDedup\x12\x1d\n" +
 	"\n" +
@@ -1092,6 +1137,7 @@ func file_flotilla_internal_v1_queue_proto_init() {
 	if File_flotilla_internal_v1_queue_proto != nil {
 		return
 	}
+	file_flotilla_internal_v1_queue_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

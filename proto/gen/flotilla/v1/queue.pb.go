@@ -307,7 +307,8 @@ type NewMessage struct {
 	// Up to 256 KiB of anything.
 	Body []byte `protobuf:"bytes,1,opt,name=body,proto3" json:"body,omitempty"`
 	// Up to 32 facts about it, with names of up to 128 bytes and up to 16 KiB in all. Those of the
-	// W3C trace context, such as `traceparent`, carry traces.
+	// W3C trace context, such as `traceparent`, carry traces. If `aws.sender` is present, the server
+	// replaces its value with the caller's access key ID, or removes it if the caller has no API key.
 	Attributes map[string]string `protobuf:"bytes,2,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Nobody receives it before this time has passed: up to 365 d. It takes the place of the
 	// queue's delay. Outages count.
@@ -328,7 +329,10 @@ type NewMessage struct {
 	// Of the messages with the same one a queue has one at a time, for as long as unique_until says: up to 128 bytes.
 	UniqueKey string `protobuf:"bytes,9,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
 	// Until when this message keeps others with its unique_key out. Set both, or none.
-	UniqueUntil   UniqueUntil `protobuf:"varint,10,opt,name=unique_until,json=uniqueUntil,proto3,enum=flotilla.v1.UniqueUntil" json:"unique_until,omitempty"`
+	UniqueUntil UniqueUntil `protobuf:"varint,10,opt,name=unique_until,json=uniqueUntil,proto3,enum=flotilla.v1.UniqueUntil" json:"unique_until,omitempty"`
+	// For senders that change how they derive `dedup_id`: the message is also a duplicate if an earlier
+	// message had this value as its `dedup_id`. It is not stored. Up to 128 bytes. Ignored below feature level 10.
+	FormerDedupId string `protobuf:"bytes,11,opt,name=former_dedup_id,json=formerDedupId,proto3" json:"former_dedup_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -431,6 +435,13 @@ func (x *NewMessage) GetUniqueUntil() UniqueUntil {
 		return x.UniqueUntil
 	}
 	return UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED
+}
+
+func (x *NewMessage) GetFormerDedupId() string {
+	if x != nil {
+		return x.FormerDedupId
+	}
+	return ""
 }
 
 // SendMessagesRequest adds messages to a queue.
@@ -829,7 +840,11 @@ type ReceiveMessagesRequest struct {
 	// A queue with `stops` gives one.
 	Runs bool `protobuf:"varint,10,opt,name=runs,proto3" json:"runs,omitempty"`
 	// Have Message.first_delivered_at set, for this and later deliveries.
-	Dated         bool `protobuf:"varint,11,opt,name=dated,proto3" json:"dated,omitempty"`
+	Dated bool `protobuf:"varint,11,opt,name=dated,proto3" json:"dated,omitempty"`
+	// Apply two rules of Amazon SQS to these deliveries. A message that has used up its deliveries stays in the queue
+	// until the next receive moves it to the dead-letter queue. With `runs`, a returned message can be received again
+	// while later messages of its run are still in flight. Ignored below feature level 10.
+	SqsRules      bool `protobuf:"varint,12,opt,name=sqs_rules,json=sqsRules,proto3" json:"sqs_rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -937,6 +952,13 @@ func (x *ReceiveMessagesRequest) GetRuns() bool {
 func (x *ReceiveMessagesRequest) GetDated() bool {
 	if x != nil {
 		return x.Dated
+	}
+	return false
+}
+
+func (x *ReceiveMessagesRequest) GetSqsRules() bool {
+	if x != nil {
+		return x.SqsRules
 	}
 	return false
 }
@@ -1298,7 +1320,8 @@ type NackMessagesRequest struct {
 	Untried bool `protobuf:"varint,6,opt,name=untried,proto3" json:"untried,omitempty"`
 	// Refuse it unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,7,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Why, for people: up to 1 KiB. Message.reason tells it from then on.
+	// Why, for people: up to 1 KiB. Message.reason tells it from then on. The reason is dropped if storing it
+	// for all the receipts would exceed stored_bytes_max.
 	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Never again: the messages are dead letters at once, however many deliveries they have left. If the queue has no
 	// dead_letter_queue they go to the one that is named as it is, with "/dead" behind.
@@ -1780,7 +1803,7 @@ type Queue struct {
 	InFlight uint64 `protobuf:"varint,4,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
 	// Messages whose time has not come, or that wait for the end of a lease.
 	Delayed uint64 `protobuf:"varint,5,opt,name=delayed,proto3" json:"delayed,omitempty"`
-	// Messages in its dead letter queue.
+	// Messages in its dead-letter queue. 0 unless the caller has `queue_receive` or `inspect` on that queue.
 	Dead uint64 `protobuf:"varint,6,opt,name=dead,proto3" json:"dead,omitempty"`
 	// When the oldest of those that wait was sent; absent if none does. If more than 100 groups have
 	// messages waiting it is the oldest of the 100 that are served first.
@@ -3454,7 +3477,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	" \x01(\rR\vinFlightMax\x122\n" +
 	"\x15deliveries_per_second\x18\v \x01(\x01R\x13deliveriesPerSecond\x12-\n" +
 	"\x13group_in_flight_max\x18\f \x01(\rR\x10groupInFlightMax\x12=\n" +
-	"\x1bgroup_deliveries_per_second\x18\r \x01(\x01R\x18groupDeliveriesPerSecond\"\xcf\x03\n" +
+	"\x1bgroup_deliveries_per_second\x18\r \x01(\x01R\x18groupDeliveriesPerSecond\"\xf7\x03\n" +
 	"\n" +
 	"NewMessage\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12G\n" +
@@ -3471,7 +3494,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"unique_key\x18\t \x01(\tR\tuniqueKey\x12;\n" +
 	"\funique_until\x18\n" +
-	" \x01(\x0e2\x18.flotilla.v1.UniqueUntilR\vuniqueUntil\x1a=\n" +
+	" \x01(\x0e2\x18.flotilla.v1.UniqueUntilR\vuniqueUntil\x12&\n" +
+	"\x0fformer_dedup_id\x18\v \x01(\tR\rformerDedupId\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x01\n" +
@@ -3513,7 +3537,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x12first_delivered_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf4\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x03\n" +
 	"\x16ReceiveMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3530,7 +3554,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"if_version\x18\t \x01(\x04R\tifVersion\x12\x12\n" +
 	"\x04runs\x18\n" +
 	" \x01(\bR\x04runs\x12\x14\n" +
-	"\x05dated\x18\v \x01(\bR\x05dated\"_\n" +
+	"\x05dated\x18\v \x01(\bR\x05dated\x12\x1b\n" +
+	"\tsqs_rules\x18\f \x01(\bR\bsqsRules\"_\n" +
 	"\x17ReceiveMessagesResponse\x120\n" +
 	"\bmessages\x18\x01 \x03(\v2\x14.flotilla.v1.MessageR\bmessages\x12\x12\n" +
 	"\x04over\x18\x02 \x01(\bR\x04over\"y\n" +
