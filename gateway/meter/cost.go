@@ -17,6 +17,8 @@ const (
 	readUnitBytes = 4 << 10
 	// writeUnitBytes is how much of keys and values one write unit is good for.
 	writeUnitBytes = 1 << 10
+	// readUnitRows is how many visited rows of a procedure one read unit pays for.
+	readUnitRows = 100
 )
 
 // Cost is what an operation has cost.
@@ -35,6 +37,15 @@ func (c *Cost) Add(other Cost) {
 	c.WriteUnits += other.WriteUnits
 	c.Messages += other.Messages
 	c.Bytes += other.Bytes
+}
+
+// Visiting returns the cost of an operation that visited this many rows of a procedure. Its read units are based on the rows or on
+// the size of the response, whichever costs more. A free operation stays free.
+func (c Cost) Visiting(rows uint64) Cost {
+	if rows > readUnitRows && c != (Cost{}) {
+		c.ReadUnits = max(c.ReadUnits, units(int(rows), readUnitRows))
+	}
+	return c
 }
 
 // read is the cost of one read.

@@ -46,12 +46,14 @@ type admitted struct {
 	timing timing
 	// counted is the operation as it is counted.
 	counted meter.Operation
+	// rowsVisited is how many rows of procedures were read for it, outside the log.
+	rowsVisited uint64
 }
 
 // answered counts what the request has cost.
 func (a *admitted) answered(response proto.Message, err error) {
 	if a.counted.Tenant() != nil {
-		a.counted.Answered(meter.CostOf(a.op, a.request, response, err))
+		a.counted.Answered(meter.CostOf(a.op, a.request, response, err).Visiting(a.rowsVisited))
 	}
 }
 

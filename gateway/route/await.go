@@ -294,6 +294,7 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 	begun := w.kv.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: a.call}, span,
 		func(answer *internalv1.CallAnswer, err error) {
 			a.endSpan(span, answer, err)
+			a.rowsVisited = answer.GetRowsVisited()
 			a.answered(answer, err) // it is as large as what it has
 			if !w.end(id) {
 				return

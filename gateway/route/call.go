@@ -164,6 +164,7 @@ func (kv *KV) askFor(ctx context.Context, a *admitted, question proto.Message) (
 	if err != nil {
 		return nil, err
 	}
+	a.rowsVisited += told.GetRowsVisited()
 	return asked.Answer(told)
 }
 
@@ -179,5 +180,6 @@ func (a *admitted) opened(response proto.Message, err error) (proto.Message, err
 	if err != nil {
 		return nil, err
 	}
+	a.rowsVisited += answer.GetRowsVisited()
 	return a.op.Answer(answer)
 }

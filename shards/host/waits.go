@@ -11,6 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -339,10 +340,11 @@ func (w *waits) answer(due []*parked, fresh bool) {
 			}
 			same[asked] = i
 			if _, _, errs[i] = v.Namespace(one.Namespace); errs[i] == nil {
-				answers[i], errs[i] = machine.LookCall(v.rows, one.Namespace, one.Call)
+				answers[i], errs[i] = machine.LookCall(v.rows, one.Namespace, turns.ShortOnly(), one.Call)
 			}
-			if len(answers[i].GetAnswer()) > waitAnswerBytesMax {
-				answers[i] = &internalv1.CallAnswer{Withheld: true}
+			// A long read would delay all waits of the shard, so the caller repeats it with a slot. Only a wait that is ready reads that much.
+			if len(answers[i].GetAnswer()) > waitAnswerBytesMax || errors.Is(errs[i], turns.ErrLong) {
+				answers[i], errs[i] = &internalv1.CallAnswer{Withheld: true}, nil
 			}
 		}
 		return nil

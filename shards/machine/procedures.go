@@ -61,17 +61,25 @@ func CheckCall(call *internalv1.Call, reads bool) error {
 	return nil
 }
 
-// ReadCall answers a call that changes nothing. One that looks at many rows asks interrupted now and then, and ends with
-// its error.
+// ReadCall answers a call that changes nothing. It calls interrupted periodically, if that is not nil, and stops with its error.
 func ReadCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
-	return procedures.Read(call, func(id byte) procedure.Rows {
-		return callRows{procedureRows{rows, ns, id}, call.GetSendable(), interrupted}
-	})
+	work := &readWork{interrupted: interrupted}
+	answer, err := procedures.Read(call, work.over(rows, ns, call))
+	if err != nil {
+		return nil, err
+	}
+	answer.RowsVisited = work.rows
+	return answer, nil
 }
 
-// LookCall answers a call of a Wait if its answer is ready; else the answer is nil.
-func LookCall(rows Rows, ns tenancy.NamespaceID, call *internalv1.Call) (*internalv1.CallAnswer, error) {
-	return procedures.Look(call, func(id byte) procedure.Rows { return callRows{procedureRows{rows, ns, id}, call.GetSendable(), nil} })
+// LookCall answers a call of a Wait if its answer is ready; else the answer is nil. It uses interrupted as ReadCall does.
+func LookCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
+	work := &readWork{interrupted: interrupted}
+	answer, err := procedures.Look(call, work.over(rows, ns, call))
+	if answer != nil {
+		answer.RowsVisited = work.rows
+	}
+	return answer, err
 }
 
 // runCall runs a call in a transaction of its own.
@@ -122,29 +130,59 @@ func orBadEntry(err error) error {
 type callRows struct {
 	procedureRows
 	sendable *internalv1.KeyPrefixes
-	// interrupted is asked now and then while many rows are looked at; nil if nobody wants to be.
-	interrupted func() error
+	work     *readWork
 }
 
-// visitedMax is how many rows are looked at until interrupted is asked: some 100 µs.
-const visitedMax = 256
+// Row implements procedure.Reader.
+func (r callRows) Row(key []byte) ([]byte, bool) {
+	value, ok := r.procedureRows.Row(key)
+	r.work.count(lookupSteps, value, ok)
+	return value, ok
+}
 
-// Visit is that of procedure.Rows.
+// Visit implements procedure.Rows.
 func (r callRows) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {
-	if r.interrupted == nil {
-		return r.procedureRows.Visit(start, end)
-	}
 	return func(yield func(key, value []byte) bool) {
-		visited := 0
 		for key, value := range r.procedureRows.Visit(start, end) {
-			if visited++; visited%visitedMax == 0 {
-				if err := r.interrupted(); err != nil {
-					procedure.Fail(err)
-				}
-			}
-			if !yield(key, value) {
+			if r.work.count(1, value, true); !yield(key, value) {
 				return
 			}
+		}
+	}
+}
+
+// The work of a read is measured in steps. A step is comparable to one key of a range.
+const (
+	// lookupSteps is the cost of reading a row by its key.
+	lookupSteps = 2
+	// stepBytes is how many bytes of a row cost one more step.
+	stepBytes = 16 << 10
+	// stepsBetweenChecks matches how often a range calls interrupted, so that both need a slot after about the same work.
+	stepsBetweenChecks = 128
+)
+
+// readWork counts the work of one read, over all its scans and look-ups.
+type readWork struct {
+	interrupted func() error
+	rows        uint64 // that exist
+	steps       int    // since the last call of interrupted
+}
+
+// over returns the rows of each procedure for a call, counted by w.
+func (w *readWork) over(rows Rows, ns tenancy.NamespaceID, call *internalv1.Call) func(id byte) procedure.Rows {
+	return func(id byte) procedure.Rows { return callRows{procedureRows{rows, ns, id}, call.GetSendable(), w} }
+}
+
+func (w *readWork) count(steps int, value []byte, exists bool) {
+	if exists {
+		w.rows++
+	}
+	if w.interrupted == nil {
+		return
+	}
+	for w.steps += steps + len(value)/stepBytes; w.steps >= stepsBetweenChecks; w.steps -= stepsBetweenChecks {
+		if err := w.interrupted(); err != nil {
+			procedure.Fail(err)
 		}
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"math/bits"
 	"slices"
 
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
@@ -45,6 +48,7 @@ func (l *lane) next() uint64 {
 
 // pass moves on from the first message.
 func (l *lane) pass() {
+	l.HeadSentMs = nil
 	if l.GetBackFirst() < l.GetBackEnd() {
 		l.BackFirst++
 	} else {
@@ -77,8 +81,47 @@ func (q *queue) lane(id laneID) *lane {
 	return l
 }
 
+// levelHeadSent is the feature level from which a lane records when its first message was sent, so that statistics read no messages.
+const levelHeadSent = 10
+
+// headBytesMax bounds the messages that one command reads only to record their time, because other commands wait meanwhile.
+// A lane that is skipped gets its time from the next command that uses it.
+const headBytesMax = 4 << 20
+
+// headSentMS returns when the first waiting message of a lane was sent, or 0 if it was taken out. The lane must not be empty.
+func (q *queue) headSentMS(l *lane) uint64 {
+	if l.HeadSentMs != nil {
+		return l.GetHeadSentMs()
+	}
+	row, ok := q.rows.Row(q.messageKey(l.id, l.next()))
+	if !ok {
+		procedure.Fail(errMessageMissing)
+	}
+	q.headBytes += len(row)
+	const message, sentAt = 1, 8 // the numbers of QueueMessage.message and Message.sent_at; decoding all would copy the body
+	return uint64(procedure.DecodeRow[timestamppb.Timestamp](fieldOf(fieldOf(row, message), sentAt)).AsTime().UnixMilli())
+}
+
+// fieldOf returns a length-delimited field of an encoded protobuf message, or nil.
+func fieldOf(encoded []byte, wanted protowire.Number) []byte {
+	for {
+		number, kind, n := protowire.ConsumeField(encoded)
+		if n < 0 {
+			return nil
+		}
+		if number == wanted && kind == protowire.BytesType {
+			value, _ := protowire.ConsumeBytes(encoded[protowire.SizeTag(number):])
+			return value
+		}
+		encoded = encoded[n:]
+	}
+}
+
 // saveLane stores a lane, or removes one that has nothing.
 func (q *queue) saveLane(l *lane) {
+	if l.ready() > 0 && q.tx.Level() >= levelHeadSent && q.headBytes < headBytesMax {
+		l.HeadSentMs = new(q.headSentMS(l))
+	}
 	if l.ready() > 0 || l.GetInFlight() > 0 {
 		procedure.WriteRow(q.tx, q.laneKey(l.id), l.QueueLane)
 		return
@@ -203,6 +246,9 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 		place = q.placeBack(l, m)
 	} else {
 		l.End++
+	}
+	if place == l.next() && q.tx.Level() >= levelHeadSent {
+		l.HeadSentMs = new(uint64(m.GetMessage().GetSentAt().AsTime().UnixMilli()))
 	}
 	procedure.WriteRow(q.tx, q.messageKey(l.id, place), m)
 	q.Ready++

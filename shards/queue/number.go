@@ -206,6 +206,7 @@ func (q *queue) takeOut(s *spot) {
 	l.TakenOut++
 	l.Mixed = true
 	if s.place == l.next() {
+		l.HeadSentMs = nil
 		q.expireAt(l, q.tx.ClockMS())
 	}
 	q.settle(l)

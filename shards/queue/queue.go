@@ -23,6 +23,8 @@ type queue struct {
 	// groups are the same, if groups have limits.
 	groups  map[string]*group
 	grouped []*group
+	// headBytes is the size of the messages that headSentMS has read.
+	headBytes int
 
 	// What follows is of operations that may change something.
 	tx      procedure.Tx

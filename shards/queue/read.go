@@ -3,9 +3,6 @@ package queue
 import (
 	"cmp"
 	"iter"
-	"time"
-
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -28,19 +25,14 @@ func (q *queue) describe() *flotillav1.Queue {
 	if q.GetSettings().GetDeadLetterQueue() != "" || q.GetCounts().GetDead() > 0 {
 		told.Dead = openQueue(q.rows, q.deadLetterQueue()).messages()
 	}
-	var oldest time.Time
+	var oldest uint64
 	for l := range q.servableLanes(lanesTold) {
-		m := q.readMessage(q.messageKey(l.id, l.next()))
-		if m.GetTakenOut() {
-			continue
-		}
-		sent := m.GetMessage().GetSentAt().AsTime()
-		if oldest.IsZero() || sent.Before(oldest) {
+		if sent := q.headSentMS(l); sent != 0 && (oldest == 0 || sent < oldest) {
 			oldest = sent
 		}
 	}
-	if !oldest.IsZero() {
-		told.OldestAt = timestamppb.New(oldest)
+	if oldest != 0 {
+		told.OldestAt = procedure.Time(oldest)
 	}
 	return told
 }

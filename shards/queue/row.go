@@ -78,11 +78,13 @@ func (q *queue) uniqueKey(key string) []byte { return append(q.key(uniqueRows, l
 
 func (q *queue) recountKey() []byte { return q.key(recountRows, 0) }
 
+var errMessageMissing = fmt.Errorf("%w: a message is missing", procedure.ErrBadRow)
+
 // readMessage reads the row of a message that has to be there.
 func (q *queue) readMessage(key []byte) *internalv1.QueueMessage {
 	m := procedure.ReadRow[internalv1.QueueMessage](q.rows, key)
 	if m == nil {
-		procedure.Fail(fmt.Errorf("%w: a message is missing", procedure.ErrBadRow))
+		procedure.Fail(errMessageMissing)
 	}
 	return m
 }

@@ -90,6 +90,17 @@ const (
 // ErrLong says that a read turned out to be long, and found no turn.
 var ErrLong = errors.New("the read needs a turn")
 
+// ShortOnly returns the interrupted function for a read that cannot wait for a slot. It returns ErrLong once the read is long.
+func ShortOnly() func() error {
+	asks := 0
+	return func() error {
+		if asks++; asks >= shortAsks {
+			return ErrLong
+		}
+		return nil
+	}
+}
+
 // ReadFunc reads. It asks interrupted from time to time, and ends with its error.
 type ReadFunc func(interrupted func() error) (proto.Message, error)
 

@@ -1,0 +1,64 @@
+package host_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
+)
+
+func TestLongReadsOfProceduresWaitForASlot(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, host.Config{LongReadsMax: 2})
+	send := &flotillav1.SendMessagesRequest{}
+	for group := range 100 {
+		send.Messages = append(send.Messages, &flotillav1.NewMessage{Group: fmt.Sprint("g", group)})
+	}
+	for queue := range 10 {
+		send.Queue = fmt.Sprint("q", queue)
+		n.call(send)
+	}
+	ask := func(call *internalv1.Call) error {
+		_, err := shards.Ask(t.Context(), n.host, dataShard, "a", shards.Linearizable, shards.Query{Namespace: 10, Request: call})
+		return err
+	}
+	end, ok := n.host.HoldTurn("a")
+	require.True(t, ok)
+	list, listed := callOf(t, &flotillav1.ListQueuesRequest{}), make(chan error, 1)
+	go func() { listed <- ask(list) }()
+	require.Eventually(t, func() bool { return n.host.LongReadsWaiting()+len(listed) == 1 }, waitMax, time.Millisecond)
+	require.Empty(t, listed, "the list ran without a slot")
+	require.NoError(t, ask(callOf(t, &flotillav1.GetQueueRequest{Queue: "q0"})), "a look-up does not wait")
+	end()
+	require.NoError(t, <-listed)
+}
+
+// One goroutine serves the waits of all tenants on a shard, so it leaves a long read to the caller even if the result is small.
+func TestWaitsLeaveLongReadsToTheirCallers(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, host.Config{})
+	_, err := n.host.Propose(t.Context(), dataShard, "tenant", &internalv1.Command{NamespaceId: 10, Epoch: 1, Operation: &internalv1.Command_GrantLease{
+		GrantLease: &internalv1.GrantLease{Request: &flotillav1.GrantLeaseRequest{Id: 1, Ttl: durationpb.New(time.Hour)}, LeasesMax: 1},
+	}})
+	require.NoError(t, err)
+	resolve := func(from, to int) *internalv1.CallAnswer {
+		for i := from; i < to; i++ {
+			n.call(&flotillav1.RegisterInstanceRequest{Lease: 1, Instance: &flotillav1.Instance{Service: "s", Id: fmt.Sprint("i", i), Address: "host", Port: 80}})
+		}
+		answered := make(chan *internalv1.CallAnswer, 1)
+		require.NoError(t, n.host.Await(dataShard, &shards.Wait{
+			Tenant: "tenant", Namespace: 10, Call: callOf(t, &flotillav1.ResolveServiceRequest{Service: "s", Zone: "none"}),
+			Done: func(answer *internalv1.CallAnswer, _ error) { answered <- answer },
+		}))
+		return <-answered
+	}
+	require.EqualValues(t, 501, resolve(0, 500).GetRowsVisited(), "the service and its instances are billed")
+	require.True(t, resolve(500, 1100).GetWithheld())
+}
