@@ -278,6 +278,7 @@ func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 				return err
 			}
 		}
+		op.SetSender(part, senderOf(a.principal))
 		if err := op.Check(part); err != nil {
 			return err
 		}

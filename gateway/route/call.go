@@ -16,6 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
 // checkCall is check for the operations of procedures: the table says all of them.
@@ -33,6 +35,7 @@ func (a *admitted) checkCall() error {
 			return err
 		}
 	}
+	a.op.SetSender(a.request, senderOf(a.principal))
 	if err := a.op.Check(a.request); err != nil {
 		return err
 	}
@@ -46,6 +49,16 @@ func (a *admitted) checkCall() error {
 	}
 	a.command = &internalv1.Command{Level: a.op.LevelFor(a.request), Operation: &internalv1.Command_Call{Call: call}}
 	return nil
+}
+
+// senderOf returns a function that names a caller as the sender of messages. A caller without an API key has no name.
+func senderOf(p *tenancy.Principal) func() string {
+	return func() string {
+		if p.KeyID == "" {
+			return ""
+		}
+		return auth.AccessKeyID(p.KeyID)
+	}
 }
 
 // filling is what requests are filled in with.
@@ -181,5 +194,8 @@ func (a *admitted) opened(response proto.Message, err error) (proto.Message, err
 		return nil, err
 	}
 	a.rowsVisited += answer.GetRowsVisited()
-	return a.op.Answer(answer)
+	if response, err = a.op.Answer(answer); err == nil && a.op.Redact != nil {
+		a.op.Redact(response, a.allowed, a.namespace)
+	}
+	return response, err
 }

@@ -67,6 +67,8 @@ type report struct {
 	tenant tenancy.TenantID
 	limits *tenancy.Limits
 	now    time.Time
+	// permissions are the caller's.
+	permissions tenancy.Permissions
 	// whole is set if the request was for the whole tenant.
 	whole bool
 	// namespaceCount and usage are nil unless the caller may know them.
@@ -102,7 +104,7 @@ func (s *Scraper) Scrape(ctx context.Context, selected Selection) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	r := &report{tenant: p.Tenant, limits: &p.Limits, whole: selected == Selection{}}
+	r := &report{tenant: p.Tenant, limits: &p.Limits, permissions: p.Permissions, whole: selected == Selection{}}
 	if r.whole {
 		err = s.readTenant(ctx, p, r)
 	} else {
@@ -222,7 +224,7 @@ func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *repo
 // allowedIn is what a caller may see of a namespace that it reaches.
 func allowedIn(p *tenancy.Principal, name string) *namespace {
 	ns := &namespace{name: name}
-	for _, prefix := range p.Permissions.Prefixes(tenancy.ActionQueueReceive, name) {
+	for _, prefix := range p.Permissions.Prefixes(tenancy.ActionQueueReceive|tenancy.ActionInspect, name) {
 		if utf8.Valid(prefix) { // other prefixes are meant for keys
 			ns.prefixes = append(ns.prefixes, string(prefix))
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	queues "github.com/flotillakv/flotilla/shards/queue"
 )
 
 // ContentType is that of an answer.
@@ -113,7 +114,14 @@ func (r *report) writeQueues(w *writer) {
 		}
 		return float64(max(r.now.Sub(q.GetOldestAt().AsTime()).Milliseconds(), 0)) / 1000
 	})
-	one("dead_letters", "Messages in the queue's dead letter queue.", func(q queue) float64 { return float64(q.GetDead()) })
+	w.begin("flotilla_queue_dead_letters", "Messages in the queue's dead letter queue.")
+	for _, ns := range r.namespaces {
+		for _, q := range ns.queues {
+			if queues.ShowsDead(r.permissions, ns.name, q) { // a hidden count is left out, so that it is not mistaken for 0
+				w.add(float64(q.GetDead()), "ns", ns.name, "queue", q.GetName())
+			}
+		}
+	}
 	each("dead_letter_queue_info", "Names the queue's dead letter queue, if it has that setting.", func(q queue, add func(float64, ...string)) {
 		if name := q.GetSettings().GetDeadLetterQueue(); name != "" {
 			add(1, "dead_letter_queue", name)

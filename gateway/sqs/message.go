@@ -16,6 +16,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
 // What SQS knows of a message, and QueueService does not, is in attributes with these names.
@@ -23,7 +25,7 @@ const (
 	ownPrefix = "aws."
 	// typesAttribute has the data types of the attributes that are not a plain String, as a JSON object. Binary values are kept as base64.
 	typesAttribute  = ownPrefix + "types"
-	senderAttribute = ownPrefix + "sender"
+	senderAttribute = procedure.SenderAttribute
 	traceAttribute  = ownPrefix + "trace"
 	dedupAttribute  = ownPrefix + "dedup"
 )

@@ -1,6 +1,7 @@
 package machine_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -141,4 +142,35 @@ func TestLevelsOfCommands(t *testing.T) {
 	said.Level = 9
 	require.EqualValues(t, 9, level(said))
 	require.Greater(t, machine.LevelOf([]byte{0xfa, 0x3f, 1, 0}), uint32(machine.Level), "a field that this version does not know")
+}
+
+// Nacks and health reports work in a full namespace, but from level 10 on their text does not grow it.
+func TestRemarksKeepToStoredBytesMax(t *testing.T) {
+	t.Parallel()
+	remark := strings.Repeat("x", 1000)
+	for _, c := range []struct {
+		level    uint32
+		bytesMax uint64
+		want     string
+	}{{10, 900, ""}, {10, 9000, remark}, {9, 900, remark}} {
+		s := newShard(t)
+		s.entry(1, raise(c.level), grant(1, 5, time.Minute))
+		do := func(req proto.Message) proto.Message {
+			result := s.entry(2, within(0, c.bytesMax, callOf(t, 1, req)))[0]
+			require.NoError(t, result.Err)
+			called, _ := result.Response.(*internalv1.CallAnswer)
+			response, err := machine.OpOf(req).Answer(called)
+			require.NoError(t, err)
+			return response
+		}
+		do(&flotillav1.RegisterInstanceRequest{Lease: 5, Instance: &flotillav1.Instance{Service: "s", Id: "i", Address: "host", Port: 80}})
+		do(&flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{}}})
+		received, _ := do(&flotillav1.ReceiveMessagesRequest{Queue: "q"}).(*flotillav1.ReceiveMessagesResponse)
+		do(&flotillav1.NackMessagesRequest{Queue: "q", Receipts: []string{received.GetMessages()[0].GetReceipt()}, Reason: remark})
+		do(&flotillav1.SetHealthRequest{Service: "s", Id: "i", Health: flotillav1.Health_HEALTH_WARNING, Note: remark})
+
+		peeked, _ := s.ask(1, &flotillav1.PeekMessagesRequest{Queue: "q"}).(*flotillav1.PeekMessagesResponse)
+		resolved, _ := s.ask(1, &flotillav1.ResolveServiceRequest{Service: "s"}).(*flotillav1.ResolveServiceResponse)
+		require.Equal(t, []string{c.want, c.want}, []string{peeked.GetMessages()[0].GetReason(), resolved.GetInstances()[0].GetHealthNote()})
+	}
 }

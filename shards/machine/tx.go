@@ -320,6 +320,12 @@ func (t procedureTx) Sent(bytes int) {
 // Full implements procedure.Tx.
 func (t procedureTx) Full() bool { return t.s.ns.limits.Reached(&t.s.ns.state) }
 
+// Fits implements procedure.Tx.
+func (t procedureTx) Fits(bytes uint64) bool {
+	most := t.s.ns.limits.StoredBytesMax
+	return most == 0 || t.s.ns.state.LiveBytes+bytes <= most
+}
+
 // Applied implements procedure.Tx.
 func (t procedureTx) Applied(requestID string) bool {
 	return t.s.m.requests.applied(digestOf(t.s.id, requestID))

@@ -64,6 +64,10 @@ type Declaration[R proto.Message] struct {
 	// Messages is how many messages of queues it has sent or received, which is what they are billed
 	// by; nil for operations that do neither.
 	Messages func(answer proto.Message) int
+	// Attributes visits the attributes of each message that a request sends, now or later: see Op.SetSender.
+	Attributes func(req R, visit func(map[string]string))
+	// Redact removes from a response what the caller may not see. It runs at the gateway.
+	Redact func(answer proto.Message, permissions tenancy.Permissions, namespace string)
 
 	// Bytes is how many bytes of keys and values a request has; nil is its size, or of requests to keys and leases that of a
 	// number.
@@ -154,6 +158,8 @@ type Op struct {
 	Shows func(req, answer proto.Message) []Access
 	// Audit is nil for operations that no audit log tells of.
 	Audit func(req, answer proto.Message) (subject, detail string)
+	// Redact is Declaration.Redact, and may be nil.
+	Redact func(answer proto.Message, permissions tenancy.Permissions, namespace string)
 	// Bytes is how many bytes of keys and values a request has, and Use what else it is billed for.
 	Bytes func(proto.Message) int
 	Use   func(req, answer proto.Message) Use
@@ -167,6 +173,7 @@ type Op struct {
 
 	reads, endsLease bool
 
+	attributes      func(proto.Message, func(map[string]string))
 	levelOf         func(proto.Message) uint32
 	access          func(proto.Message) []Access
 	action          tenancy.Action
@@ -292,7 +299,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	var request R
 	var answer A
 	op := &Op{
-		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, number: uint32(d.Number),
+		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, Redact: d.Redact, number: uint32(d.Number),
 		IsCall: true, Tells: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },
 		Check:   func(req proto.Message) error { return d.Check(typed[R](req)) },
@@ -313,6 +320,9 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	}
 	if d.Bytes != nil {
 		op.Bytes = func(req proto.Message) int { return d.Bytes(typed[R](req)) }
+	}
+	if d.Attributes != nil {
+		op.attributes = func(req proto.Message, visit func(map[string]string)) { d.Attributes(typed[R](req), visit) }
 	}
 	if d.LevelOf != nil {
 		op.levelOf = func(req proto.Message) uint32 { return d.LevelOf(typed[R](req)) }
@@ -388,6 +398,25 @@ func (o *Op) Allow(p *tenancy.Principal, namespace string, req proto.Message) er
 		action |= tenancy.ActionRead
 	}
 	return p.Check(action, namespace, o.span(req))
+}
+
+// SenderAttribute is the message attribute that SQS clients see as SenderId.
+const SenderAttribute = "aws.sender"
+
+// SetSender overwrites SenderAttribute wherever a request has it, or removes it if sender returns "". Rejecting the attribute
+// instead would break programs that forward a received message with all its attributes.
+func (o *Op) SetSender(req proto.Message, sender func() string) {
+	if o.attributes == nil {
+		return
+	}
+	o.attributes(req, func(attributes map[string]string) {
+		if _, ok := attributes[SenderAttribute]; !ok {
+			return
+		}
+		if attributes[SenderAttribute] = sender(); attributes[SenderAttribute] == "" {
+			delete(attributes, SenderAttribute)
+		}
+	})
 }
 
 // LevelFor is the feature level from which on every node knows all that a request says.

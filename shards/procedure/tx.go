@@ -85,6 +85,8 @@ type Tx interface {
 	// Full reports whether the namespace holds as much as it may, so that nothing should be added that
 	// nobody asks for. An operation that somebody asks for is refused by itself.
 	Full() bool
+	// Fits reports whether the namespace, as it was before the transaction, can store this many more bytes.
+	Fits(bytes uint64) bool
 	// PutOff tells a procedure that is woken, and would begin something that nobody asks for, whether to look again
 	// later, and when, in milliseconds since 1970: the tenant is suspended, or has used up its rate. It is asked once for
 	// each thing that is begun.
@@ -97,4 +99,13 @@ type Tx interface {
 	ClockMS() uint64
 	// TimeMS is the command's time, in milliseconds since 1970.
 	TimeMS() uint64
+}
+
+// levelRemarks is the feature level from which FitsRemark enforces stored_bytes_max.
+const levelRemarks = 10
+
+// FitsRemark reports whether an operation that is exempt from the storage limits (FreesSpace) may store this many more bytes of
+// optional text from its caller, such as the reason for a nack. If not, the operation succeeds without the text.
+func FitsRemark(tx Tx, bytes int) bool {
+	return bytes <= 0 || tx.Level() < levelRemarks || tx.Fits(uint64(bytes))
 }

@@ -23,10 +23,16 @@ const (
 
 // Procedure is queues as the state machine runs them.
 func Procedure() *procedure.Procedure {
+	sending := newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendsAnew)
+	sending.Attributes = func(req *flotillav1.SendMessagesRequest, visit func(map[string]string)) {
+		for _, m := range req.GetMessages() {
+			visit(m.GetAttributes())
+		}
+	}
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
-			procedure.Write(newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendsAnew), send),
+			procedure.Write(sending, send),
 			procedure.WriteOnceReady(newer(billed(declare(2, receives, checkReceive)), receivesAnew).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
 				Await: awaitAfter, Keep: kept, Recall: recall,
 			}, receive),
@@ -38,9 +44,9 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(newer(accessed(declare(8, receives, checkRedrive), redriving), (*flotillav1.RedriveMessagesRequest).GetExisting), redrive),
 			procedure.Write(declare(9, manages, checkResume), resume),
 			procedure.Wait(declare(10, receives, checkAwait), func(req *flotillav1.AwaitMessagesRequest) []byte { return stateKey(req.GetQueue()) }, await),
-			procedure.Read(declare(11, receives, checkNamed[*flotillav1.GetQueueRequest]).Inspecting(), get),
+			procedure.Read(redacted(declare(11, receives, checkNamed[*flotillav1.GetQueueRequest])).Inspecting(), get),
 			procedure.Read(newer(declare(12, receives, checkPeek), peeksAnew).Inspecting(), peek),
-			procedure.Read(procedure.OfPage(13, level, receives, checkList).Inspecting(), list),
+			procedure.Read(redacted(procedure.OfPage(13, level, receives, checkList)).Inspecting(), list),
 			procedure.Read(later(declare(14, receives, checkNumbered[*flotillav1.GetMessageRequest])).Inspecting(), getMessage),
 			procedure.Write(searching(declare(15, receives, checkNumbered[*flotillav1.CancelMessageRequest]).FreeingSpace(),
 				func(req *flotillav1.CancelMessageRequest, found []byte) { req.FoundAt = found }), cancel),

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"iter"
 
+	"google.golang.org/protobuf/proto"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // lanesTold bounds the lanes that are looked at to tell of a queue.
@@ -35,6 +38,33 @@ func (q *queue) describe() *flotillav1.Queue {
 		told.OldestAt = procedure.Time(oldest)
 	}
 	return told
+}
+
+// ShowsDead reports whether a caller who may see a queue may also see the size of its dead-letter queue. The default dead-letter
+// queue needs no check, because its name begins with the queue's own name.
+func ShowsDead(permissions tenancy.Permissions, namespace string, q *flotillav1.Queue) bool {
+	name := q.GetSettings().GetDeadLetterQueue()
+	letters := tenancy.OneKey([]byte(name))
+	return name == "" || permissions.Allow(receives, namespace, letters) || permissions.Allow(tenancy.ActionInspect, namespace, letters)
+}
+
+// redacted hides the sizes of dead-letter queues that the caller may not see. Naming a queue in the settings only requires queue-send on it.
+func redacted[R proto.Message](d procedure.Declaration[R]) procedure.Declaration[R] {
+	d.Redact = func(answer proto.Message, permissions tenancy.Permissions, namespace string) {
+		var queues []*flotillav1.Queue
+		switch a := answer.(type) {
+		case *flotillav1.GetQueueResponse:
+			queues = append(queues, a.GetQueue())
+		case *flotillav1.ListQueuesResponse:
+			queues = a.GetQueues()
+		}
+		for _, q := range queues {
+			if !ShowsDead(permissions, namespace, q) {
+				q.Dead = 0
+			}
+		}
+	}
+	return d
 }
 
 // servableLanes gives lanes that can be served, in about the order in which they are.

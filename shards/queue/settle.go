@@ -30,6 +30,9 @@ func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.Nac
 			return nil, err
 		}
 		why.reason, why.dies = req.GetReason(), req.GetDeadLetter()
+		if !procedure.FitsRemark(tx, len(why.reason)*len(req.GetReceipts())) {
+			why.reason = ""
+		}
 		if why.dies && len(req.GetQueue()+lettersSuffix) > nameBytesMax && openQueue(tx, req.GetQueue()).GetSettings().GetDeadLetterQueue() == "" {
 			return nil, errNoLetters
 		}

@@ -49,6 +49,9 @@ func setHealth(tx procedure.Tx, req *flotillav1.SetHealthRequest) (*flotillav1.S
 	health, note := i.GetInstance().GetHealth(), i.GetInstance().GetHealthNote()
 	s.count(i, -1)
 	i.Instance.Health, i.Instance.HealthNote = stated(req.GetHealth()), req.GetNote()
+	if !procedure.FitsRemark(tx, len(req.GetNote())-len(note)) {
+		i.Instance.HealthNote = ""
+	}
 	if err := s.add(req.GetId(), i); err != nil {
 		return nil, err
 	}

@@ -25,6 +25,9 @@ func Procedure() *procedure.Procedure {
 			return []procedure.Access{procedure.On(sends, req.GetSchedule().GetName()), procedure.On(sends, req.GetSchedule().GetQueue())}
 		},
 	}
+	putting.Attributes = func(req *flotillav1.PutScheduleRequest, visit func(map[string]string)) {
+		visit(req.GetSchedule().GetAttributes())
+	}
 	running := sending(declare(3, checkNamed[*flotillav1.RunScheduleRequest]))
 	running.Messages = func(proto.Message) int { return 1 }
 	return &procedure.Procedure{

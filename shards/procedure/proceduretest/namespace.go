@@ -246,6 +246,9 @@ func (n *Namespace) unset(t Timer) {
 // Full implements procedure.Tx.
 func (n *Namespace) Full() bool { return n.first.NoRoom }
 
+// Fits implements procedure.Tx.
+func (n *Namespace) Fits(uint64) bool { return !n.first.NoRoom }
+
 // Applied implements procedure.Tx.
 func (n *Namespace) Applied(id string) bool { return n.first.kept[id] != nil }
 
