@@ -33,6 +33,14 @@ const (
 	modifiedTime       = "LastModifiedTimestamp"
 )
 
+// Notes that are not attributes.
+const (
+	// targetARN is the dead-letter queue's ARN as the caller wrote it, if that differs from the ARN that this server generates.
+	targetARN = "deadLetterTargetArn"
+	// scopeChanged is set once DeduplicationScope has been changed.
+	scopeChanged = "dedupScopeChanged"
+)
+
 // SQS's limits and defaults.
 const (
 	messageBytesMax   = 1 << 20
@@ -182,7 +190,12 @@ func (c *call) setAttributes(ctx context.Context, name string, req *request) (re
 	}
 	return nil, c.change(ctx, name, func(q *queue) error {
 		q.note(modifiedTime, strconv.FormatInt(time.Now().Unix(), 10))
-		return c.apply(ctx, q, req.Attributes)
+		scope := q.attribute(dedupScope)
+		err := c.apply(ctx, q, req.Attributes)
+		if q.attribute(dedupScope) != scope {
+			q.note(scopeChanged, "true")
+		}
+		return err
 	})
 }
 

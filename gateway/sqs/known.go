@@ -19,6 +19,7 @@ const knownMax = 16_384
 type known struct {
 	version                            uint64
 	fifo, dedupByContent, dedupByGroup bool
+	dedupScopeChanged                  bool
 	messageBytesMax                    int
 	wait, visibility                   time.Duration
 }
@@ -59,7 +60,7 @@ func (c *call) learn(ctx context.Context, name string) (known, error) {
 	}
 	k := known{
 		version: q.version, fifo: q.settings.GetFifo(),
-		dedupByContent: q.attribute(contentDedup) == "true", dedupByGroup: q.attribute(dedupScope) == "messageGroup",
+		dedupByContent: q.attribute(contentDedup) == "true", dedupByGroup: q.attribute(dedupScope) == "messageGroup", dedupScopeChanged: q.attribute(scopeChanged) != "",
 		messageBytesMax: q.number(maximumSize), wait: seconds(q.number(receiveWait)), visibility: q.visibility(),
 	}
 	c.known.add(queueRef{c.principal.Ref(), c.namespace, name}, k)

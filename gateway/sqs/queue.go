@@ -153,10 +153,12 @@ func (c *call) checkSame(ctx context.Context, q *queue, req *request) error {
 	if len(req.Tags) > 0 && !maps.Equal(req.Tags, q.tags()) {
 		return queueExists.with("A queue already exists with the same name and different tags")
 	}
+	q.note(targetARN, "") // only the name in the ARN is compared
 	before, wanted := c.attributesOf(q), req.Attributes
 	if err := c.apply(ctx, q, wanted); err != nil {
 		return err
 	}
+	q.note(targetARN, "")
 	after := c.attributesOf(q)
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		if before[name] != after[name] {

@@ -94,7 +94,7 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 		for {
 			response, err := route.Do[*flotillav1.ReceiveMessagesResponse](ctx, c.kv, &flotillav1.ReceiveMessagesRequest{
 				Namespace: c.namespace, RequestId: requestID, Queue: name, Limit: uint32(limit), Wait: durationpb.New(wait), Visibility: durationpb.New(visibility),
-				IfVersion: q.version, Runs: true, Dated: true,
+				IfVersion: q.version, Runs: true, Dated: true, SqsRules: true,
 			})
 			if requestID == "" || !response.GetOver() && !refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) {
 				return response.GetMessages(), err
@@ -187,6 +187,9 @@ func (c *call) systemAttributes(q known, m *flotillav1.Message) attributes {
 	}
 	if from := m.GetDeadFrom(); from != "" {
 		all["DeadLetterQueueSourceArn"] = c.arnOf(from)
+		if q.fifo { // as in SQS; with its original ID, a dead letter that is resent to its queue would be dropped as a duplicate
+			all["MessageDeduplicationId"] = c.messageID(m.GetId())
+		}
 	}
 	return all
 }

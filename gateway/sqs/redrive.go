@@ -25,11 +25,17 @@ func (c *call) redrivePolicyOf(q *queue) string {
 	if most == 0 {
 		return ""
 	}
-	text, _ := json.Marshal(redrive{c.arnOf(q.settings.GetDeadLetterQueue()), json.Number(strconv.Itoa(int(most)))}) // it cannot fail
+	// Terraform waits until the policy reads back as it was written. The note is stale if QueueService has set another queue since.
+	target := q.attribute(targetARN)
+	if name, _ := nameInARN(target); name != q.settings.GetDeadLetterQueue() {
+		target = c.arnOf(q.settings.GetDeadLetterQueue())
+	}
+	text, _ := json.Marshal(redrive{target, json.Number(strconv.Itoa(int(most)))}) // it cannot fail
 	return string(text)
 }
 
 func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) error {
+	q.note(targetARN, "")
 	if text == "" {
 		q.settings.DeliveriesMax, q.settings.DeadLetterQueue, q.settings.Stops = 0, "", false
 		return nil
@@ -65,6 +71,9 @@ func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) erro
 		}
 	}
 	q.settings.DeliveriesMax, q.settings.DeadLetterQueue = uint32(count), name
+	if p.Target != c.arnOf(name) {
+		q.note(targetARN, p.Target)
+	}
 	return nil
 }
 

@@ -193,8 +193,15 @@ func (c *call) newMessage(q known, e *entry) *flotillav1.NewMessage {
 		m.DedupId = hashOf(m.GetBody())
 	}
 	m.Attributes[dedupAttribute] = m.GetDedupId()
+	if !q.dedupByGroup && !q.dedupScopeChanged {
+		return m
+	}
+	current, other := m.GetDedupId(), hashOf([]byte(m.GetGroup()+" "+m.GetDedupId())) // neither has a space
 	if q.dedupByGroup {
-		m.DedupId = hashOf([]byte(m.GetGroup() + " " + m.GetDedupId())) // neither has a space
+		current, other = other, current
+	}
+	if m.DedupId = current; q.dedupScopeChanged { // messages sent before the change are remembered under the other scope's ID
+		m.FormerDedupId = other
 	}
 	return m
 }

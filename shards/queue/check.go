@@ -70,6 +70,10 @@ func checkGroup(group string) error {
 	return procedure.CheckSize("message_group_bytes_max", len(group), labelBytesMax, "take a shorter one")
 }
 
+func checkDedupID(id string) error {
+	return procedure.CheckSize("message_dedup_id_bytes_max", len(id), labelBytesMax, "take a shorter one, such as a hash")
+}
+
 func checkSend(req *flotillav1.SendMessagesRequest) error {
 	return cmp.Or(checkNamed(req), checkCount("messages", len(req.GetMessages())))
 }
@@ -92,7 +96,7 @@ func (q *queue) checkNew(m *flotillav1.NewMessage) (when moment, err error) {
 		procedure.CheckSize("message_attributes_max", len(m.GetAttributes()), attributesMax, "put some of them into the body"),
 		procedure.CheckSize("message_attributes_bytes_max", bytes, attributesBytesMax, "put some of them into the body"),
 		checkGroup(m.GetGroup()),
-		procedure.CheckSize("message_dedup_id_bytes_max", len(m.GetDedupId()), labelBytesMax, "take a shorter one, such as a hash"),
+		checkDedupID(m.GetDedupId()),
 		procedure.CheckDuration("delay", m.GetDelay(), 0, delayMax),
 		procedure.Require(m.GetAfterLease() >= 0, "after_lease", "must be the id of a lease, or 0 for none"),
 		procedure.Require(m.GetAfterLease() == 0 || !delayed, "after_lease", "and a delay do not go together: leave one out"),

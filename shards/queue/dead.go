@@ -25,7 +25,7 @@ func (q *queue) bury(m *internalv1.QueueMessage) {
 	q.change()
 	q.Counts.Dead++
 	to := q.others.open(q.deadLetterQueue())
-	if m.GetSpent() && to.version() == 0 { // the queue was deleted, or never made: it has to keep their order too
+	if m.GetSpent() && q.GetSettings().GetFifo() && to.version() == 0 { // the queue was deleted, or never made: it has to keep their order too
 		to.Settings = &flotillav1.QueueSettings{Fifo: true}
 	}
 	if q.tx.Level() >= levelReasons {

@@ -151,7 +151,7 @@ func load(inFlight uint64) uint32 { return uint32(bits.Len64(inFlight / 8)) }
 
 // servable reports whether a message of the lane can be received now.
 func (q *queue) servable(l *lane) bool {
-	return l.waiting() > 0 && !l.GetStopped() && l.GetHeldUntilMs() == 0 && (l.GetInFlight() == 0 || !q.GetSettings().GetFifo()) && q.leftFor(l) > 0
+	return l.waiting() > 0 && !l.GetStopped() && l.GetHeldUntilMs() == 0 && (!q.GetSettings().GetFifo() || q.inOrder(l, 0)) && q.leftFor(l) > 0
 }
 
 // settle has a lane stand where it belongs after it has changed (Q3).

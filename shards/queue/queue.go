@@ -34,6 +34,8 @@ type queue struct {
 	large bool
 	// arrived is how many messages can be received that could not be before.
 	arrived int
+	// buried is the size in bytes of the spent messages that a receive has moved to the dead-letter queue.
+	buried  int
 	allowed room
 }
 

@@ -66,10 +66,11 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	var how manner
 	if tx.Level() >= levelVersions {
 		how = manner{runs: req.GetRuns() && q.GetSettings().GetFifo() && !q.GetSettings().GetStops(), dated: req.GetDated()}
+		how.sqs = req.GetSqsRules() && tx.Level() >= levelSQSRules
 	}
 	var l *lane
 	run := 0 // how many messages of that lane are in the delivery
-	for looked := 0; len(d.GetMessages()) < limit && bytes < answerBytesMax && looked < limit+wakesMax; looked++ {
+	for looked := 0; len(d.GetMessages()) < limit && bytes < answerBytesMax && q.buried < buriedBytesMax && looked < limit+wakesMax; looked++ {
 		if !how.runs || !q.runsOn(l, run) {
 			l, run = q.front(), 0
 		}
@@ -92,7 +93,10 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 }
 
 // A manner is how messages are received: see ReceiveMessagesRequest.
-type manner struct{ runs, dated bool }
+type manner struct{ runs, dated, sqs bool }
+
+// buriedBytesMax bounds the dead letters that one receive moves, because other commands wait meanwhile.
+const buriedBytesMax = 8 << 20
 
 // deliver adds the first message of a lane to a delivery. It returns nil for one that has been
 // there for too long, which is gone then, for one that is spent, and if the lane should not stand where it does.
@@ -110,7 +114,11 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 		q.settle(l)
 		return nil
 	}
-	if m.GetSpent() {
+	// A spent message can wait for long, and deliveries_max may have been raised or removed meanwhile.
+	if lazy := q.tx.Level() >= levelSQSRules; m.GetSpent() && (!lazy || q.exhausted(m)) {
+		if lazy {
+			q.buried += proto.Size(m)
+		}
 		q.bury(q.shift(l))
 		q.settle(l)
 		return nil
@@ -126,7 +134,10 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	given := &internalv1.QueueDelivered{
 		Number: uint32(len(d.GetMessages())), Priority: l.id.priority, Group: l.id.group, Place: place, DueMs: d.GetWakeMs(),
 		Owned: len(m.GetOwner()) > 0 || m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_DONE, Check: checkOf(m.GetMessage()),
-		InRun: how.runs,
+		InRun: how.runs, SqsRules: how.sqs,
+	}
+	if how.runs && how.sqs || len(l.GetTurns()) > 0 {
+		l.addTurn(given, m)
 	}
 	if how.dated && m.GetMessage().GetFirstDeliveredAt() == nil {
 		given.DatedMs = q.tx.TimeMS()

@@ -1,20 +1,49 @@
 package queue
 
 import (
+	"slices"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
 // A run is several messages of a group that one receiver has at once, of a queue that is first in, first out. They may come back in
-// any order, so each remembers its turn. Those that came back are served first, and nobody is served while a run is under way. So at most
+// any order, so each remembers its turn. Those that came back are served first, and no new message is delivered while a run is in flight. So at most
 // one run waits among those that came back, and sorting them is cheap (Q2).
+//
+// With sqs_rules the lane lists the turns of the messages in flight. A returned message that precedes all of them is delivered again
+// without waiting for them.
 
 // runMax is how many messages a run has at most.
 const runMax = 10
 
 // runsOn reports whether a run of this length can take one more message from the lane.
 func (q *queue) runsOn(l *lane, run int) bool {
-	return run > 0 && run < runMax && l.waiting() > 0 && q.leftFor(l) > 0
+	return run > 0 && run < runMax && l.waiting() > 0 && q.inOrder(l, run) && q.leftFor(l) > 0
+}
+
+// inOrder reports whether the first message of a FIFO lane precedes all messages in flight, apart from the run that is being delivered.
+func (q *queue) inOrder(l *lane, run int) bool {
+	if l.GetInFlight() <= uint64(run) {
+		return true
+	}
+	return len(l.GetTurns()) > run && l.GetBackFirst() < l.GetBackEnd() && q.readMessage(q.messageKey(l.id, l.next())).GetTurn() < l.GetTurns()[run]
+}
+
+// addTurn lists a message as in flight.
+func (l *lane) addTurn(given *internalv1.QueueDelivered, m *internalv1.QueueMessage) {
+	if given.Turn = m.GetTurn(); given.GetPlace() < backPlaces {
+		given.Turn = given.GetPlace() + 1
+	}
+	at, _ := slices.BinarySearch(l.GetTurns(), given.GetTurn())
+	l.Turns = slices.Insert(l.GetTurns(), at, given.GetTurn())
+}
+
+// dropTurn undoes addTurn, if it was called for the message.
+func (l *lane) dropTurn(given *internalv1.QueueDelivered) {
+	if at, ok := slices.BinarySearch(l.GetTurns(), given.GetTurn()); ok {
+		l.Turns = slices.Delete(l.GetTurns(), at, at+1)
+	}
 }
 
 // placeBack finds the place of a message that came back: the last one, or where its turn is.
@@ -35,9 +64,9 @@ func (q *queue) placeBack(l *lane, m *internalv1.QueueMessage) uint64 {
 }
 
 // endRun buries the spent messages of a run in their order, if none of it is under way any more. One that waits behind a message with
-// deliveries left is buried when its turn comes (deliver).
+// deliveries left is buried when its turn comes (deliver), and so are all that were received with sqs_rules.
 func (q *queue) endRun(given *internalv1.QueueDelivered) {
-	if !given.GetInRun() {
+	if !given.GetInRun() || given.GetSqsRules() {
 		return
 	}
 	l := q.lane(laneID{given.GetPriority(), given.GetGroup()})

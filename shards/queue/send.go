@@ -66,6 +66,14 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 			return &flotillav1.SendResult{Id: first, Duplicate: true}, nil
 		}
 	}
+	if id := m.GetFormerDedupId(); id != "" && q.tx.Level() >= levelSQSRules {
+		if err := checkDedupID(id); err != nil {
+			return nil, err
+		}
+		if first := q.before(id); first != 0 {
+			return &flotillav1.SendResult{Id: first, Duplicate: true}, nil
+		}
+	}
 	unique := q.tx.Level() >= levelUnique && (m.GetUniqueKey() != "" || m.GetUniqueUntil() != 0)
 	if unique {
 		if err := checkUnique(m); err != nil {

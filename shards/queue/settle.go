@@ -149,6 +149,7 @@ func (q *queue) takeBack(given *internalv1.QueueDelivered) []byte {
 	}
 	l := q.laneToChange(laneID{given.GetPriority(), given.GetGroup()})
 	l.InFlight--
+	l.dropTurn(given)
 	q.InFlight--
 	q.recountMoved(l.id, given.GetPlace(), -1)
 	if q.GetSettings().GetFifo() && l.ready() > 0 {
@@ -189,6 +190,9 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 	key := q.takeBack(given)
 	m := q.readMessage(key)
 	q.tx.DeleteRow(key)
+	if q.tx.Level() >= levelSQSRules {
+		m.Spent = false // it was delivered after all, because deliveries_max had changed
+	}
 	date(m.GetMessage(), given)
 	if given.GetInRun() && given.GetPlace() < backPlaces {
 		m.Turn = given.GetPlace() + 1
@@ -219,11 +223,11 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 	settings := q.GetSettings()
 	if !why.untried {
 		m.Message.Deliveries++
-		if most := settings.GetDeliveriesMax(); most > 0 && m.GetMessage().GetDeliveries() >= most {
+		if q.exhausted(m) {
 			switch {
 			case settings.GetFifo() && settings.GetStops():
 				q.stop(m)
-			case given.GetInRun():
+			case given.GetInRun(), given.GetSqsRules():
 				m.Spent = true
 				q.push(m, true)
 			default:
@@ -241,6 +245,12 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		q.hold(q.lane(laneID{given.GetPriority(), given.GetGroup()}), q.after(why.delayMS))
 	}
 	q.push(m, true)
+}
+
+// exhausted reports whether a message has used up its deliveries.
+func (q *queue) exhausted(m *internalv1.QueueMessage) bool {
+	most := q.GetSettings().GetDeliveriesMax()
+	return most > 0 && m.GetMessage().GetDeliveries() >= most
 }
 
 // leaseEnded gives back what somebody has received on a lease that ends.

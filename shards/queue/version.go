@@ -13,6 +13,10 @@ import (
 // levelVersions is from which feature level on queues have versions and notes, and take large messages, runs and dates.
 const levelVersions = 9
 
+// levelSQSRules is the feature level from which sqs_rules and former_dedup_id take effect. Below it they are ignored, not rejected,
+// so that the SQS port keeps serving during an upgrade.
+const levelSQSRules = 10
+
 // version is 0 if there is no such queue. It is a token, as a life is, so none comes twice.
 func (q *queue) version() uint64 { return cmp.Or(q.GetVersion(), q.GetLife()) }
 

@@ -340,6 +340,7 @@ func scripts() map[string]func(*recording) {
 			}{{"rec-pre-dlq", q}, {"dlq-messages", letters}} {
 				got := step.from.poll()
 				r.compare(step.name, []any{without(got[0], "SenderId"), without(got[1], "SenderId")})
+				require.Empty(r.t, q.poll()) // this receive moves the dead letters
 			}
 		},
 		"aws_trace_header_propagation": func(r *recording) {
