@@ -77,7 +77,7 @@ func sharedOf(s **quota.Shared, rate quota.Rate, now time.Time) *quota.Shared {
 
 // take spends of both rates, or of none, for the gateway of this node. ok is false
 // if it cannot say, because others spend too, or it is gone.
-func (h *home) take(m *Meter, r *rates, requests, bytes int, now time.Time) (refusal error, ok bool) {
+func (h *home) take(m *Meter, r *rates, requests, bytes int, now time.Time) (refusal *tenancy.QuotaError, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.gone || !h.aloneLocked(m.cfg.NodeID, now) {
@@ -85,10 +85,10 @@ func (h *home) take(m *Meter, r *rates, requests, bytes int, now time.Time) (ref
 	}
 	ofRequests, ofBytes := sharedOf(&h.requests, r.requests, now), sharedOf(&h.bytes, r.bytes, now)
 	if ofBytes != nil && ofBytes.Bucket().Level(now) < 1 {
-		return m.refuseBytes(r, ofBytes.Bucket().Wait(now)), true
+		return refuseBytes(r, ofBytes.Bucket().Wait(now)), true
 	}
 	if ofRequests != nil && requests > 0 && !ofRequests.Bucket().Take(float64(requests), now) {
-		return m.refuseRequests(r, ofRequests.Bucket().Wait(now)), true
+		return refuseRequests(r, ofRequests.Bucket().Wait(now)), true
 	}
 	if ofBytes != nil {
 		ofBytes.Bucket().Spend(float64(bytes), now)

@@ -262,13 +262,11 @@ func (m *Meter) setActive(a *Tenant, active bool) {
 const retryMin = 10 * time.Millisecond
 
 // refuseRequests refuses for want of requests.
-func (m *Meter) refuseRequests(r *rates, wait time.Duration) error {
-	m.metrics.requests.Inc()
+func refuseRequests(r *rates, wait time.Duration) *tenancy.QuotaError {
 	return &tenancy.QuotaError{Limit: limitRequests, Value: r.requests.PerSecond, RetryAfter: max(wait, retryMin)}
 }
 
 // refuseBytes refuses for want of bytes.
-func (m *Meter) refuseBytes(r *rates, wait time.Duration) error {
-	m.metrics.bytes.Inc()
+func refuseBytes(r *rates, wait time.Duration) *tenancy.QuotaError {
 	return &tenancy.QuotaError{Limit: limitBytes, Value: r.bytes.PerSecond, RetryAfter: max(wait, retryMin)}
 }

@@ -66,6 +66,20 @@ func (t *Tenant) Admit(requests, bytes int) error {
 	if t == nil {
 		return nil
 	}
+	refused := t.try(requests, bytes)
+	switch {
+	case refused == nil:
+		return nil
+	case refused.Limit == limitBytes:
+		t.meter.metrics.bytes.Inc()
+	default:
+		t.meter.metrics.requests.Inc()
+	}
+	return refused
+}
+
+// try is Admit without counting a rejection.
+func (t *Tenant) try(requests, bytes int) *tenancy.QuotaError {
 	if r := t.rates.Load(); r.limited {
 		if err := t.take(r, requests, max(bytes, 1)); err != nil {
 			return err
@@ -120,7 +134,7 @@ func (t *Tenant) owe(bytes int) {
 }
 
 // take spends tokens of both rates, or none.
-func (t *Tenant) take(r *rates, requests, bytes int) error {
+func (t *Tenant) take(r *rates, requests, bytes int) *tenancy.QuotaError {
 	for {
 		d := t.direct.Load()
 		switch {
@@ -140,16 +154,16 @@ func (t *Tenant) take(r *rates, requests, bytes int) error {
 }
 
 // takeLeased spends what is in hand.
-func (t *Tenant) takeLeased(r *rates, requests, bytes int) error {
+func (t *Tenant) takeLeased(r *rates, requests, bytes int) *tenancy.QuotaError {
 	// Bytes may be owed, so it is enough to look; what is refused takes nothing.
 	if !r.bytes.Unlimited() && !t.tries(&t.bytes, r.bytes, t.bytes.has) {
 		t.refused(requests, bytes)
-		return t.meter.refuseBytes(r, t.bytes.retryAfter(t.meter.cfg.Now()))
+		return refuseBytes(r, t.bytes.retryAfter(t.meter.cfg.Now()))
 	}
 	take := func() bool { return t.requests.take(requests) }
 	if requests > 0 && !r.requests.Unlimited() && !t.tries(&t.requests, r.requests, take) {
 		t.refused(requests, bytes)
-		return t.meter.refuseRequests(r, t.requests.retryAfter(t.meter.cfg.Now()))
+		return refuseRequests(r, t.requests.retryAfter(t.meter.cfg.Now()))
 	}
 	if !r.bytes.Unlimited() {
 		t.bytes.spent.Add(tokens(bytes))

@@ -9,7 +9,9 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -35,7 +37,7 @@ var actions = map[string]func(*call, context.Context, *request) (result, error){
 	"RemovePermission":             onQueue((*call).removePermission),
 	"SendMessage":                  onQueue((*call).sendMessage),
 	"SendMessageBatch":             onQueue((*call).sendBatch),
-	"ReceiveMessage":               onQueue((*call).receiveMessage),
+	receiveAction:                  onQueue((*call).receiveMessage),
 	"DeleteMessage":                onQueue(single((*call).deleteMessages)),
 	"DeleteMessageBatch":           onQueue(batched((*call).deleteMessages)),
 	"ChangeMessageVisibility":      onQueue(single((*call).changeVisibilities)),
@@ -66,6 +68,7 @@ type call struct {
 	request *http.Request
 	form    form
 	id      string
+	began   time.Time
 	// What follows is known once the signature was found right.
 	principal *tenancy.Principal
 	namespace string
@@ -81,11 +84,12 @@ func (c *call) run(ctx context.Context, req *request) (result, error) {
 		return nil, invalidAction.with("The action %s is not valid for this endpoint.", c.action)
 	}
 	limit := timeout
-	if c.action == "ReceiveMessage" || c.action == "StartMessageMoveTask" {
+	if c.action == receiveAction || c.action == "StartMessageMoveTask" {
 		limit += waitMax
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	ctx, _ = meter.WithCall(ctx) // all steps of the action are admitted together, as one request
 	return do(c, ctx, req)
 }
 

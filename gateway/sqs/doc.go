@@ -9,6 +9,7 @@
 //  3. action.go finds the action in its table. Sending and receiving depend on the attributes of the queue, which a node remembers
 //     with the queue's version (known.go). Each request to the shard names that version, so nothing is ever done by old attributes.
 //  4. The action asks gateway/route, as all front doors do: rates, permissions and the bill are those of QueueService.
+//     All steps of a call count as one request. A throttled receive waits instead of failing (throttle.go).
 //  5. answer.go writes the result in the form of the request, or fault.go the error with the code that SQS has for it.
 //
 // # Where things are kept

@@ -101,12 +101,16 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), timeout) // who leaves now has moved them all the same
 	defer cancel()
 	handle, _ := json.Marshal(task{c.id, m.SourceArn}) // it cannot fail
-	return struct{ TaskHandle blob }{handle}, c.change(ctx, source.name, func(q *queue) error {
+	err = c.change(ctx, source.name, func(q *queue) error {
 		moves := slices.Insert(q.moves(), 0, m)
 		text, err := json.Marshal(moves[:min(len(moves), movesMax)])
 		q.notes[movesNote] = string(text)
 		return err
 	})
+	if m.ApproximateNumberOfMessagesMoved > 0 && refusedFor(err, flotillav1.Reason_REASON_QUOTA_EXCEEDED) {
+		err = nil // a limit error would mean that nothing changed; the task is only missing from the list
+	}
+	return struct{ TaskHandle blob }{handle}, err
 }
 
 // moveAll moves as many messages as there were at first, and not those that fail again meanwhile. It asks at least once, so that the caller's permissions are checked.

@@ -209,10 +209,12 @@ func (c *call) purgeQueue(ctx context.Context, name string, _ *request) (result,
 	if err := c.purge(ctx, name, false); err != nil {
 		return nil, err
 	}
-	return nil, c.change(c.unrestricted(ctx), name, func(q *queue) error {
+	// The queue is purged, so the call succeeds even if the note cannot be stored, as in a full namespace. The next purge is then allowed early.
+	_ = c.change(c.unrestricted(ctx), name, func(q *queue) error {
 		q.notes[purgedNote] = time.Now().UTC().Format(time.RFC3339)
 		return nil
 	})
+	return nil, nil //nolint:nilnil // the action has no result
 }
 
 func (c *call) purge(ctx context.Context, name string, remove bool) error {

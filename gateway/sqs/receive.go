@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -22,6 +21,12 @@ import (
 
 // encodingAttribute is "base64" in a message whose body SQS could not hold as it is. Only QueueService takes such bodies.
 const encodingAttribute = "flotilla.encoding"
+
+const receiveAction = "ReceiveMessage"
+
+type receiveResult struct {
+	Messages []received `json:",omitempty" xml:"Message"`
+}
 
 type received struct {
 	MessageID              string `json:"MessageId" xml:"MessageId"`
@@ -62,11 +67,16 @@ func (c *call) receiveMessage(ctx context.Context, name string, req *request) (r
 	if err := req.checkReceive(); err != nil {
 		return nil, err
 	}
-	var answer struct {
-		Messages []received `json:",omitempty" xml:"Message"`
-	}
+	var answer receiveResult
 	begin := time.Now()
-	err := c.withQueue(ctx, name, tenancy.ActionQueueReceive, func(q known, _ bool) error {
+	err := c.admitReceive(ctx, name, req)
+	if errors.Is(err, shards.ErrStopping) {
+		return answer, nil // the client polls again, and reaches another node
+	}
+	if err != nil {
+		return nil, err
+	}
+	err = c.withQueue(ctx, name, tenancy.ActionQueueReceive, func(q known, _ bool) error {
 		wait := max(0, secondsOr(req.WaitTimeSeconds, q.wait)-time.Since(begin).Truncate(time.Second)) // the queue may have changed in the middle of it
 		messages, err := c.receive(ctx, name, q, req, wait)
 		for _, m := range messages {
@@ -79,12 +89,12 @@ func (c *call) receiveMessage(ctx context.Context, name string, req *request) (r
 
 func (c *call) receive(ctx context.Context, name string, q known, req *request, wait time.Duration) ([]*flotillav1.Message, error) {
 	if wait > 0 {
-		if err := intercept.HoldOf(ctx).Resize(intercept.CallBytes + int(max(c.request.ContentLength, 0))); err != nil {
+		waiting, cancel, err := c.beginWait(ctx)
+		if err != nil {
 			return nil, err
 		}
-		var cancel context.CancelFunc
-		ctx, cancel = c.auth.WhileServed(ctx, c.whenStopping)
 		defer cancel()
+		ctx = waiting
 	}
 	limit, visibility := 1, secondsOr(req.VisibilityTimeout, q.visibility)
 	if req.MaxNumberOfMessages != nil {

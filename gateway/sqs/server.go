@@ -15,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 const (
@@ -109,12 +110,16 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	w.Header().Set("X-Amzn-Requestid", id)
 	w.Header().Set(intercept.RequestIDHeader, id)
-	c := &call{Server: s, request: r, form: formOf(r), id: id}
+	c := &call{Server: s, request: r, form: formOf(r), id: id, began: begin}
 	code := "ok"
 	if err := c.serve(ctx, w); err != nil {
 		f := c.faultOf(err)
 		code = f.outcome.String()
-		c.form.writeFault(w, f, id)
+		if c.action == receiveAction && refusedFor(err, flotillav1.Reason_REASON_QUOTA_EXCEEDED) {
+			c.respondEmpty(ctx, w)
+		} else {
+			c.form.writeFault(w, f, id)
+		}
 	}
 	procedure := "sqs other" // callers may write what they like
 	if _, ok := actions[c.action]; ok {
@@ -141,13 +146,15 @@ func (c *call) serve(ctx context.Context, w http.ResponseWriter) (err error) {
 	if err != nil {
 		return err
 	}
+	c.principal, c.namespace = principal, namespaceOf(principal)
+	var req request
+	var malformed error
+	c.action, malformed = c.form.read(c.request, body, &req) // the response to a connection over the limit depends on the action
 	if ctx, err = c.auth.Enter(ctx, principal, c.kv.Meter(), meter.ConnectionFrom(ctx)); err != nil {
 		return err
 	}
-	c.principal, c.namespace = principal, namespaceOf(principal)
-	var req request
-	if c.action, err = c.form.read(c.request, body, &req); err != nil {
-		return err
+	if malformed != nil {
+		return malformed
 	}
 	result, err := c.run(ctx, &req)
 	if err != nil {

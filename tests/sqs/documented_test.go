@@ -254,6 +254,52 @@ func documented() []documentedCase {
 			q.set(obj{"RedrivePolicy": ""})
 			require.Empty(t, q.attribute("RedrivePolicy"))
 		}},
+		{name: "a late delete keeps a message from becoming a dead letter", run: func(t *testing.T, u user) {
+			letters := u.create(nil)
+			q := u.create(merged(obj{"VisibilityTimeout": "0"}, deadLettersTo(letters, 1)))
+			q.send("slow")
+			q.do("DeleteMessage", handle(q.poll()[0]))
+			require.Empty(t, q.poll())
+			letters.requireEmpty()
+		}},
+		{name: "a FIFO dead letter can be resent with its deduplication ID", run: func(t *testing.T, u user) {
+			letters := u.fifo(long())
+			q := u.fifo(merged(obj{"VisibilityTimeout": "0"}, deadLettersTo(letters, 1)))
+			sent := q.send("m", group("g"))
+			require.Len(t, q.poll(), 1)
+			require.Empty(t, q.poll())
+			id := at(letters.poll()[0], "Attributes", "MessageDeduplicationId")
+			require.Equal(t, sent["MessageId"], id)
+			q.send("m", group("g"), obj{"MessageDeduplicationId": id})
+			require.Len(t, q.poll(), 1)
+		}},
+		{name: "duplicates stay out when the scope changes", run: func(t *testing.T, u user) {
+			q := u.fifo(long())
+			send := func(body, to string) any { return q.send(body, group(to))["MessageId"] }
+			first := send("a", "g")
+			q.set(obj{"DeduplicationScope": "messageGroup"})
+			require.Equal(t, []any{first, first}, []any{send("a", "g"), send("a", "h")})
+			second := send("b", "g")
+			require.NotEqual(t, second, send("b", "h"))
+			q.set(obj{"DeduplicationScope": "queue"})
+			require.Equal(t, []any{first, second}, []any{send("a", "g"), send("b", "g")})
+			require.Equal(t, send("c", "g"), send("c", "h"))
+		}},
+		{name: "a visible FIFO message does not wait for the rest of its batch", run: func(t *testing.T, u user) {
+			q := u.fifo(long())
+			q.do("SendMessageBatch", entries(merged(body("a"), group("g")), merged(body("b"), group("g")), merged(body("c"), group("g"))))
+			q.do("ChangeMessageVisibility", handle(q.poll(obj{"MaxNumberOfMessages": 2})[0]), hidden(0))
+			require.Equal(t, []string{"a"}, bodies(q.poll()))
+		}},
+		{name: "a redrive policy reads back as it was written", run: func(t *testing.T, u user) {
+			letters := u.create(nil)
+			policy := `{"deadLetterTargetArn":"arn:aws:sqs:eu-west-1:000000000000:` + letters.name + `","maxReceiveCount":3}`
+			q := u.create(obj{"RedrivePolicy": policy})
+			u.createNamed(q.name, deadLettersTo(letters, 3))
+			require.JSONEq(t, policy, q.attribute("RedrivePolicy"))
+			q.set(deadLettersTo(letters, 3))
+			require.Contains(t, q.attribute("RedrivePolicy"), letters.attribute("QueueArn"))
+		}},
 		{name: "policies of dead letters are refused", run: func(_ *testing.T, u user) {
 			q, letters := u.create(nil), u.create(nil)
 			closed := u.create(obj{"RedriveAllowPolicy": `{"redrivePermission":"denyAll"}`})
@@ -271,9 +317,11 @@ func documented() []documentedCase {
 			q, source := u.create(merged(obj{"VisibilityTimeout": "0"}, deadLettersTo(letters, 1))), obj{"SourceArn": letters.attribute("QueueArn")}
 			q.do("SendMessageBatch", entries(body("a"), body("b")))
 			require.Len(t, q.poll(), 2)
+			require.Empty(t, q.poll())
 			task := u.must("StartMessageMoveTask", source)
 			letters.requireEmpty()
 			require.Equal(t, []string{"1", "1"}, texts(q.poll(), "Attributes", "ApproximateReceiveCount"))
+			require.Empty(t, q.poll())
 			u.must("StartMessageMoveTask", merged(source, obj{"DestinationArn": elsewhere.attribute("QueueArn")}))
 			require.Equal(t, []string{"a", "b"}, bodies(elsewhere.poll()))
 			moves := list(u.must("ListMessageMoveTasks", merged(source, obj{"MaxResults": 10})), "Results")
@@ -292,6 +340,7 @@ func documented() []documentedCase {
 			got := q.poll()
 			q.do("ChangeMessageVisibility", handle(got[1]), hidden(0))
 			q.do("ChangeMessageVisibility", handle(got[0]), hidden(0))
+			require.Empty(t, q.poll())
 			q.do("DeleteQueue")
 			u.must("StartMessageMoveTask", source)
 			require.Equal(t, []string{noSuchQueue}, texts(list(u.must("ListMessageMoveTasks", source), "Results"), "FailureReason"))

@@ -1,0 +1,108 @@
+package sqs
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// until repeats a call until it returns an error code; "" is success.
+func (q queue) until(code, action string, params ...obj) {
+	q.t.Helper()
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(patience); ; <-tick.C {
+		_, answer := q.call(q.t, action, q.with(params...))
+		if text(answer, "Error", "Code") == code {
+			return
+		}
+		require.True(q.t, time.Now().Before(deadline), "%s never returns %q: %v", action, code, answer)
+	}
+}
+
+//nolint:thelper // the functions are the tests
+func TestLimits(t *testing.T) {
+	t.Parallel()
+	const throttled = "RequestThrottled"
+	node, e := start(t)
+	// tenant creates a tenant with a queue that holds one message, and then sets the limits.
+	tenant := func(t *testing.T, name string, limits ...string) queue {
+		mustRun(t, node.Home, "tenant", "create", name)
+		own := endpoint{e.url, pairOf(t, node.Home, "key", "create", "--aws", "--tenant", name)}
+		q := user{t, own.viaJSON()}.create(long())
+		q.send("work")
+		args := []string{"tenant", "set-limits", name}
+		for _, limit := range limits {
+			args = append(args, "--limit", limit)
+		}
+		if len(limits) > 0 {
+			mustRun(t, node.Home, args...)
+		}
+		return q
+	}
+	each(t, map[string]func(*testing.T){
+		"a call with several steps needs one token": func(t *testing.T) {
+			q := tenant(t, "steps", "requests_per_second=1", "requests_burst=1")
+			q.until(throttled, "ListQueueTags")
+			q.until("", "PurgeQueue")
+			require.Empty(t, q.poll(obj{"WaitTimeSeconds": 1}))
+		},
+		"each call is billed as one request": func(t *testing.T) {
+			q := tenant(t, "billed")
+			q.do("PurgeQueue")
+			require.Empty(t, q.poll(obj{"WaitTimeSeconds": 1}))
+			const calls = "4" // with CreateQueue and SendMessage
+			usage := decoded(t, []byte(mustRun(t, node.Home, "tenant", "usage", "billed", "-o", "json")))
+			require.Equal(t, calls, fmt.Sprint(at(usage, "total", "requests")))
+		},
+		"a receive over the connection limit is empty": func(t *testing.T) {
+			q := tenant(t, "crowded", "connections_max=1")
+			var limited atomic.Bool
+			for deadline, last := time.Now().Add(patience), false; !last; {
+				require.True(t, time.Now().Before(deadline), "the limit was never reached")
+				last = limited.Load()
+				var calls sync.WaitGroup
+				for range 3 {
+					calls.Go(func() {
+						if status, answer := q.call(t, "ReceiveMessage", q.with(obj{"WaitTimeSeconds": 1})); status != http.StatusOK {
+							t.Errorf("a receive failed with %d: %v", status, answer)
+						}
+					})
+					calls.Go(func() {
+						if _, answer := q.call(t, "ListQueueTags", q.with()); text(answer, "Error", "Code") == "OverLimit" {
+							limited.Store(true)
+						}
+					})
+				}
+				calls.Wait()
+			}
+		},
+		"a purge succeeds in a full namespace": func(t *testing.T) {
+			q := tenant(t, "full", "stored_bytes_max=1")
+			q.until("OverLimit", "SendMessage", body("m"))
+			q.do("PurgeQueue")
+		},
+		"a throttled receive waits for the rate": func(t *testing.T) {
+			q := tenant(t, "waits", "requests_per_second=1", "requests_burst=1")
+			q.until(throttled, "ListQueueTags")
+			require.Equal(t, []string{"work"}, bodies(q.poll(obj{"WaitTimeSeconds": 20})))
+		},
+		"a receive that stays throttled is empty": func(t *testing.T) {
+			q := tenant(t, "owes", "bytes_per_second=1", "bytes_burst=1")
+			q.until(throttled, "SendMessage", body(strings.Repeat("x", 1000)))
+			began := time.Now()
+			require.Empty(t, q.poll())
+			require.GreaterOrEqual(t, time.Since(began), time.Second)
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, node.Info.OpsURL+"/metrics", http.NoBody)
+			require.NoError(t, err)
+			_, _, metrics := exchange(t, r)
+			require.Contains(t, string(metrics), `{code="resource_exhausted",procedure="sqs ReceiveMessage"}`)
+		},
+	})
+}
