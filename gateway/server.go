@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	stdlog "log"
 	"log/slog"
 	"net"
 	"net/http"
@@ -46,6 +47,8 @@ type Config struct {
 	// TLS encrypts the port if it is set. Callers with a verified certificate need no
 	// credential besides it.
 	TLS *tls.Config
+	// ErrorLog receives the HTTP server's errors, such as failed TLS handshakes. By default they are logged at debug level.
+	ErrorLog *stdlog.Logger
 	// WatchProgressInterval is after how long without events a watch that asked
 	// for it is told the revision. Default 10 min.
 	WatchProgressInterval time.Duration
@@ -162,7 +165,7 @@ func New(
 			PingTimeout:     cfg.PingAfter,
 		},
 		ConnContext: meter.ConnContext,
-		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		ErrorLog:    cmp.Or(cfg.ErrorLog, slog.NewLogLogger(log.Handler(), slog.LevelDebug)),
 		Handler: meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(cfg.Origins.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if rest.Serves(r.URL.Path) {
 				plain.ServeHTTP(w, r)

@@ -40,6 +40,8 @@ type Config struct {
 	ClusterID, NodeID string
 	// Members lists the nodes that serve the API, this one included.
 	Members func() []Member
+	// HandshakeFailed, if set, is called for each failed TLS handshake.
+	HandshakeFailed func(client, reason string)
 	// TempDir is where snapshots are made ready to be sent.
 	TempDir string
 	// ProgressInterval is how often an idle watch that asks for it is told the
@@ -163,7 +165,7 @@ func New(cfg Config, kv *route.KV, node Node, authenticator *intercept.Authentic
 			anonymous: cfg.Anonymous, answers: cfg.Unread,
 			catalog: cfg.Catalog, operators: cfg.Operators, namespaces: cfg.Namespaces,
 		},
-		metrics: newMetrics(reg), tracing: newTracing(cfg.Tracing), stopping: life.Done(), stop: stop, split: split.New(life, cfg.TLS),
+		metrics: newMetrics(reg), tracing: newTracing(cfg.Tracing), stopping: life.Done(), stop: stop, split: split.New(life, cfg.TLS, cfg.HandshakeFailed),
 		snapshots: newSnapshots(),
 	}
 	if err := removeSnapshots(cfg.TempDir); err != nil {

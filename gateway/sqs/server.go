@@ -1,10 +1,12 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	stdlog "log"
 	"log/slog"
 	"net"
 	"net/http"
@@ -35,6 +37,10 @@ type Config struct {
 	ClusterID string
 	// TLS encrypts the port if it is set.
 	TLS *tls.Config
+	// ErrorLog receives the HTTP server's errors, such as failed TLS handshakes. By default they are logged at debug level.
+	ErrorLog *stdlog.Logger
+	// ConnState is the HTTP server's hook of that name, and may be nil.
+	ConnState func(net.Conn, http.ConnState)
 	// Proxies are believed in where a request came from.
 	Proxies intercept.Proxies
 	// Access logs the calls; nil does not.
@@ -75,7 +81,8 @@ func New(cfg Config, kv *route.KV, keys intercept.PairKeys, auth *intercept.Auth
 		IdleTimeout:       3 * time.Minute,
 		MaxHeaderBytes:    64 << 10,
 		ConnContext:       meter.ConnContext,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		ConnState:         cfg.ConnState,
+		ErrorLog:          cmp.Or(cfg.ErrorLog, slog.NewLogLogger(log.Handler(), slog.LevelDebug)),
 		Handler:           meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(s.serveHTTP)))))),
 	}
 	return s

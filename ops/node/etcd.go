@@ -24,6 +24,7 @@ func (n *Node) serveEtcd(ctx context.Context) (func() error, error) {
 	cfg.Members, cfg.TempDir, cfg.Unread = n.etcdMembers, n.dir.Path(), n.unread
 	cfg.Ready, cfg.Tracing, cfg.Access = n.settled, n.tracing, n.access
 	cfg.Catalog, cfg.Operators = n.catalog, etcdOperators(n.cfg.EtcdOperators)
+	cfg.HandshakeFailed = n.handshakeLog("etcd").failed
 	var err error
 	if cfg.Namespaces, err = n.etcdNamespaces(); err != nil {
 		return nil, err

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"net/http"
 	"sync"
@@ -47,7 +46,7 @@ func (n *Node) openLobby() *lobby {
 	internalv1grpc.RegisterMembershipServiceServer(l.peers, l)
 	l.ops = &http.Server{
 		Handler: l, ReadHeaderTimeout: 10 * time.Second, TLSConfig: n.tls.ops.Clone(),
-		ErrorLog: slog.NewLogLogger(n.cfg.Log.Handler(), slog.LevelDebug),
+		ErrorLog: n.handshakeLog("ops").errorLog(),
 	}
 	// What is wrong with a port is told by the server that has it next.
 	l.serving.Go(func() { _ = l.peers.Serve(l.lent[0]) })

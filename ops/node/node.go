@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
 	"sync"
@@ -219,7 +218,7 @@ func (n *Node) serveOps(context.Context) (func() error, error) {
 	server := &http.Server{
 		Protocols: protocols,
 		Handler:   gateway.OpsHandler(n, n.metrics, n.access.Handler(http.HandlerFunc(n.serveAdmin)), n.proxies), ReadHeaderTimeout: 10 * time.Second, TLSConfig: n.tls.ops,
-		ErrorLog: slog.NewLogLogger(n.cfg.Log.Handler(), slog.LevelDebug),
+		ErrorLog: n.handshakeLog("ops").errorLog(),
 	}
 	var serving sync.WaitGroup
 	serving.Go(func() {
@@ -238,6 +237,7 @@ func (n *Node) serve(ctx context.Context) (func() error, error) {
 	cfg := n.cfg.Gateway
 	cfg.TLS, cfg.ClusterID, cfg.APIURL, cfg.Proxies = n.tls.api, n.dir.Identity().ClusterID, n.directory.APIURL, n.proxies
 	cfg.Unread, cfg.Tracing, cfg.Access, cfg.Ready = n.unread, n.tracing, n.access, n.Ready
+	cfg.ErrorLog = n.handshakeLog("api").errorLog()
 	n.server = gateway.New(cfg, n.kv, n.catalog, n.authenticator, n.requests, n.cfg.Log)
 	stop := n.servePort(ctx, n.ports.api, n.server.Serve, answeredBy, func(ctx context.Context) {
 		n.serving.Store(false)

@@ -208,7 +208,10 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		},
 	},
 	"sqs.md": {
-		leaves: map[string]string{"flotilla dev": "it runs already", "aws --endpoint-url": "tests/sqs makes these calls with the library of that program"},
+		leaves: map[string]string{
+			"flotilla dev": "it runs already", "aws --endpoint-url": "tests/sqs makes these calls with the library of that program",
+			"cat ca.crt": "it would change this machine's CA bundle",
+		},
 	},
 	"templates.md": {
 		has: limits + program("orders", waits) + `PATH=$PATH:/usr/sbin; flotilla config publish limits limits.yaml; flotilla kv put motd hello

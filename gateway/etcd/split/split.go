@@ -36,14 +36,15 @@ const (
 type Splitter struct {
 	tls    *tls.Config
 	others *others
+	failed func(client, reason string)
 	// life ends when the server begins to stop: who has said nothing by then is not waited for.
 	life context.Context //nolint:containedctx // that of the server
 }
 
 // New makes a Splitter that decrypts connections, if there is a configuration for it. life ends
-// when the server begins to stop.
-func New(life context.Context, config *tls.Config) *Splitter {
-	s := &Splitter{life: life, others: &others{conns: make(chan net.Conn), closed: make(chan struct{})}}
+// when the server begins to stop. failed, if not nil, is called for each failed TLS handshake.
+func New(life context.Context, config *tls.Config, failed func(client, reason string)) *Splitter {
+	s := &Splitter{life: life, failed: failed, others: &others{conns: make(chan net.Conn), closed: make(chan struct{})}}
 	if config != nil {
 		s.tls = watchOffers(config)
 	}
@@ -109,6 +110,9 @@ func (s *Splitter) decrypt(a *accepted, c *begun) (net.Conn, credentials.AuthInf
 	secured := tls.Server(c, s.tls)
 	if err := secured.HandshakeContext(s.life); err != nil {
 		tellPlain(err)
+		if s.failed != nil && s.life.Err() == nil {
+			s.failed(c.RemoteAddr().String(), err.Error())
+		}
 		return nil, nil, err //nolint:wrapcheck // grpc says what it was about
 	}
 	state := secured.ConnectionState()
