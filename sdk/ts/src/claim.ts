@@ -344,6 +344,7 @@ class Place {
           throw failure;
         }
         await this.#lasting.outlast(failure, signal);
+        this.#options.signal?.throwIfAborted();
       }
     }
   }

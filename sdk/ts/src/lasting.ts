@@ -125,6 +125,7 @@ export class Lasting {
         } catch (failure) {
           signal?.throwIfAborted();
           await this.outlast(failure, signal);
+          signal?.throwIfAborted();
         }
       }
     } finally {

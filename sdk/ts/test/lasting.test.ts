@@ -24,3 +24,17 @@ it("can wait for as long as it takes", async () => {
   ended.abort();
   await waits;
 });
+
+it("ends with the signal's reason if that is aborted between two attempts", async () => {
+  const [ended, reason] = [new AbortController(), new Error("no longer needed")];
+  const lasting = new Lasting(new Health(new AbortController().signal, async () => undefined), true);
+  let attempts = 0;
+  const persisting = lasting.persist(ended.signal, async () => {
+    if (attempts++ === 0) {
+      setImmediate(() => ended.abort(reason));
+      throw new FlotillaError("later", { reason: "NOT_LEADER", retryAfter: 60_000 });
+    }
+  });
+  await assert.rejects(persisting, reason);
+  assert.equal(attempts, 1);
+});

@@ -11,6 +11,9 @@ import { Pipelines } from "../pipeline.js";
 import { Waits } from "../waits.js";
 import { Sessions } from "./sessions.js";
 
+/** HTTP/1.1 has no pings, so a connection is not reused after this long: a gateway may have dropped it silently. */
+const idleMs = 10_000;
+
 /** shared says that a signal is listened to by many calls at once, which Node takes for a leak. */
 export function shared(signal: AbortSignal): void {
   setMaxListeners(0, signal);
@@ -31,7 +34,8 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], aside
       if (old !== undefined || !speaksHttp1(error)) {
         throw error;
       }
-      old = createConnectTransport({ ...options, httpVersion: "1.1", nodeOptions: { agent: new Agent({ keepAlive: true }) } });
+      const agent = new Agent({ keepAlive: true, timeout: idleMs });
+      old = createConnectTransport({ ...options, httpVersion: "1.1", nodeOptions: { agent } });
       return call(old); // nothing was understood of the call
     }
   };

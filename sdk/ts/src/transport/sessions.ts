@@ -1,10 +1,8 @@
-import type { ClientHttp2Stream, SecureClientSessionOptions } from "node:http2";
-import { Code, ConnectError } from "@connectrpc/connect";
-import { Http2SessionManager } from "@connectrpc/connect-node";
-import { FlotillaError, fromCall } from "../errors.js";
+import type { ClientHttp2Stream, ClientSessionRequestOptions, OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2";
+import { ConnectError } from "@connectrpc/connect";
+import { fromCall } from "../errors.js";
+import { notSent, Session } from "./session.js";
 
-/** A connection that is dead without a word is noticed after 15 s at most. */
-const pings = { pingIntervalMs: 10_000, pingTimeoutMs: 5000 };
 /** An outage causes no pauses until it has lasted this long: servers restart. */
 const pausesAfterMs = 1000;
 /** A pause is up to a tenth of the outage, and a second at most. That is also the longest it delays a client once the server is back. */
@@ -19,39 +17,43 @@ const outageOverMs = 15_000;
  * that nothing was changed.
  */
 export class Sessions {
-  readonly #create: () => Http2SessionManager;
-  #manager: Http2SessionManager;
-  /** The manager of each stream, which may be an earlier one whose connection is shutting down. */
-  readonly #managers = new WeakMap<ClientHttp2Stream, Http2SessionManager>();
+  readonly authority: string;
+  readonly #options: SecureClientSessionOptions | undefined;
+  #session: Session | undefined;
+  /** The session of each stream, which may be an earlier one that is shutting down. */
+  readonly #sessions = new WeakMap<ClientHttp2Stream, Session>();
   /** When the first and the last connection since the last answer were opened, and when the next may be. */
   #outage: { readonly first: number; readonly last: number; readonly next: number } | undefined;
 
   constructor(url: string, options?: SecureClientSessionOptions) {
-    this.#create = () => new Http2SessionManager(url, pings, options);
-    this.#manager = this.#create();
+    this.authority = new URL(url).origin;
+    this.#options = options;
   }
 
-  get authority(): string {
-    return this.#manager.authority;
-  }
-
-  async request(...request: Parameters<Http2SessionManager["request"]>): Promise<ClientHttp2Stream> {
-    const state = this.#manager.state();
-    if (state === "closed" || state === "error") {
-      this.#pace();
-      // A manager never forgets a connection that closed after GOAWAY (`shuttingDown` in @connectrpc/connect-node 2.1).
-      this.#manager = this.#create();
+  async request(
+    method: string,
+    path: string,
+    headers: OutgoingHttpHeaders,
+    options: ClientSessionRequestOptions,
+  ): Promise<ClientHttp2Stream> {
+    for (;;) {
+      if (this.#session === undefined || this.#session.closed) {
+        this.#pace();
+        this.#session = new Session(this.authority, this.#options);
+      }
+      const session = this.#session;
+      const stream = await session.open({ ...headers, ":method": method, ":path": path }, options);
+      if (stream !== undefined) {
+        this.#sessions.set(stream, session);
+        return stream.once("response", () => {
+          this.#outage = undefined;
+        });
+      }
     }
-    const manager = this.#manager;
-    const stream = await manager.request(...request);
-    this.#managers.set(stream, manager);
-    return stream.once("response", () => {
-      this.#outage = undefined;
-    });
   }
 
   notifyResponseByteRead(stream: ClientHttp2Stream): void {
-    this.#managers.get(stream)?.notifyResponseByteRead(stream);
+    this.#sessions.get(stream)?.heard();
   }
 
   /** pace notes that a connection is about to be opened, or throws during a pause. */
@@ -59,7 +61,7 @@ export class Sessions {
     const now = performance.now();
     const outage = this.#outage;
     if (outage !== undefined && now < outage.next) {
-      throw notTried(this.#manager.error());
+      throw notTried(this.#session?.failure);
     }
     const first = outage === undefined || now - outage.last > outageOverMs ? now : outage.first;
     const boundMs = now - first < pausesAfterMs ? 0 : Math.min((now - first) / pauseShare, pauseMaxMs);
@@ -73,6 +75,5 @@ function notTried(failure: unknown): unknown {
     return failure; // such as a refused connection or a certificate that is not trusted, which holds for this request too
   }
   const why = failure === undefined ? "" : `: ${ConnectError.from(failure).rawMessage}`;
-  const message = `the server cannot be reached: not tried, as a connection failed a moment ago${why}`;
-  return new ConnectError(message, Code.Unavailable, undefined, undefined, FlotillaError.of(message, { reason: "UNREACHABLE" }));
+  return notSent(`not tried, as a connection failed a moment ago${why}`);
 }
