@@ -33,8 +33,11 @@ type connections struct {
 	timer *time.Timer // runs while count > 0, so that nothing refers to a client without any
 }
 
-// use notes that a request begins.
-func (c *connections) use() { c.used.Store(time.Now().UnixNano()) }
+// use notes that a request begins, and returns how long ago the previous one began.
+func (c *connections) use() time.Duration {
+	now := time.Now().UnixNano()
+	return time.Duration(now - c.used.Swap(now))
+}
 
 // open is a dialFunc whose connections are counted until they are closed.
 func (c *connections) open(ctx context.Context, network, address string) (net.Conn, error) {

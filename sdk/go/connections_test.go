@@ -31,7 +31,28 @@ type pipeNetwork struct {
 	conns []weak.Pointer[pipeConn] // the client's ends of all connections
 }
 
-type pipeConn struct{ net.Conn }
+type pipeConn struct {
+	net.Conn
+	dropped atomic.Bool
+}
+
+func (c *pipeConn) Write(p []byte) (int, error) {
+	if c.dropped.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+// drop discards all that the client sends on its present connections, as a gateway does that has forgotten them.
+func (n *pipeNetwork) drop() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, conn := range n.conns {
+		if conn := conn.Value(); conn != nil {
+			conn.dropped.Store(true)
+		}
+	}
+}
 
 // newPipeNetwork serves with TLS if it is given a configuration, and returns a client of the server.
 func newPipeNetwork(t *testing.T, handler http.HandlerFunc, serverTLS, clientTLS *tls.Config) (*pipeNetwork, *httpClient) {
@@ -43,6 +64,7 @@ func newPipeNetwork(t *testing.T, handler http.HandlerFunc, serverTLS, clientTLS
 	}
 	s.Protocols.SetUnencryptedHTTP2(true)
 	s.Protocols.SetHTTP2(true)
+	s.Protocols.SetHTTP1(true)
 	listener := net.Listener(n)
 	if serverTLS != nil {
 		listener = tls.NewListener(n, serverTLS)
@@ -62,7 +84,7 @@ type connKey struct{}
 
 func (n *pipeNetwork) dial(context.Context, string, string) (net.Conn, error) {
 	near, far := net.Pipe()
-	conn := &pipeConn{near}
+	conn := &pipeConn{Conn: near}
 	n.mu.Lock()
 	n.conns = append(n.conns, weak.Make(conn))
 	n.mu.Unlock()
@@ -188,4 +210,43 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		synctest.Wait()
 		require.Zero(t, n.open.Load())
 	})
+}
+
+func TestDroppedConnectionsAreReplaced(t *testing.T) {
+	for name, tt := range map[string]struct {
+		http1    bool
+		pause    time.Duration
+		failures int
+	}{
+		"HTTP/2 after a pause":   {pause: 25 * time.Second},
+		"HTTP/1.1 after a pause": {http1: true, pause: 25 * time.Second},
+		"HTTP/1.1 while in use":  {http1: true, failures: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n, c := newPipeNetwork(t, func(http.ResponseWriter, *http.Request) { <-time.After(time.Second) }, nil, nil)
+				if tt.http1 {
+					s := new(server)
+					s.becomesOld()
+					c.servers.Store("http://localhost", s)
+				}
+				call := func() error {
+					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+					defer cancel()
+					return post(ctx, c, "http://localhost/")
+				}
+				var calls sync.WaitGroup
+				for range 4 {
+					calls.Go(func() { _ = call() }) // fills the pool
+				}
+				calls.Wait()
+				n.drop()
+				pass(tt.pause)
+				for range tt.failures {
+					require.Error(t, call())
+				}
+				require.NoError(t, call())
+			})
+		})
+	}
 }

@@ -40,6 +40,10 @@ type server struct {
 // server: proxies are set up anew now and then.
 const findingLasts = 5 * time.Minute
 
+// http1IdleMax is the longest pause between requests after which HTTP/1.1 connections are reused. They have no pings, and a gateway
+// may have dropped them silently, as it does while a process is frozen. A long poll takes less than this.
+const http1IdleMax = awaitMax
+
 // newHTTPClient makes a client that notices a server that is gone without a word
 // by a ping that nobody answers: sooner if there is another one to go to.
 func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
@@ -99,7 +103,9 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	if req.URL.Scheme == "http" && !old {
 		client = c.unencrypted
 	}
-	c.connections.use()
+	if unused := c.connections.use(); old && unused > http1IdleMax {
+		client.CloseIdleConnections()
+	}
 	response, err := client.Do(req)
 	if err == nil {
 		s.answered.Store(true)
@@ -111,6 +117,9 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	}
 	answered := s.answered.Swap(false)
 	if req.Context().Err() != nil {
+		if old && errors.Is(req.Context().Err(), context.DeadlineExceeded) {
+			client.CloseIdleConnections() // they may be as dead as this one
+		}
 		return nil, err
 	}
 	if mistakeOf(req.URL, err) != nil {
