@@ -102,22 +102,11 @@ func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts cl
 		lost, again := errors.AsType[placeLostError](err)
 		switch {
 		case !again:
-			return nil, alsoEnded(ctx, err)
+			return nil, c.stopped(ctx, err)
 		case !waits || !sleep(ctx, time.Now().Add(time.Hour), backoff(n)):
-			return nil, alsoEnded(ctx, lost.error)
+			return nil, c.stopped(ctx, lost.error)
 		}
 	}
-}
-
-// alsoEnded has an error be the context's too, if that has ended. The last attempt may have failed for another reason just before.
-func alsoEnded(ctx context.Context, err error) error {
-	told, ok := errors.AsType[*Error](err)
-	if !ok || ctx.Err() == nil || errors.Is(err, ctx.Err()) {
-		return err
-	}
-	both := *told
-	both.cause = errors.Join(told.cause, ctx.Err())
-	return &both
 }
 
 // complete checks the options, and fills in what was left out.

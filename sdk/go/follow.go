@@ -56,7 +56,7 @@ func follow[Req, Res any, Question message[Req], Answer message[Res]](
 			}
 		}
 		if err != nil {
-			return err
+			return c.stopped(ctx, err)
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -153,7 +154,25 @@ func (c *Client) persist(ctx context.Context, limit time.Duration, l *lasting, d
 		}
 		if !again || ctx.Err() != nil || !c.rest(ctx, pause) {
 			l.over()
-			return err
+			return c.stopped(ctx, err)
 		}
 	}
+}
+
+// stopped adds the context's error or ErrClosed to the error of the last attempt, if the context has ended or the client is closed.
+// That attempt may have failed for another reason just before.
+func (c *Client) stopped(ctx context.Context, err error) error {
+	why := ctx.Err()
+	select {
+	case <-c.closed:
+		why = cmp.Or(why, ErrClosed)
+	default:
+	}
+	last, ok := errors.AsType[*Error](err)
+	if !ok || why == nil || errors.Is(err, why) {
+		return err
+	}
+	both := *last
+	both.cause = errors.Join(last.cause, why)
+	return &both
 }

@@ -3,6 +3,7 @@ package flotilla_test
 import (
 	"context"
 	"errors"
+	"iter"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -223,4 +224,50 @@ func TestAnUnknownCredentialEndsWatches(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestWaitsEndWithTheContextsError checks that the failure of the last attempt does not hide why the wait has ended.
+func TestWaitsEndWithTheContextsError(t *testing.T) {
+	t.Parallel()
+	for name, wait := range map[string]func(context.Context, *flotilla.Namespace) error{
+		"a lock": func(ctx context.Context, ns *flotilla.Namespace) error {
+			_, err := ns.Locks.Acquire(ctx, "a", nil)
+			return err
+		},
+		"a registration": func(ctx context.Context, ns *flotilla.Namespace) error {
+			_, err := ns.Registry.Register(ctx, flotilla.Instance{Service: "a", Address: "10.0.0.1"}, &flotilla.RegisterOptions{Wait: true})
+			return err
+		},
+		"a leader": func(ctx context.Context, ns *flotilla.Namespace) error {
+			return lastError(ns.Elections.Observe(ctx, "a"))
+		},
+		"a service": func(ctx context.Context, ns *flotilla.Namespace) error { return lastError(ns.Registry.Watch(ctx, "a")) },
+		"a document": func(ctx context.Context, ns *flotilla.Namespace) error {
+			return lastError(ns.Configs.Observe(ctx, []string{"a"}, nil))
+		},
+	} {
+		for _, want := range []error{context.DeadlineExceeded, context.Canceled, flotilla.ErrClosed} {
+			t.Run(name+"/"+want.Error(), func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
+					client, err := flotilla.New(flotilla.Config{URL: "http://a", APIKey: "flk_test", HTTPClient: nodes{"a": {handler: suspended}}})
+					require.NoError(t, err)
+					defer client.Close()
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					defer cancel()
+					end := map[error]func(){context.DeadlineExceeded: func() {}, context.Canceled: cancel, flotilla.ErrClosed: func() { _ = client.Close() }}
+					time.AfterFunc(30*time.Second, end[want])
+					require.ErrorIs(t, wait(ctx, client.Namespace("a")), want)
+				})
+			})
+		}
+	}
+}
+
+func lastError[T any](all iter.Seq2[T, error]) (last error) {
+	for _, err := range all {
+		last = err
+	}
+	return last
 }

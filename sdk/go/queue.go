@@ -250,11 +250,11 @@ func (o *ReceiveOptions) request(q *Queue) *flotillav1.ReceiveMessagesRequest {
 func (q *Queue) Receive(ctx context.Context, opts *ReceiveOptions) ([]*Message, error) {
 	for {
 		messages, err := q.TryReceive(ctx, opts)
-		if err != nil || len(messages) > 0 {
-			return messages, err
+		if err == nil && len(messages) == 0 {
+			err = q.awaitMessages(ctx)
 		}
-		if err := q.awaitMessages(ctx); err != nil {
-			return nil, err
+		if err != nil || len(messages) > 0 {
+			return messages, q.client.stopped(ctx, err)
 		}
 	}
 }

@@ -168,7 +168,7 @@ func (r *Registration) persist(ctx context.Context, worked bool) error {
 		err := r.anew(ctx, worked)
 		lost := r.opts.Lease == nil && errors.Is(err, ErrLeaseNotFound) // the new lease has ended meanwhile
 		if !lost || !sleep(ctx, time.Now().Add(time.Hour), backoffFirst+backoff(n)) {
-			return err
+			return r.registry.client.stopped(ctx, err)
 		}
 	}
 }
