@@ -122,9 +122,17 @@ test-ts: $(BUF) ## Check and test the TypeScript SDK and the console, also in a 
 
 .PHONY: test-python
 test-python: ## Test the Python SDK, also as an installed wheel
-	@$(call need-modules,httpx build setuptools wheel pip,python3-httpx python3-build python3-setuptools python3-wheel python3-pip)
+	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
 	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
 	$(IN_PY) $(PYTHON) -m unittest
+	$(IN_PY) $(PYTHON) -m unittest tests.hosts.Gevent
+
+.PHONY: test-python-hosts
+test-python-hosts: ## Run the Python SDK under gevent, gunicorn, uvicorn, uWSGI and Celery
+	@$(call need-modules,httpx django gevent gunicorn uvicorn celery,python3-httpx python3-django python3-gevent python3-gunicorn python3-uvicorn python3-celery)
+	@$(call need,uwsgi_python3,uwsgi-plugin-python3)
+	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(IN_PY) $(PYTHON) -m unittest tests.hosts
 
 .PHONY: endure-python
 endure-python: ## Make a million calls with the Python SDK, and see that it does not grow; on Linux

@@ -31,6 +31,7 @@ STANDARD_IMPORTS = {
     "typing": "Any Generic Literal TypeVar",
 }
 SPECIAL_METHODS = {"__aenter__": "__enter__", "__aexit__": "__exit__", "__aiter__": "__iter__", "__anext__": "__next__"}
+CLEANUP_METHODS = {"close", "release", "__aexit__"}
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -46,6 +47,7 @@ def twin(node: ast.ClassDef, lines: list[str]) -> Iterator[str]:
     yield f"\n\nclass {blocking(node.name)}({', '.join(bases)}, of={node.name}):"
     yield from source(node.body[0], lines)
     yield "\n    __slots__ = ()"
+    resumes = any(isinstance(member, ast.AsyncFunctionDef) and member.name == "_resume" for member in node.body)
     for member, following in zip(node.body, [*node.body[1:], None]):
         if isinstance(member, ast.AnnAssign):
             name = ast.unparse(member.target)
@@ -56,17 +58,17 @@ def twin(node: ast.ClassDef, lines: list[str]) -> Iterator[str]:
         elif isinstance(member, (ast.FunctionDef, ast.AsyncFunctionDef)):
             constructs = member.name == "__init__" and node.name == "AsyncClient"
             if constructs or member.name in SPECIAL_METHODS or not member.name.startswith("_"):
-                yield from method(member, lines)
+                yield from method(member, lines, "resumed(self._inner)" if resumes else "self._inner")
 
 
-def method(node: Function, lines: list[str]) -> Iterator[str]:
+def method(node: Function, lines: list[str], target: str) -> Iterator[str]:
     is_property = any(ast.unparse(decorator) == "property" for decorator in node.decorator_list)
     yield "\n    @property" if is_property else ""
     signature = "\n".join(lines[node.lineno - 1:node.body[0].lineno - 1]).replace("async def", "def")
     yield blocking(signature.replace(f"def {node.name}", f"def {SPECIAL_METHODS.get(node.name, node.name)}"))
     if ast.get_docstring(node):
         yield from source(node.body[0], lines)
-    inner = f"self._inner.{node.name}"
+    inner = f"{target}.{node.name}"
     if is_property:
         yield f"        return wrap({inner})"
     elif node.name in ("__aenter__", "__aiter__"):
@@ -78,6 +80,8 @@ def method(node: Function, lines: list[str]) -> Iterator[str]:
     else:
         if isinstance(node, ast.FunctionDef):
             driver = "wrap"
+        elif node.name in CLEANUP_METHODS:
+            driver = "clean_up"
         else:
             driver = "iterate" if any(isinstance(part, ast.Yield) for part in ast.walk(node)) else "run"
         result = "" if node.returns is not None and ast.unparse(node.returns) == "None" else "return "

@@ -97,7 +97,10 @@ class Relay:
     def __init__(self):
         self.silent = False  # nothing passes, and no connection ends
         self.lose_answer_to = None  # the connection ends instead of answering the next request with these bytes
+        self.fail_from = None  # from the first request with these bytes on, every request ends its connection
+        self._failing = False
         self.requests = 0
+        self.connections = 0
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=512)
         self._sockets = set()
         self._closed = False
@@ -122,6 +125,7 @@ class Relay:
             near, _ = self._listener.accept()
             if self._closed:
                 return near.close()
+            self.connections += 1
             self._sockets.add(near)
             threading.Thread(target=self._serve, args=(near,), daemon=True).start()
 
@@ -142,6 +146,9 @@ class Relay:
             while (data := source.recv(1 << 16)) and (requests or not doomed.is_set()):
                 if requests:
                     self.requests += data.count(b"POST /")
+                    if self._failing or (self.fail_from and self.fail_from in data):
+                        self._failing = True
+                        break
                     if (mark := self.lose_answer_to) and mark in data:
                         self.lose_answer_to = None
                         doomed.set()

@@ -5,6 +5,7 @@ import json
 import queue
 import threading
 from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -64,6 +65,18 @@ class Outages(Case):
         eventually(lambda: limits.value == {"max": 2})
         eventually(lambda: client.registry.resolve("orders"))
         eventually(lambda: client.state.connected)
+
+    def test_a_wait_that_ends_during_an_outage_reports_the_outage(self) -> None:
+        self.client.locks.acquire("reports", ttl=3600)
+        waits: dict[bytes, Callable[[flotilla.Client], object]] = {
+            b"/AwaitLock": lambda client: client.locks.acquire("reports", ttl=3600, wait=1),
+            b"/AwaitMessages": lambda client: client.queue("jobs").receive(wait=5),
+        }
+        for request, wait in waits.items():
+            with self.subTest(request), self.assertRaises(flotilla.UnavailableError):
+                relay = self.relay()
+                relay.fail_from = request
+                wait(self.connect(relay.url, timeout=5))
 
     def test_a_watch_misses_and_repeats_nothing_over_broken_connections(self):
         relay = self.relay()

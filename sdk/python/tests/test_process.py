@@ -36,26 +36,97 @@ class Programs(Case):
 
     def test_a_forked_child_has_a_client_of_its_own_and_leaves_its_parent_alone(self):
         program = self.start("""
-            client.configs.publish("limits", {})
-            with (
-                client,
-                client.locks.acquire("reports", ttl=3600) as lock,
-                client.kv.watch("n") as changes,
-                client.configs.watch("limits", dict) as limits,
-            ):
+            with client, client.locks.acquire("reports", ttl=3600) as lock, client.kv.watch("n") as changes:
                 if (child := os.fork()) == 0:
                     print(client.kv.add("n").value, lock.held)
-                    for inherited in (lambda: next(changes), lambda: limits.value):
-                        try:
-                            inherited()
-                        except flotilla.ClosedError:
-                            print("refused")
+                    try:
+                        next(changes)
+                    except flotilla.ClosedError:
+                        print("refused")
                     sys.exit()  # through all the blocks
                 print(os.waitpid(child, 0)[1], client.kv.add("n").value)
                 print(next(changes).entry.text, next(changes).entry.text)
                 client.kv.put("fenced", "", fence=lock.fence)
         """)
-        self.assertEqual(self.output(program), ["1", "False", "refused", "refused", "0", "2", "1", "2"])
+        self.assertEqual(self.output(program), ["1", "False", "refused", "0", "2", "1", "2"])
+
+    def test_a_configuration_stays_current_in_a_forked_child(self) -> None:
+        program = self.start(f"""
+            import queue
+            changes = queue.SimpleQueue()
+            client.configs.publish("limits", "1")
+            with client.configs.watch("limits", int, start_wait={PATIENCE}, on_change=changes.put) as limits:
+                if (child := os.fork()) == 0:
+                    print(limits.value, limits.stale)
+                    client.configs.publish("limits", "2")
+                else:
+                    assert os.waitpid(child, 0)[1] == 0
+                while changes.get() != 2:
+                    pass
+                print(limits.value)
+        """)
+        self.assertEqual(self.output(program), ["1", "False", "2", "2"])
+
+    def test_finalizers_do_not_keep_a_program_from_exiting(self) -> None:
+        program = self.start("""
+            class Store:
+                def __init__(self):
+                    self.client, self.closed, self.print = client, flotilla.ClosedError, print
+                def __del__(self):
+                    try:
+                        self.client.kv.get("a")
+                    except self.closed:
+                        self.print("closed", flush=True)
+                    self.client.close()
+            def rows():
+                with client.locks.acquire("export"), client.kv.watch("a"):
+                    yield from range(10)
+            store, export = Store(), rows()
+            next(export)
+        """)
+        self.assertEqual(program.communicate(timeout=PATIENCE), ("closed\n", ""))
+
+    def test_a_finalizer_can_release_a_lock_on_the_clients_own_thread(self) -> None:
+        program = self.start("""
+            held = []
+            def api_key():  # runs on that thread, as the garbage collector may
+                while held:
+                    held.pop().release()
+                return os.environ["FLOTILLA_API_KEY"]
+            other = flotilla.Client(api_key=api_key, namespace=sys.argv[1])
+            held.append(client.locks.acquire("export", ttl=3600))
+            other.locks.acquire("export")
+        """)
+        self.assertEqual(self.output(program), [])
+
+    def test_a_thread_connects_by_host_name_after_the_main_thread_has_returned(self) -> None:
+        program = self.start(f"""
+            import threading
+            def work():
+                threading.main_thread().join()
+                url = os.environ["FLOTILLA_API_URL"].replace("127.0.0.1", "localhost")
+                named = flotilla.Client(url, namespace=sys.argv[1], timeout={PATIENCE / 2})
+                named.configs.publish("limits", "1")
+                named.configs.watch("limits", int, cache={str(self.directory() / "cache")!r})
+                print("connected")
+            client.configs.publish("warm", "1")
+            client.configs.watch("warm", int)
+            threading.Thread(target=work).start()
+        """)
+        self.assertEqual(program.communicate(timeout=PATIENCE), ("connected\n", ""))
+
+    def test_connections_from_before_a_freeze_are_not_reused(self) -> None:
+        relay = self.relay()
+        program = self.start(f"""
+            import time
+            client = flotilla.Client({relay.url!r}, namespace=sys.argv[1], timeout={PATIENCE})
+            client.kv.get("a")
+            monotonic = time.monotonic
+            time.monotonic = lambda: monotonic() + 25
+            client.kv.get("a")
+        """)
+        self.output(program)
+        self.assertGreater(relay.connections, 1)
 
     def test_an_interrupted_caller_leaves_the_line(self):
         self.client.locks.acquire("reports", ttl=3600)

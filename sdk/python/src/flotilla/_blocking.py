@@ -11,7 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Generic, Literal, TypeVar
 
-from ._bridge import Facade, iterate, listed, run, step, threaded, unwrap, wrap
+from ._bridge import Facade, clean_up, iterate, listed, resumed, run, step, threaded, unwrap, wrap
 from ._calls import State
 from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document
@@ -136,7 +136,7 @@ class Client(Facade, of=AsyncClient):
 
     def close(self) -> None:
         """End all calls and background work. What is still held counts as lost, and is free after its TTL."""
-        run(self._inner.close())
+        clean_up(self._inner.close())
 
     def __enter__(self: T) -> T:
         return self
@@ -144,7 +144,7 @@ class Client(Facade, of=AsyncClient):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        run(self._inner.__aexit__(kind, error, traceback))
+        clean_up(self._inner.__aexit__(kind, error, traceback))
 
 
 class Configs(Facade, of=AsyncConfigs):
@@ -261,7 +261,7 @@ class Held(Facade, of=AsyncHeld):
 
     def release(self) -> None:
         """Give it back. If the server cannot be reached, it ends after its TTL. A second call does nothing."""
-        run(self._inner.release())
+        clean_up(self._inner.release())
 
     def __enter__(self: T) -> T:
         return self
@@ -269,7 +269,7 @@ class Held(Facade, of=AsyncHeld):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        run(self._inner.__aexit__(kind, error, traceback))
+        clean_up(self._inner.__aexit__(kind, error, traceback))
 
 
 class Running(Facade, of=AsyncRunning):
@@ -287,7 +287,7 @@ class Running(Facade, of=AsyncRunning):
 
     def close(self) -> None:
         """Stop it, and wait until it has ended. Its own handlers must call `stop` instead."""
-        run(self._inner.close())
+        clean_up(self._inner.close())
 
     def __enter__(self: T) -> T:
         return self
@@ -295,7 +295,7 @@ class Running(Facade, of=AsyncRunning):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        run(self._inner.__aexit__(kind, error, traceback))
+        clean_up(self._inner.__aexit__(kind, error, traceback))
 
 
 class Stream(Facade, Generic[T], of=AsyncStream):
@@ -315,7 +315,7 @@ class Stream(Facade, Generic[T], of=AsyncStream):
 
     def close(self) -> None:
         """End the stream. A loop over it ends without an error, also in another task or thread."""
-        run(self._inner.close())
+        clean_up(self._inner.close())
 
     def __enter__(self: Item) -> Item:
         return self
@@ -323,7 +323,7 @@ class Stream(Facade, Generic[T], of=AsyncStream):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        run(self._inner.__aexit__(kind, error, traceback))
+        clean_up(self._inner.__aexit__(kind, error, traceback))
 
 
 class KV(Facade, of=AsyncKV):
@@ -499,7 +499,8 @@ class Locks(Facade, of=AsyncLocks):
     ) -> Lock:
         """Take a lock, and keep it alive until it is released. Locks are not reentrant.
 
-        :param wait: how long to wait in line before LockHeldError. 0 only tries, and None waits over any outage.
+        :param wait: how long to wait in line before LockHeldError, or UnavailableError if the server cannot be reached
+            at that point. 0 only tries, and None waits over any outage.
         :param ttl: how long the lock outlives this process. The default is 15 s.
         :param notice: how much earlier than that it counts as lost, for work that needs time to stop.
         :param lease: a lease to hold it on, instead of one of its own.
@@ -948,22 +949,22 @@ class LiveConfig(Running, Generic[T], of=AsyncLiveConfig):
 
     @property
     def value(self) -> T:
-        return wrap(self._inner.value)
+        return wrap(resumed(self._inner).value)
 
     @property
     def version(self) -> int:
         """The version that the value comes from, or 0 for the default."""
-        return wrap(self._inner.version)
+        return wrap(resumed(self._inner).version)
 
     @property
     def stale(self) -> bool:
         """Whether the value is the saved one or the default, and the server has not confirmed it yet."""
-        return wrap(self._inner.stale)
+        return wrap(resumed(self._inner).stale)
 
     @property
     def error(self) -> Exception | None:
         """Why the value is not that of the newest version, or why it is no longer kept current."""
-        return wrap(self._inner.error)
+        return wrap(resumed(self._inner).error)
 
 
 class Consumer(Running, of=AsyncConsumer):

@@ -8,19 +8,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import inspect
 import os
-import queue
+import select
 import selectors
-import threading
+import sys
 import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
+from . import _host
+from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
-from ._tasks import disregard, fire, signal
+from ._tasks import Slots, disregard, fire, first, signal
 
 T = TypeVar("T")
+
+_BLOCKING_CALLS_MAX = 16  # DNS lookups and file operations that run at the same time
 
 _facades: dict[type[Any], type[Facade]] = {}
 # By process id. A forked child starts a loop of its own. It keeps its parent's, so that nothing in that is finalized.
@@ -69,45 +74,94 @@ def listed(values: Any) -> Any:
     return values if isinstance(values, (str, bytes)) else list(values)
 
 
-class _Loop:
+class _Loop(asyncio.SelectorEventLoop):
+    """The event loop of a process. It uses nothing that gevent replaces, or that stops when the main thread returns."""
+
     def __init__(self) -> None:
         # A forked child would share an epoll or kqueue object with its parent. poll has no state in the kernel.
-        selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
-        self.loop = asyncio.SelectorEventLoop(selector)
-        self.thread = threading.Thread(target=self._run, name="flotilla", daemon=True)
-        self.tasks: set[asyncio.Task[Any]] = set()
+        selector: Any = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+        if _host.patched("select") and hasattr(select, "poll"):
+            selector._selector = _host.original("select", "poll")()  # that of gevent belongs to the calling thread
+        super().__init__(selector)
+        self.thread_id: int | None = None
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._blocking_calls = Slots(_BLOCKING_CALLS_MAX)
 
-    def _run(self) -> None:
+    def serve(self) -> None:
+        self.thread_id = _host.thread_id()
         while True:
             with contextlib.suppress(SystemExit, KeyboardInterrupt):  # these have reached their task's caller too
-                self.loop.run_forever()
+                self.run_forever()
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = self.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(disregard)
+        return task
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        return await self._in_thread(functools.partial(_host.original("socket", "getaddrinfo"), host, port, **options))
+
+    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:
+        """Run a function on a new thread. The default executor accepts no work once the main thread has returned."""
+        return self.spawn(self._in_thread(functools.partial(func, *args)))
+
+    async def _in_thread(self, function: Callable[[], T]) -> T:
+        outcome: asyncio.Future[T] = self.create_future()
+        outcome.add_done_callback(disregard)
+
+        def call() -> None:
+            try:
+                self.call_soon_threadsafe(outcome.set_result, function())
+            except Exception as error:
+                self.call_soon_threadsafe(outcome.set_exception, error)
+
+        await self._blocking_calls.take(None)
+        outcome.add_done_callback(lambda _: self._blocking_calls.give())
+        try:
+            _host.Threads().start("flotilla-io", call)
+        except RuntimeError:  # Python 3.12 starts no threads during shutdown
+            call()
+        await first(outcome)
+        return outcome.result()
 
 
 def _loop() -> _Loop:
     pid = os.getpid()
     if pid not in _loops:
+        _host.check_threads()
         # This takes no lock, because a signal handler or a fork may come at any moment.
         new = _Loop()
-        if _loops.setdefault(pid, new) is new:
-            new.thread.start()
+        if _loops.setdefault(pid, new) is not new:
+            new.close()
         else:
-            new.loop.close()
+            try:
+                _host.Threads().start("flotilla", new.serve)
+            except RuntimeError:
+                _loops.pop(pid).close()
+                raise
     return _loops[pid]
+
+
+def _on_loop() -> bool:
+    """Report whether this is the loop's thread. The garbage collector can run the application's finalizers there."""
+    loop = _loops.get(os.getpid())
+    return loop is not None and loop.thread_id == _host.thread_id()
 
 
 class _Call:
     """A coroutine that a thread waits for."""
 
-    def __init__(self, host: _Loop, work: Coroutine[Any, Any, Any]) -> None:
-        self.done = threading.Lock()
-        self.done.acquire()
+    def __init__(self, loop: _Loop, work: Coroutine[Any, Any, Any]) -> None:
+        self.done = _host.latch()
         self.task: asyncio.Task[Any] | None = None
-        self._host = host
+        self._loop = loop
         self._work = work
 
     def start(self) -> None:
-        self.task = self._spawn(self._work)
-        self.task.add_done_callback(lambda _: self.done.release())
+        self.task = self._loop.spawn(self._work)
+        self.task.add_done_callback(lambda _: self.done.set())
 
     def abandon(self) -> None:
         """Cancel the call. If it has opened something already, such as a lock, close that."""
@@ -115,33 +169,51 @@ class _Call:
             self._work.close()
         elif not self.task.cancel() and not self.task.cancelled() and self.task.exception() is None:
             if isinstance(opened := self.task.result(), (AsyncHeld, AsyncRunning, AsyncStream)):
-                self._spawn(opened.__aexit__(None, None, None))
-
-    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        task = self._host.loop.create_task(work)
-        self._host.tasks.add(task)
-        task.add_done_callback(self._host.tasks.discard)
-        task.add_done_callback(disregard)
-        return task
+                self._loop.spawn(opened.__aexit__(None, None, None))
 
 
 def run(work: Coroutine[Any, Any, Any]) -> Any:
     """Return the result of a coroutine. An exception in the waiting thread, such as KeyboardInterrupt, cancels it."""
-    host = _loop()
-    if threading.get_ident() == host.thread.ident:
-        work.close()
-        raise RuntimeError("a blocking call on the client's own thread would never return")
-    call = _Call(host, work)
     try:
-        host.loop.call_soon_threadsafe(call.start)
+        if sys.is_finalizing():
+            raise ClosedError("the interpreter is shutting down, and has stopped the client's thread", "CLOSED")
+        if _on_loop():
+            raise RuntimeError("a blocking call on the client's own thread would never return")
+        loop = _loop()
+    except BaseException:
+        work.close()
+        raise
+    call = _Call(loop, work)
+    try:
+        loop.call_soon_threadsafe(call.start)
         # Python runs signal handlers between waits, also for a signal that has arrived at another thread.
-        while not call.done.acquire(timeout=0.5):
+        while not call.done.wait(0.5):
             pass
     except BaseException:
-        host.loop.call_soon_threadsafe(call.abandon)
+        loop.call_soon_threadsafe(call.abandon)
         raise
     assert call.task is not None
     return wrap(call.task.result())
+
+
+def clean_up(work: Coroutine[Any, Any, None]) -> None:
+    """Run a coroutine that closes or releases something. Unlike `run`, this is safe in a finalizer."""
+    if sys.is_finalizing():
+        work.close()  # the loop's thread is gone, and what is still held expires after its TTL
+    elif _on_loop():
+        _loop().call_soon_threadsafe(_loop().spawn, work)
+    else:
+        run(work)
+
+
+def resumed(inner: Any) -> Any:
+    """Return an object that can continue in a forked process, after restarting it there if necessary."""
+    if inner._tasks.forked:
+        for function in inner._functions():
+            if isinstance(function, _Threads):
+                function.adopt()
+        run(inner._resume())
+    return inner
 
 
 def step(iterator: AsyncIterator[T]) -> Any:
@@ -176,8 +248,16 @@ class _Threads:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
-        self._idle: list[queue.SimpleQueue[Callable[[], None] | None]] = []
-        weakref.finalize(self, _dismiss, self._idle)
+        self._pid = 0
+        self.adopt()
+
+    def adopt(self) -> None:
+        """Use the caller's kind of threads. A forked process has none of its parent's."""
+        if self._pid != os.getpid():
+            self._pid = os.getpid()
+            self._threads = _host.application_threads()
+            self._idle: list[_Worker] = []
+            weakref.finalize(self, _dismiss, self._threads, self._idle, self._pid)
 
     async def __call__(self, *args: Any) -> Any:
         loop = asyncio.get_running_loop()
@@ -195,12 +275,8 @@ class _Threads:
                 outcome[1] = error
             loop.call_soon_threadsafe(fire, done)
 
-        if self._idle:
-            inbox = self._idle.pop()
-        else:
-            inbox = queue.SimpleQueue()
-            threading.Thread(target=_serve, args=(inbox,), name="flotilla-handler", daemon=True).start()
-        inbox.put(call)
+        worker = self._idle.pop() if self._idle else _Worker(self._threads)
+        worker.give(call)
         cancelled = False
         while not done.done():
             # A thread cannot be cancelled, and nothing may be given back while it still works on it.
@@ -208,7 +284,7 @@ class _Threads:
                 await asyncio.wait([done])
             except asyncio.CancelledError:
                 cancelled = True
-        self._idle.append(inbox)
+        self._idle.append(worker)
         result, error = outcome
         if cancelled and not any(hasattr(arg, "cancelled") for arg in args):
             raise asyncio.CancelledError  # the function had no way to know
@@ -219,12 +295,28 @@ class _Threads:
         return result
 
 
-def _serve(inbox: queue.SimpleQueue[Callable[[], None] | None]) -> None:
-    while (call := inbox.get()) is not None:
-        call()
-        del call
+class _Worker:
+    """A thread that makes one call at a time."""
+
+    def __init__(self, threads: _host.Threads) -> None:
+        self._call: Callable[[], None] | None = None
+        self._given = threads.latch()
+        threads.start("flotilla-handler", self._serve)
+
+    def give(self, call: Callable[[], None] | None) -> None:
+        """Start a call. None ends the thread."""
+        self._call = call
+        self._given.set()
+
+    def _serve(self) -> None:
+        while self._given.wait() and (call := self._call) is not None:
+            self._call = None
+            call()
+            del call
 
 
-def _dismiss(idle: list[queue.SimpleQueue[Callable[[], None] | None]]) -> None:
-    for inbox in idle:
-        inbox.put(None)
+def _dismiss(threads: _host.Threads, idle: list[_Worker], pid: int) -> None:
+    if pid == os.getpid():
+        while idle:
+            idle.pop().give(None)
+        threads.close()

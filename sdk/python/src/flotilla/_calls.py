@@ -24,6 +24,7 @@ REQUEST_ID_SECONDS = 9 * 60  # the server remembers a request id for ten minutes
 _ATTEMPT_SECONDS_MIN = 0.05
 _POLL_SECONDS = 15
 _POLLS_MAX = 32
+_KNOWN_OUTAGE_SECONDS = 1
 _MEND_SECONDS = 5 * 60
 _QUIET_SECONDS = 1  # shorter trouble is not reported: servers restart, and leaders change
 # Retries may be a tenth of the calls, and ten more each second. Beyond that they wait longer.
@@ -233,6 +234,10 @@ class Caller:
 
     def within(self, timeout: float) -> Caller:
         return Caller(self.shared, self.namespace, timeout)
+
+    def after_waiting(self) -> Caller:
+        """Return a caller for the call that ends a wait: it tells an outage from a wait that has merely timed out."""
+        return self.within(min(self.timeout, _KNOWN_OUTAGE_SECONDS)) if self.link in self.link.troubles else self
 
     async def read(self, rpc: str, request: Json) -> Json:
         return await self.call(rpc, {"namespace": self.namespace, **request}, changes=False)

@@ -56,7 +56,7 @@ class AsyncClient:
         if tls is None:
             secure = any(address.lower().startswith("https:") for address in urls)
             tls = ssl.create_default_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        elif not isinstance(tls, ssl.SSLContext):
+        elif not hasattr(tls, "wrap_bio"):  # gevent replaces the class, so isinstance can fail
             raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}")
         shared = Shared(Settings(urls, _credential(api_key), tls, watches_max))
         self._caller = Caller(shared, _namespace(namespace), to_seconds(timeout, "timeout", _TIMEOUT_SECONDS_MIN))

@@ -8,7 +8,7 @@ import json
 import os
 import tempfile
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Generic, TypeVar
@@ -65,6 +65,7 @@ class _Options(Generic[T]):
     parse: Callable[[Any], T]
     default: T | None
     cache: Path | None
+    start_wait: float
     on_change: Callable[[T], object] | None
 
 
@@ -116,8 +117,8 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
         assert self._value is not None
         return self._value
 
-    async def _begin(self, start_wait: float) -> None:
-        default = self._options.default
+    async def _begin(self) -> None:
+        default, start_wait = self._options.default, self._options.start_wait
         self._value = await self._load() or (None if default is None else _Value(default, 0, True))
         self._start(self._run())
         try:
@@ -128,6 +129,19 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
             fire(self._stopping)
             raise
         self._begun = True
+
+    def _functions(self) -> list[object]:
+        return [self._options.parse, self._options.on_change]
+
+    async def _resume(self) -> None:
+        """Restart in a forked process. The inherited value is stale until the server has confirmed it."""
+        if self._tasks.forked and self._value is not None and not (self._stopping.done() or self._ended.done()):
+            self._value = replace(self._value, stale=True)
+            self._answered = signal()
+            super().__init__(self._caller)
+            self._start(self._run())
+        if not self._tasks.forked:
+            await first(self._answered, self._ended, timeout=self._options.start_wait)
 
     async def _run(self) -> None:
         with contextlib.suppress(Interrupted):
@@ -240,9 +254,10 @@ class AsyncConfigs:
         if not callable(parse):
             raise TypeError(f"parse must be callable, not {type(parse).__name__}")
         request = {"names": [name], "subject": subject, "labels": labels}
-        options = _Options(request, parse, default, None if cache is None else Path(cache), on_change)
+        path = None if cache is None else Path(cache)
+        options = _Options(request, parse, default, path, to_seconds(start_wait, "start_wait"), on_change)
         live = AsyncLiveConfig(self._caller, name, options)
-        await live._begin(to_seconds(start_wait, "start_wait"))
+        await live._begin()
         return live
 
     async def get(self, name: str, *, version: int | None = None) -> Document | None:

@@ -15,7 +15,7 @@ import ssl
 import struct
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import httpx
 
@@ -26,7 +26,7 @@ from ._wire import Json, error_of_call, wrong_server
 T = TypeVar("T")
 
 _IDLE_MAX = 32
-_IDLE_SECONDS = 50  # load balancers tend to close idle connections after a minute
+_IDLE_SECONDS = 10  # HTTP/1.1 has no pings, and a gateway may drop a connection silently while the process is frozen
 _CONNECT_SECONDS = 3
 _SILENCE_SECONDS = 45  # the server writes to a quiet stream every 10 to 15 s
 _ANSWER_BYTES_MAX = 128 << 20
@@ -159,7 +159,7 @@ class _Connection:
 
     def __init__(self, settings: Settings, tasks: Tasks) -> None:
         limits = httpx.Limits(max_connections=1, max_keepalive_connections=1, keepalive_expiry=_IDLE_SECONDS)
-        self._transport = httpx.AsyncHTTPTransport(verify=settings.tls, limits=limits)
+        self._transport = httpx.AsyncHTTPTransport(verify=_acceptable(settings.tls), limits=limits)
         self._tasks = tasks
         self._step: asyncio.Task[Any] | None = None
         self._stream: httpx.Response | None = None
@@ -211,6 +211,15 @@ class _Connection:
                 await self._stream.aclose()
         with contextlib.suppress(Exception):
             await self._transport.aclose()
+
+
+def _acceptable(tls: ssl.SSLContext) -> ssl.SSLContext:
+    """Return a context that httpx recognizes. gevent replaces the class, and the context may be older than that."""
+    if isinstance(tls, ssl.SSLContext):
+        return tls
+    current: Any = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    current.wrap_bio = tls.wrap_bio  # asyncio and anyio use nothing else
+    return cast(ssl.SSLContext, current)
 
 
 def _messages(buffer: bytearray) -> Iterator[Json]:

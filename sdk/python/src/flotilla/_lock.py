@@ -100,6 +100,10 @@ class _Place:
         question = {"name": self.name, "token": self.token}
         await self.caller.wait_for(self.calls.wait, question, lambda answer: not answer.get("waiting"), lasting)
 
+    async def still_waits(self) -> bool:
+        question = {"name": self.name, "token": self.token}
+        return bool((await self.caller.after_waiting().read(self.calls.wait, question)).get("waiting"))
+
     async def leave(self) -> None:
         if not self.token:
             await self.join()  # the answer was lost, and the same request gets it again
@@ -152,7 +156,8 @@ async def _take(
                     await until(place.wait(lasting), on._ended, timeout=left)
                 except Interrupted:
                     on.check()
-                    raise LockHeldError(f"somebody else still holds {place.name!r}", "LOCK_HELD") from None
+                    if await place.still_waits():
+                        raise LockHeldError(f"somebody else still holds {place.name!r}", "LOCK_HELD") from None
             while place.own and on.held and not on._stop_waiting():
                 await step(on._lives)
             on.check()
@@ -260,7 +265,8 @@ class AsyncLocks:
     ) -> AsyncLock:
         """Take a lock, and keep it alive until it is released. Locks are not reentrant.
 
-        :param wait: how long to wait in line before LockHeldError. 0 only tries, and None waits over any outage.
+        :param wait: how long to wait in line before LockHeldError, or UnavailableError if the server cannot be reached
+            at that point. 0 only tries, and None waits over any outage.
         :param ttl: how long the lock outlives this process. The default is 15 s.
         :param notice: how much earlier than that it counts as lost, for work that needs time to stop.
         :param lease: a lease to hold it on, instead of one of its own.

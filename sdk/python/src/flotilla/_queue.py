@@ -123,13 +123,15 @@ class AsyncQueue:
             raise invalid("limit", "must be at least 1")
         deadline = time.monotonic() + to_seconds(wait, "wait")
         request = {"limit": limit, "visibility": to_duration(visibility, "visibility")}
+        question = {"queue": self.name}
         while not (messages := (await self._write("ReceiveMessages", request)).get("messages", ())):
             if (left := deadline - time.monotonic()) <= 0:
                 break
             try:
                 await until(wait_for_messages(self._caller, self.name, Lasting(self._caller.link)), timeout=left)
             except Interrupted:
-                break
+                if not (await self._caller.after_waiting().read("QueueService/AwaitMessages", question)).get("ready"):
+                    break
         return [AsyncMessage(self._caller, self.name, message) for message in messages]
 
     @opens

@@ -89,7 +89,7 @@ class Slots:
         self._free = count
         self._waiting: OrderedDict[Signal, None] = OrderedDict()
 
-    async def take(self, timeout: float) -> bool:
+    async def take(self, timeout: float | None) -> bool:
         if self._free:
             self._free -= 1
             return True

@@ -1,0 +1,163 @@
+"""The blocking client under gevent, web servers and Celery.
+
+`make test-python-hosts` runs all these tests. `make test-python` runs only the class Gevent.
+"""
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+import textwrap
+import urllib.request
+from collections.abc import Callable
+
+from .rig import PATIENCE, PROJECT, Case, eventually, node
+
+PYTHON = [sys.executable, "-m"]
+UWSGI = ["uwsgi_python3", "--need-app", "--die-on-term", "--master", "--workers=2", "--module=tests.hosted"]
+
+
+class Hosted(Case):
+    def setUp(self) -> None:
+        super().setUp()
+        self.client.configs.publish("limits", "1")
+        self.log = self.directory() / "log"
+        self.variables = self.environment(
+            FLOTILLA_API_URL=node().url.replace("127.0.0.1", "localhost"),
+            PYTHONPATH=os.pathsep.join([os.environ.get("PYTHONPATH", "src"), str(PROJECT)]),
+            NAMESPACE=self.namespace,
+            SPOOL=str(self.directory()),
+            C_FORCE_ROOT="1",
+        )
+
+    def start(self, *command: str, descriptors: tuple[int, ...] = ()) -> subprocess.Popen[bytes]:
+        with self.log.open("ab") as log:
+            process = subprocess.Popen(
+                command,
+                cwd=PROJECT,
+                env=self.variables,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                pass_fds=descriptors,
+                start_new_session=True,
+            )
+
+        def kill() -> None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+        self.addCleanup(kill)
+        return process
+
+    def check(self, server: subprocess.Popen[bytes], work: Callable[[], str]) -> None:
+        """Check that work succeeds, that it sees a new configuration, and that the server shuts down."""
+        try:
+            self.assertEqual([work(), work()], ["1", "1"])
+            self.client.configs.publish("limits", "2")
+            eventually(lambda: work() == "2")
+            server.terminate()
+            server.wait(PATIENCE)
+        except Exception as error:
+            raise AssertionError(self.log.read_text()) from error
+        self.assertNotIn("Traceback", self.log.read_text())
+
+
+class Servers(Hosted):
+    def serve(self, *command: str) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            url, descriptor = f"http://127.0.0.1:{listener.getsockname()[1]}/", listener.fileno()
+            server = self.start(*(word.format(descriptor) for word in command), descriptors=(descriptor,))
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+        def get() -> str:
+            with opener.open(url, timeout=PATIENCE) as response:
+                return response.read().decode()
+
+        self.check(server, get)
+
+    def gunicorn(self, *flags: str) -> None:
+        self.serve(*PYTHON, "gunicorn", "--bind=fd://{}", "--workers=2", *flags, "tests.hosted")
+
+    def test_gunicorn_sync(self) -> None:
+        self.gunicorn()
+
+    def test_gunicorn_sync_with_preload(self) -> None:
+        self.gunicorn("--preload")
+
+    def test_gunicorn_threads(self) -> None:
+        self.gunicorn("--threads=4")
+
+    def test_gunicorn_threads_with_preload(self) -> None:
+        self.gunicorn("--threads=4", "--preload")
+
+    def test_gunicorn_gevent(self) -> None:
+        self.gunicorn("--worker-class=gevent")
+
+    def test_gunicorn_gevent_with_preload(self) -> None:
+        self.gunicorn("--worker-class=gevent", "--preload")
+
+    def test_uvicorn(self) -> None:
+        self.serve(*PYTHON, "uvicorn", "--fd={}", "--lifespan=off", "tests.hosted:asgi")
+
+    def test_uwsgi(self) -> None:
+        self.serve(*UWSGI, "--http-socket=fd://{}", "--enable-threads")
+
+    def test_uwsgi_with_lazy_apps(self) -> None:
+        self.serve(*UWSGI, "--http-socket=fd://{}", "--threads=2", "--lazy-apps")
+
+    def test_uwsgi_without_threads_fails_clearly(self) -> None:
+        server = self.start(*UWSGI, "--http-socket=127.0.0.1:0")
+        eventually(lambda: server.poll() is not None or "spawned uWSGI worker" in self.log.read_text())
+        if "Python threads support is disabled" not in self.log.read_text():
+            self.skipTest("this version of uWSGI enables threads by default")
+        self.assertIn("start uWSGI with --enable-threads", self.log.read_text())
+
+    def test_celery_prefork(self) -> None:
+        worker = self.start(*PYTHON, "celery", "--app=tests.hosted:tasks", "worker", "--concurrency=2")
+
+        def report() -> str:
+            self.start(*PYTHON, "celery", "--app=tests.hosted:tasks", "call", "report").wait(PATIENCE)
+            [result] = self.client.queue("results").receive(wait=PATIENCE)
+            result.ack()
+            return result.text
+
+        self.check(worker, report)
+
+
+class Gevent(Hosted):
+    PATCH = "import gevent, gevent.event, gevent.monkey; gevent.monkey.patch_all()"
+    CREATE = "import os, flotilla; client = flotilla.Client(namespace=os.environ['NAMESPACE'], timeout=60)"
+    PROGRAM = """
+        import asyncio, threading
+        # A greenlet that waits for a lock lets the holder run.
+        lock = client.locks.acquire("reports")
+        waiter = gevent.spawn(client.locks.acquire, "reports")
+        while not client.locks.get("reports").waiters:
+            pass
+        lock.release()
+        waiter.get().release()
+        # Handlers run on the application's hub, which does not raise LoopExit meanwhile.
+        hub = gevent.event.AsyncResult()
+        with client.queue("jobs").consume(lambda message: hub.set(gevent.get_hub())):
+            client.queue("jobs").send("job", delay=0.1)
+            assert hub.get() is gevent.get_hub()
+        # The application can run an event loop of its own.
+        asyncio.run(asyncio.sleep(0))
+    """
+
+    def run_program(self, *preamble: str) -> None:
+        program = self.start(sys.executable, "-Wignore", "-c", "\n".join([*preamble, textwrap.dedent(self.PROGRAM)]))
+        self.assertEqual((program.wait(PATIENCE), self.log.read_text()), (0, ""))
+
+    def test_patched_first(self) -> None:
+        self.run_program(self.PATCH, self.CREATE)
+
+    def test_created_before_patching(self) -> None:
+        self.run_program(self.CREATE, self.PATCH)
+
+    def test_used_before_patching(self) -> None:
+        self.run_program(self.CREATE, "client.kv.get('a')", self.PATCH)
