@@ -172,6 +172,9 @@ func newScheduleNextCommand(env *Env) *cobra.Command {
 		if info.Paused {
 			tell(env.Err, "flotilla: the schedule pauses: these are left out until it goes on")
 		}
+		if s := info.Skipping; s != nil {
+			tellf(env.Err, "flotilla: the schedule is skipping runs: %s, %d so far; see `flotilla schedule runs`\n", s.Skipped, s.Count)
+		}
 		for _, at := range info.Next {
 			if output.json() {
 				err = printJSON(env.Out, timeText(timestamppb.New(at)))
@@ -201,6 +204,10 @@ func newScheduleListCommand(env *Env) *cobra.Command {
 			next := "never"
 			if len(info.Next) > 0 {
 				shown["next"], next = timeText(timestamppb.New(info.Next[0])), inZone(info.Next[0], info.Zone)
+			}
+			if s := info.Skipping; s != nil {
+				shown["skipping"] = map[string]any{"count": strconv.Itoa(s.Count), "reason": s.Skipped, "since": timeText(timestamppb.New(s.DueAt))}
+				next += fmt.Sprintf(" (skipping: %s, %d so far)", s.Skipped, s.Count)
 			}
 			if info.Paused {
 				next = "pauses"

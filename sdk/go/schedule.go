@@ -145,12 +145,18 @@ func (s *Schedule) check() error {
 type ScheduleInfo struct {
 	Schedule
 	Next []time.Time
+	// Skipping is the newest ledger entry while runs are being skipped, for example because an earlier message is still
+	// unacknowledged. Otherwise it is nil.
+	Skipping *ScheduleRun
 }
 
 func scheduleInfo(p *flotillav1.GetScheduleResponse) *ScheduleInfo {
 	info := &ScheduleInfo{Schedule: scheduleOf(p.GetSchedule())}
 	for _, at := range p.GetNext() {
 		info.Next = append(info.Next, at.AsTime())
+	}
+	if p.GetSkipping() != nil {
+		info.Skipping = new(scheduleRun(p.GetSkipping()))
 	}
 	return info
 }
@@ -198,16 +204,21 @@ func (s *Schedules) Runs(ctx context.Context, name string) ([]ScheduleRun, error
 	response, err := readAgain(ctx, s.client, &flotillav1.ListRunsRequest{Namespace: s.namespace, Name: name}, s.client.schedules.ListRuns)
 	runs := make([]ScheduleRun, len(response.GetRuns()))
 	for i, r := range response.GetRuns() {
-		runs[i] = ScheduleRun{
-			DueAt: r.GetDueAt().AsTime(), MessageID: r.GetMessageId(), Manual: r.GetManual(), Going: r.GetGoing(), Skipped: r.GetSkipped(), Count: int(r.GetCount()),
-		}
-		if r.GetSkipped() == "" {
-			runs[i].SentAt = r.GetSentAt().AsTime()
-		} else {
-			runs[i].LastDueAt = r.GetLastDueAt().AsTime()
-		}
+		runs[i] = scheduleRun(r)
 	}
 	return runs, err
+}
+
+func scheduleRun(r *flotillav1.ScheduleRun) ScheduleRun {
+	run := ScheduleRun{
+		DueAt: r.GetDueAt().AsTime(), MessageID: r.GetMessageId(), Manual: r.GetManual(), Going: r.GetGoing(), Skipped: r.GetSkipped(), Count: int(r.GetCount()),
+	}
+	if r.GetSkipped() == "" {
+		run.SentAt = r.GetSentAt().AsTime()
+	} else {
+		run.LastDueAt = r.GetLastDueAt().AsTime()
+	}
+	return run
 }
 
 // Pause has a schedule pause.

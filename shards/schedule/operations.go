@@ -147,24 +147,37 @@ func get(rows procedure.Rows, req *flotillav1.GetScheduleRequest) (*flotillav1.G
 	if state == nil {
 		return &flotillav1.GetScheduleResponse{}, nil
 	}
-	return describe(state, cmp.Or(int(req.GetNext()), 5)), checkQueue(rows, state.GetSchedule())
+	return describe(rows, state, cmp.Or(int(req.GetNext()), 5)), checkQueue(rows, state.GetSchedule())
 }
 
 // describe tells of a schedule with as many of its next due times.
-func describe(state *internalv1.ScheduleState, next int) *flotillav1.GetScheduleResponse {
+func describe(rows procedure.Reader, state *internalv1.ScheduleState, next int) *flotillav1.GetScheduleResponse {
 	t := storedTimes(state)
-	told := &flotillav1.GetScheduleResponse{Schedule: state.GetSchedule()}
+	told := &flotillav1.GetScheduleResponse{Schedule: state.GetSchedule(), Skipping: skipping(rows, state)}
 	for at := state.GetNextMs(); at != 0 && len(told.GetNext()) < next; at = t.after(at) {
 		told.Next = append(told.Next, procedure.Time(at))
 	}
 	return told
 }
 
+// skipping returns the newest ledger entry if the schedule is still skipping runs, and otherwise nil.
+func skipping(rows procedure.Reader, state *internalv1.ScheduleState) *flotillav1.ScheduleRun {
+	if state.GetRuns() == 0 || state.GetNextMs() == 0 || state.GetSchedule().GetPaused() {
+		return nil
+	}
+	newest := procedure.ReadRow[flotillav1.ScheduleRun](rows, runKey(state.GetSchedule().GetName(), state.GetRuns()))
+	blocked := len(state.GetGoing()) > 0 && state.GetSchedule().GetOverlap() != flotillav1.Overlap_OVERLAP_ALLOW
+	if why := newest.GetSkipped(); why == "" || why == skippedMissed || why == skippedOverlap && !blocked {
+		return nil
+	}
+	return newest
+}
+
 func list(rows procedure.Rows, req *flotillav1.ListSchedulesRequest) (*flotillav1.ListSchedulesResponse, error) {
 	states, more := procedure.ReadPage[internalv1.ScheduleState](rows, stateRows, req, listMax)
 	response := &flotillav1.ListSchedulesResponse{More: more}
 	for _, s := range states {
-		told := describe(s.Row, 1)
+		told := describe(rows, s.Row, 1)
 		if checkQueue(rows, told.GetSchedule()) != nil {
 			told = &flotillav1.GetScheduleResponse{Schedule: &flotillav1.Schedule{Name: s.Name, Paused: told.GetSchedule().GetPaused()}}
 		}

@@ -232,6 +232,34 @@ func TestOverlap(t *testing.T) {
 	}
 }
 
+func TestSchedulesReportThatTheyAreSkipping(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, "2026-01-01T00:00:00Z")
+	skipping := func() *flotillav1.ScheduleRun {
+		one := do[*flotillav1.GetScheduleResponse](n, &flotillav1.GetScheduleRequest{Name: "s"}).GetSkipping()
+		listed := do[*flotillav1.ListSchedulesResponse](n, &flotillav1.ListSchedulesRequest{}).GetSchedules()[0].GetSkipping()
+		require.True(t, proto.Equal(one, listed))
+		return one
+	}
+	n.mustPut(every(time.Minute))
+	n.pass(time.Minute)
+	require.Nil(t, skipping(), "a run is in progress, and none was skipped")
+	for range 125 {
+		n.pass(time.Minute)
+	}
+	require.Equal(t, "overlap", skipping().GetSkipped())
+	require.EqualValues(t, 125, skipping().GetCount())
+	n.settle()
+	require.Nil(t, skipping(), "the message was acknowledged")
+
+	do[*flotillav1.SetQueueResponse](n, &flotillav1.SetQueueRequest{Queue: "q", Settings: &flotillav1.QueueSettings{MessagesMax: 1}})
+	do[*flotillav1.SendMessagesResponse](n, &flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{}}})
+	n.pass(time.Minute)
+	require.Equal(t, "queue full", skipping().GetSkipped())
+	do[*flotillav1.PauseScheduleResponse](n, &flotillav1.PauseScheduleRequest{Name: "s"})
+	require.Nil(t, skipping())
+}
+
 // TestRunsEnd however their messages do.
 func TestRunsEnd(t *testing.T) {
 	t.Parallel()

@@ -85,6 +85,8 @@ export interface ScheduleInfo {
   readonly paused: boolean;
   /** The next due times. */
   readonly next: readonly Date[];
+  /** The newest ledger entry while runs are being skipped, for example because an earlier message is still unacknowledged. */
+  readonly skipping?: Run;
 }
 
 /** One due time that was, or some that were left out. */
@@ -141,7 +143,7 @@ function whenMessage(when: When): NonNullable<MessageInitShape<typeof ScheduleSc
   return { case: "at", value: timestampFromDate(when.at) };
 }
 
-export function scheduleInfo({ schedule, next }: GetScheduleResponse): ScheduleInfo {
+export function scheduleInfo({ schedule, next, skipping }: GetScheduleResponse): ScheduleInfo {
   if (schedule === undefined) {
     throw new Error("the server told of a schedule without saying which");
   }
@@ -161,6 +163,7 @@ export function scheduleInfo({ schedule, next }: GetScheduleResponse): ScheduleI
   return {
     ...{ name, when: due, queue, body, text: decode(body), attributes, priority, group, zone, overlap, catchUp },
     ...{ jitterMs: msOf(jitter), endsAt: endsAt && timestampDate(endsAt), paused, next: next.map(timestampDate) },
+    ...(skipping && { skipping: runOf(skipping) }),
   };
 }
 

@@ -692,7 +692,11 @@ type GetScheduleResponse struct {
 	// Absent if there is none.
 	Schedule *Schedule `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// When it is due next, without what it is late by chance.
-	Next          []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=next,proto3" json:"next,omitempty"`
+	Next []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=next,proto3" json:"next,omitempty"`
+	// Set while the schedule is skipping runs: the newest ledger entry, with their number and the
+	// reason. Either an earlier run is still unacknowledged, or the last message could not be sent.
+	// Runs that were missed in a pause or an outage do not count.
+	Skipping      *ScheduleRun `protobuf:"bytes,3,opt,name=skipping,proto3" json:"skipping,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -737,6 +741,13 @@ func (x *GetScheduleResponse) GetSchedule() *Schedule {
 func (x *GetScheduleResponse) GetNext() []*timestamppb.Timestamp {
 	if x != nil {
 		return x.Next
+	}
+	return nil
+}
+
+func (x *GetScheduleResponse) GetSkipping() *ScheduleRun {
+	if x != nil {
+		return x.Skipping
 	}
 	return nil
 }
@@ -1386,10 +1397,11 @@ const file_flotilla_v1_schedule_proto_rawDesc = "" +
 	"\x12GetScheduleRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\rR\x04next\"x\n" +
+	"\x04next\x18\x03 \x01(\rR\x04next\"\xae\x01\n" +
 	"\x13GetScheduleResponse\x121\n" +
 	"\bschedule\x18\x01 \x01(\v2\x15.flotilla.v1.ScheduleR\bschedule\x12.\n" +
-	"\x04next\x18\x02 \x03(\v2\x1a.google.protobuf.TimestampR\x04next\"x\n" +
+	"\x04next\x18\x02 \x03(\v2\x1a.google.protobuf.TimestampR\x04next\x124\n" +
+	"\bskipping\x18\x03 \x01(\v2\x18.flotilla.v1.ScheduleRunR\bskipping\"x\n" +
 	"\x14ListSchedulesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x14\n" +
@@ -1497,30 +1509,31 @@ var file_flotilla_v1_schedule_proto_depIdxs = []int32{
 	20, // 12: flotilla.v1.PutScheduleResponse.next_at:type_name -> google.protobuf.Timestamp
 	1,  // 13: flotilla.v1.GetScheduleResponse.schedule:type_name -> flotilla.v1.Schedule
 	20, // 14: flotilla.v1.GetScheduleResponse.next:type_name -> google.protobuf.Timestamp
-	7,  // 15: flotilla.v1.ListSchedulesResponse.schedules:type_name -> flotilla.v1.GetScheduleResponse
-	3,  // 16: flotilla.v1.ListRunsResponse.runs:type_name -> flotilla.v1.ScheduleRun
-	21, // 17: flotilla.v1.PauseScheduleRequest.fence:type_name -> flotilla.v1.Fence
-	21, // 18: flotilla.v1.RunScheduleRequest.fence:type_name -> flotilla.v1.Fence
-	21, // 19: flotilla.v1.DeleteScheduleRequest.fence:type_name -> flotilla.v1.Fence
-	4,  // 20: flotilla.v1.ScheduleService.PutSchedule:input_type -> flotilla.v1.PutScheduleRequest
-	6,  // 21: flotilla.v1.ScheduleService.GetSchedule:input_type -> flotilla.v1.GetScheduleRequest
-	8,  // 22: flotilla.v1.ScheduleService.ListSchedules:input_type -> flotilla.v1.ListSchedulesRequest
-	10, // 23: flotilla.v1.ScheduleService.ListRuns:input_type -> flotilla.v1.ListRunsRequest
-	12, // 24: flotilla.v1.ScheduleService.PauseSchedule:input_type -> flotilla.v1.PauseScheduleRequest
-	14, // 25: flotilla.v1.ScheduleService.RunSchedule:input_type -> flotilla.v1.RunScheduleRequest
-	16, // 26: flotilla.v1.ScheduleService.DeleteSchedule:input_type -> flotilla.v1.DeleteScheduleRequest
-	5,  // 27: flotilla.v1.ScheduleService.PutSchedule:output_type -> flotilla.v1.PutScheduleResponse
-	7,  // 28: flotilla.v1.ScheduleService.GetSchedule:output_type -> flotilla.v1.GetScheduleResponse
-	9,  // 29: flotilla.v1.ScheduleService.ListSchedules:output_type -> flotilla.v1.ListSchedulesResponse
-	11, // 30: flotilla.v1.ScheduleService.ListRuns:output_type -> flotilla.v1.ListRunsResponse
-	13, // 31: flotilla.v1.ScheduleService.PauseSchedule:output_type -> flotilla.v1.PauseScheduleResponse
-	15, // 32: flotilla.v1.ScheduleService.RunSchedule:output_type -> flotilla.v1.RunScheduleResponse
-	17, // 33: flotilla.v1.ScheduleService.DeleteSchedule:output_type -> flotilla.v1.DeleteScheduleResponse
-	27, // [27:34] is the sub-list for method output_type
-	20, // [20:27] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	3,  // 15: flotilla.v1.GetScheduleResponse.skipping:type_name -> flotilla.v1.ScheduleRun
+	7,  // 16: flotilla.v1.ListSchedulesResponse.schedules:type_name -> flotilla.v1.GetScheduleResponse
+	3,  // 17: flotilla.v1.ListRunsResponse.runs:type_name -> flotilla.v1.ScheduleRun
+	21, // 18: flotilla.v1.PauseScheduleRequest.fence:type_name -> flotilla.v1.Fence
+	21, // 19: flotilla.v1.RunScheduleRequest.fence:type_name -> flotilla.v1.Fence
+	21, // 20: flotilla.v1.DeleteScheduleRequest.fence:type_name -> flotilla.v1.Fence
+	4,  // 21: flotilla.v1.ScheduleService.PutSchedule:input_type -> flotilla.v1.PutScheduleRequest
+	6,  // 22: flotilla.v1.ScheduleService.GetSchedule:input_type -> flotilla.v1.GetScheduleRequest
+	8,  // 23: flotilla.v1.ScheduleService.ListSchedules:input_type -> flotilla.v1.ListSchedulesRequest
+	10, // 24: flotilla.v1.ScheduleService.ListRuns:input_type -> flotilla.v1.ListRunsRequest
+	12, // 25: flotilla.v1.ScheduleService.PauseSchedule:input_type -> flotilla.v1.PauseScheduleRequest
+	14, // 26: flotilla.v1.ScheduleService.RunSchedule:input_type -> flotilla.v1.RunScheduleRequest
+	16, // 27: flotilla.v1.ScheduleService.DeleteSchedule:input_type -> flotilla.v1.DeleteScheduleRequest
+	5,  // 28: flotilla.v1.ScheduleService.PutSchedule:output_type -> flotilla.v1.PutScheduleResponse
+	7,  // 29: flotilla.v1.ScheduleService.GetSchedule:output_type -> flotilla.v1.GetScheduleResponse
+	9,  // 30: flotilla.v1.ScheduleService.ListSchedules:output_type -> flotilla.v1.ListSchedulesResponse
+	11, // 31: flotilla.v1.ScheduleService.ListRuns:output_type -> flotilla.v1.ListRunsResponse
+	13, // 32: flotilla.v1.ScheduleService.PauseSchedule:output_type -> flotilla.v1.PauseScheduleResponse
+	15, // 33: flotilla.v1.ScheduleService.RunSchedule:output_type -> flotilla.v1.RunScheduleResponse
+	17, // 34: flotilla.v1.ScheduleService.DeleteSchedule:output_type -> flotilla.v1.DeleteScheduleResponse
+	28, // [28:35] is the sub-list for method output_type
+	21, // [21:28] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_schedule_proto_init() }

@@ -38,6 +38,8 @@ class ScheduleInfo:
     zone: str
     paused: bool
     next: list[datetime]
+    skipping: Run | None = None
+    """The newest ledger entry while runs are being skipped, for example behind an unacknowledged message."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,17 +127,7 @@ class AsyncSchedules:
     async def runs(self, name: str) -> list[Run]:
         """Return the newest hundred entries of the ledger, the newest first."""
         answer = await self._caller.read("ScheduleService/ListRuns", {"name": name})
-        return [
-            Run(
-                due_at=moment_of(run, "dueAt"),
-                message_id=int_of(run, "messageId") or None,
-                manual="manual" in run,
-                going="going" in run,
-                skipped=run.get("skipped", ""),
-                count=int_of(run, "count"),
-            )
-            for run in answer.get("runs", ())
-        ]
+        return [_run(run) for run in answer.get("runs", ())]
 
     async def delete(self, name: str) -> bool:
         """Delete a schedule, and report whether it existed."""
@@ -159,4 +151,16 @@ def _schedule_info(answer: Json) -> ScheduleInfo:
         zone=schedule.get("zone", ""),
         paused="paused" in schedule,
         next=[datetime_of(moment) for moment in answer.get("next", ())],
+        skipping=_run(answer["skipping"]) if "skipping" in answer else None,
+    )
+
+
+def _run(run: Json) -> Run:
+    return Run(
+        due_at=moment_of(run, "dueAt"),
+        message_id=int_of(run, "messageId") or None,
+        manual="manual" in run,
+        going="going" in run,
+        skipped=run.get("skipped", ""),
+        count=int_of(run, "count"),
     )

@@ -15,6 +15,7 @@ const isPaused = async (name: string) => (await cluster.client.schedules.get(nam
 it("pauses a schedule by keyboard, and resumes it by its command", async (t) => {
   const page = await open(t, "#/schedules");
   await page.getByRole("row", { name: /nightly 30 2 \* \* \* Europe\/Berlin reports in / }).waitFor();
+  await page.getByRole("row", { name: /tick .* skipping runs/ }).waitFor();
   await press(page, page.getByRole("button", { name: "Pause <i>launch</i>" }));
   await inspect(page, "schedules-pause");
   assert.equal(await isPaused("<i>launch</i>"), false, "nothing happens before the yes");
@@ -40,6 +41,8 @@ it("draws what was sent and what is to come as a calendar", async (t) => {
 it("enters what was left out, also over an outage", async (t) => {
   const page = await open(t, "#/schedules?name=tick");
   await page.getByText("the run before had not ended").first().waitFor();
+  await page.getByText(/^skipping runs: \d+ so far$/).waitFor();
+  await page.getByText("an earlier message is still unacknowledged").waitFor();
   await overOutage(page);
   await page.getByText("missed in a pause or an outage").first().waitFor();
   await press(page, page.getByRole("link", { name: /left out/ }).first());

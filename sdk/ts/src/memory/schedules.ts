@@ -259,5 +259,9 @@ function tell(planned: Planned, count: number) {
   for (let at = planned.next; at !== undefined && next.length < count; at = planned.after(at)) {
     next.push(timestampFromMs(at));
   }
-  return { schedule: planned.schedule, next };
+  const { schedule, going, runs } = planned;
+  const why = runs[0]?.skipped;
+  const blocked = going.length > 0 && schedule.overlap !== Overlap.ALLOW;
+  const skips = why && why !== "missed" && (why !== "overlap" || blocked) && !schedule.paused && next.length > 0;
+  return { schedule, next, ...(skips && runs[0] && { skipping: runs[0] }) };
 }

@@ -27,7 +27,7 @@ function Schedules() {
         { namespace: namespace.value, ...window },
         { signal },
       );
-      return { rows: schedules.flatMap(({ schedule, next: [next] }) => (schedule ? { schedule, next } : [])), more };
+      return { rows: schedules.flatMap(({ schedule, next: [next], skipping }) => (schedule ? { schedule, next, skipping } : [])), more };
     },
     ({ rows }) =>
       pauseFor(
@@ -69,8 +69,12 @@ function Schedules() {
                     { title: "Sends to", minor: true, cell: ({ schedule }) => <QueueLink of={schedule} /> },
                     {
                       title: "Next run",
-                      cell: ({ schedule, next }) =>
-                        schedule.paused || next === undefined ? <State of={schedule} next={next} /> : <When at={next} />,
+                      cell: ({ schedule, next, skipping }) =>
+                        schedule.paused || skipping || next === undefined ? (
+                          <State of={schedule} next={next} skipping={skipping} />
+                        ) : (
+                          <When at={next} />
+                        ),
                     },
                     { title: "Change", number: true, cell: ({ schedule }) => <PauseButton of={schedule} /> },
                   ]}

@@ -1,8 +1,8 @@
 // What the list and the page of a schedule both show.
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
-import { type Schedule, ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
+import { type Schedule, type ScheduleRun, ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
 import { may, namespace } from "../../access.js";
-import { moment, msOf, span } from "../../format.js";
+import { count, moment, msOf, span } from "../../format.js";
 import { href } from "../../route.js";
 import { api } from "../../session.js";
 import { spell } from "../../text.js";
@@ -37,13 +37,22 @@ export function QueueLink({ of: { queue } }: { of: Schedule }) {
   );
 }
 
-export function State({ of: { paused, when }, next }: { of: Schedule; next: Timestamp | undefined }) {
+interface StateProps {
+  readonly of: Schedule;
+  readonly next: Timestamp | undefined;
+  readonly skipping: ScheduleRun | undefined;
+}
+
+export function State({ of: { paused, when }, next, skipping }: StateProps) {
   if (paused) {
     return (
       <Badge tone="warn" icon="paused">
         paused
       </Badge>
     );
+  }
+  if (skipping) {
+    return <Badge tone="warn">skipping runs: {count(skipping.count)} so far</Badge>;
   }
   return when.case === undefined ? <None /> : next === undefined ? <Badge>over</Badge> : <Badge tone="good">active</Badge>;
 }

@@ -5,7 +5,7 @@ import { pauseFor, usePoll } from "../../poll.js";
 import { here, href, param } from "../../route.js";
 import { api } from "../../session.js";
 import { Table } from "../../ui/list.js";
-import { Card, Empty, Facts, Loaded, Page } from "../../ui/page.js";
+import { Card, Empty, Facts, Loaded, Notice, Page } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
 import { Badge, Name, When } from "../../ui/values.js";
 import { Calendar, dayOf, isOn } from "./calendar.js";
@@ -26,19 +26,19 @@ export function SchedulePage({ name }: { name: string }) {
   const polled = usePoll(
     async (signal) => {
       const named = { namespace: namespace.value, name };
-      const { schedule, next } = await api.unary(ScheduleService.method.getSchedule, { ...named, next: runsMax }, { signal });
+      const { schedule, next, skipping } = await api.unary(ScheduleService.method.getSchedule, { ...named, next: runsMax }, { signal });
       const { runs } = schedule ? await api.unary(ScheduleService.method.listRuns, named, { signal }) : { runs: [] };
-      return { schedule, next, runs };
+      return { schedule, next, skipping, runs };
     },
     [],
     { everyMs: ({ schedule }) => pauseFor(schedule?.body.length ?? 0, 2000) },
   );
-  const { schedule, next = [] } = polled.value ?? {};
+  const { schedule, next = [], skipping } = polled.value ?? {};
   return (
     <Page
       title={name}
       under={{ title: "Schedules", href: href("schedules") }}
-      state={schedule && <State of={schedule} next={next[0]} />}
+      state={schedule && <State of={schedule} next={next[0]} skipping={skipping} />}
       tools={schedule && may("queue-send", name) && <PauseButton of={schedule} />}
     >
       <Loaded of={polled}>
@@ -53,6 +53,13 @@ export function SchedulePage({ name }: { name: string }) {
           const coming = schedule.paused ? [] : next.map(msOf);
           return (
             <>
+              {skipping && (
+                <Notice tone="warn">
+                  Runs have been skipped since {skipping.dueAt && moment(msOf(skipping.dueAt))}:{" "}
+                  {skipping.skipped === "overlap" ? "an earlier message is still unacknowledged" : skipping.skipped}. Check the queue{" "}
+                  <QueueLink of={schedule} /> and its consumers.
+                </Notice>
+              )}
               <Card>
                 <Facts
                   of={{
