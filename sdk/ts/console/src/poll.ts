@@ -3,7 +3,7 @@
 import { computed, effect, signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { UnavailableError } from "#sdk/errors.js";
-import { ended } from "./session.js";
+import { ended, proxyError } from "./session.js";
 
 export interface Polled<T> {
   /** The last answer; it stays during an outage. */
@@ -86,7 +86,8 @@ async function poll<T>(load: Load<T>, everyMs: (value: T) => number, tell: (poll
       next = value === last.value && last.error === undefined ? last : { value };
       pauseMs = everyMs(value);
       setLate(end, undefined);
-    } catch (error) {
+    } catch (failure) {
+      const error = (failure instanceof UnavailableError && proxyError(failure)) || failure;
       setLate(end, error instanceof UnavailableError ? since : undefined);
       if (error instanceof UnavailableError) {
         pauseMs = 500;

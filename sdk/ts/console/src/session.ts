@@ -141,7 +141,7 @@ async function identify(text: string): Promise<Identity> {
     return { name: tenant, permissions };
   } catch (error) {
     if (error instanceof UnavailableError) {
-      throw new Error("The cluster does not answer. Try again in a moment.");
+      throw proxyError(error) ?? new Error("The cluster does not answer. Try again in a moment.");
     }
     if (error instanceof FlotillaError && error.reason === "UNAUTHENTICATED") {
       if (text === stored()) {
@@ -157,6 +157,22 @@ async function identify(text: string): Promise<Identity> {
   } finally {
     trial.close();
   }
+}
+
+/** proxyError explains a failure that something other than the cluster has caused. It is undefined for an outage. */
+export function proxyError({ final, cause }: UnavailableError): Error | undefined {
+  if (!final) {
+    return undefined;
+  }
+  const advice: Partial<Record<Code, string>> = {
+    [Code.Unauthenticated]:
+      "rejected the request (HTTP 401). The console sends its credential in the Authorization header, so it does not work behind basic " +
+      "authentication. Turn that off for this address, or use a proxy that authenticates with a cookie.",
+    [Code.PermissionDenied]: "rejected the request (HTTP 403). Check its access rules.",
+  };
+  return new Error(
+    `A proxy in front of the cluster ${advice[ConnectError.from(cause).code] ?? "does not forward API requests. Check its routes."}`,
+  );
 }
 
 async function renew(): Promise<void> {

@@ -32,6 +32,19 @@ it("names what is wrong with a credential, and takes one as people paste it", as
   await page.getByText("of the default namespace").waitFor();
 });
 
+it("names a proxy that rejects its requests, and does not blame the cluster", async (t) => {
+  const reject = (page: Page, status: number) =>
+    page.route(/\/flotilla\.v1\./, (route) => route.fulfill({ status, contentType: "text/html", body: "No" }));
+  const signedOut = await open(t, "#/keys", { key: null });
+  await reject(signedOut, 401);
+  await signIn(signedOut, cluster.apiKey);
+  assert.match(await signedOut.getByRole("alert").innerText(), /A proxy in front of the cluster .* basic authentication/);
+
+  const signedIn = await open(t, "#/schedules");
+  await reject(signedIn, 403);
+  await signedIn.getByText("A proxy in front of the cluster rejected the request (HTTP 403)").first().waitFor();
+});
+
 for (const operator of [false, true]) {
   it(`keeps a token over a reload, and never the key of ${operator ? "an operator" : "a tenant"}`, async (t) => {
     const page = await open(t, "", { operator });
