@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/config"
 	"github.com/flotillakv/flotilla/ops/textfile"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/shards/config/document"
 )
 
 func newConfigCommand(env *Env) *cobra.Command {
@@ -83,7 +84,10 @@ func newConfigPublishCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "publish NAME FILE", Short: "Publish a new version of a document", Args: args(cobra.ExactArgs(2)),
 		Long: `Publishes a file as a new version of a document, and prints the version's number. With "-" it is
-read from the input. What it is goes by the end of the file's name, or --type; else it is JSON.`,
+read from the input. What it is goes by the end of the file's name, or --type; else it is JSON.
+
+With --replaces-rollout the new version keeps the percentage and the labels of that rollout. --percent
+and --label each change their part, and --promote serves the version to everybody.`,
 		Example: `  $ flotilla config publish limits limits.yaml --comment 'more for the sale'
   $ flotilla config publish limits limits.yaml --schema limits.schema.json
   $ flotilla config publish limits limits.yaml --percent 10`,
@@ -111,15 +115,16 @@ read from the input. What it is goes by the end of the file's name, or --type; e
 			if noSchema {
 				publish.Schema = new("")
 			}
-			if rollout.given(cmd) {
-				publish.Rollout = rollout.of(cmd)
-			}
 			return client.with(func(ns *flotilla.Namespace) error {
-				version, err := ns.Configs.Publish(cmd.Context(), args[0], body, publish)
-				if err == nil {
-					err = say(env.Out, version)
+				if publish.Rollout, err = rollout.replacing(cmd, ns.Configs, args[0], publish.ReplacesRollout); err != nil {
+					return err
 				}
-				return err
+				version, err := ns.Configs.Publish(cmd.Context(), args[0], body, publish)
+				if err != nil {
+					return err
+				}
+				warnAbout(env, publish.ContentType, body)
+				return printPublished(env, version, publish)
 			})
 		},
 	}
@@ -130,10 +135,35 @@ read from the input. What it is goes by the end of the file's name, or --type; e
 	f.Uint64Var(&expect, "expect", 0, "only if this is the newest version; 0 is a document that does not exist")
 	f.StringVar(&schemaFile, "schema", "", "file with a JSON Schema that this version and all later ones must satisfy")
 	f.BoolVar(&noSchema, "no-schema", false, "forget the document's schema")
-	f.Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "the version that is being rolled out, which this one replaces")
+	bindReplacing(f, publish)
 	rollout.bind(f)
 	cmd.MarkFlagsMutuallyExclusive("schema", "no-schema")
+	cmd.MarkFlagsMutuallyExclusive("promote", "percent")
+	cmd.MarkFlagsMutuallyExclusive("promote", "label")
 	return cmd
+}
+
+func bindReplacing(f *pflag.FlagSet, publish *flotilla.PublishOptions) {
+	f.Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "the version that is being rolled out; the new one replaces it, for the same callers")
+	f.BoolVar(&publish.Promote, "promote", false, "with --replaces-rollout: serve the new version to everybody, and end the rollout")
+	config.OnCommandLine(f, "promote")
+}
+
+// printPublished prints the number of a new version, and notes if it has inherited a rollout.
+func printPublished(env *Env, version uint64, publish *flotilla.PublishOptions) error {
+	if publish.ReplacesRollout != 0 && publish.Rollout == nil && !publish.Promote {
+		tellf(env.Err, "flotilla: version %d is served only to the callers that had version %d; `flotilla config rollout --promote` serves it to everybody\n",
+			version, publish.ReplacesRollout)
+	}
+	return say(env.Out, version)
+}
+
+// warnAbout prints the warnings about a document.
+func warnAbout(env *Env, contentType string, body []byte) {
+	contentType, _ = document.TypeOf(contentType) // the server rejects an invalid one
+	for _, warning := range document.Warnings(contentType, body) {
+		tell(env.Err, "flotilla: warning:", warning)
+	}
 }
 
 // readBody reads a file as it is, or the input if it is called "-".
@@ -164,12 +194,34 @@ func (*rolloutFlags) given(cmd *cobra.Command) bool {
 	return cmd.Flags().Changed("percent") || cmd.Flags().Changed("label")
 }
 
-func (r *rolloutFlags) of(cmd *cobra.Command) *flotilla.Rollout {
-	rollout := &flotilla.Rollout{Labels: r.labels}
+// over returns a rollout with the changes that the flags make.
+func (r *rolloutFlags) over(cmd *cobra.Command, rollout flotilla.Rollout) *flotilla.Rollout {
 	if cmd.Flags().Changed("percent") {
 		rollout.Percent = &r.percent
 	}
-	return rollout
+	if cmd.Flags().Changed("label") {
+		rollout.Labels = r.labels
+	}
+	return &rollout
+}
+
+// replacing returns the rollout of a new version, or nil without flags. If only one flag is given, the other part of the audience comes
+// from the rollout that the version replaces.
+func (r *rolloutFlags) replacing(cmd *cobra.Command, configs *flotilla.Configs, name string, replaced uint64) (rollout *flotilla.Rollout, err error) {
+	var present flotilla.Rollout
+	if replaced != 0 && cmd.Flags().Changed("percent") != cmd.Flags().Changed("label") {
+		_, info, err := configs.Get(cmd.Context(), name, 0)
+		if info == nil {
+			return nil, fmt.Errorf("read the rollout, to keep the rest of its audience: %w", err)
+		}
+		if info.Rollout != nil {
+			present = *info.Rollout
+		}
+	}
+	if r.given(cmd) {
+		rollout = r.over(cmd, present)
+	}
+	return rollout, nil
 }
 
 // percentOf is whom a rollout reaches of those with its labels.
@@ -339,7 +391,7 @@ func newConfigRollbackCommand(env *Env) *cobra.Command {
 	cmd.Flags().StringVarP(&publish.Comment, "comment", "m", "", "why, for those who read the history")
 	cmd.Flags().Uint64Var(&expect, "expect", 0, "only if this is the newest version")
 	config.OnCommandLine(cmd.Flags(), "expect")
-	cmd.Flags().Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "the version that is being rolled out, which this one replaces")
+	bindReplacing(cmd.Flags(), publish)
 	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		if len(versions) == 0 {
 			_, info, err := ns.Configs.Get(ctx, args[0], 0)
@@ -357,7 +409,7 @@ func newConfigRollbackCommand(env *Env) *cobra.Command {
 		}
 		version, err := ns.Configs.Rollback(ctx, args[0], versions[0], publish)
 		if err == nil {
-			err = say(env.Out, version)
+			err = printPublished(env, version, publish)
 		}
 		return err
 	})
@@ -413,14 +465,7 @@ func newConfigRolloutCommand(env *Env) *cobra.Command {
 		case abort:
 			return ns.Configs.Abort(ctx, args[0], version)
 		case rollout.given(cmd):
-			changed := rollout.of(cmd)
-			if changed.Version = version; !cmd.Flags().Changed("label") {
-				changed.Labels = info.Rollout.Labels
-			}
-			if !cmd.Flags().Changed("percent") {
-				changed.Percent = info.Rollout.Percent
-			}
-			return ns.Configs.SetRollout(ctx, args[0], *changed)
+			return ns.Configs.SetRollout(ctx, args[0], *rollout.over(cmd, *info.Rollout))
 		}
 		return say(env.Out, rolloutText(info.Rollout))
 	})

@@ -64,7 +64,7 @@ func (e *configEdit) run(ctx context.Context) error {
 	var before []byte
 	e.opts.Expected = new(uint64(0))
 	if info != nil {
-		e.opts.Expected, e.opts.Rollout = &info.Newest, info.Rollout
+		e.opts.Expected = &info.Newest
 		if r := info.Rollout; r != nil && r.Version != e.opts.ReplacesRollout {
 			return fmt.Errorf("version %d is being rolled out: end that first with `flotilla config rollout`, or edit that version with --replaces-rollout %d", r.Version, r.Version)
 		}
@@ -97,11 +97,12 @@ func (e *configEdit) run(ctx context.Context) error {
 		if err := printDiff(e.env, document.Diff(plain(from), before, plain(e.name), after)); err != nil {
 			return err
 		}
+		warnAbout(e.env, e.opts.ContentType, after)
 		if !e.yes && !e.questions.yes(ctx, "Publish it?", true) {
 			tell(e.env.Err, "flotilla: nothing was published; the document is in", file.Name())
 			return nil
 		}
-		version, err := e.configs.Publish(ctx, e.name, after, e.opts)
+		version, err := e.publish(ctx, after)
 		if err == nil {
 			tellf(e.env.Err, "flotilla: published version %d\n", version)
 			return os.Remove(file.Name())
@@ -111,6 +112,19 @@ func (e *configEdit) run(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// publish names the audience of a rollout explicitly, because older servers do not keep it. It reads the audience again, because it may
+// have changed while the editor was open.
+func (e *configEdit) publish(ctx context.Context, body []byte) (uint64, error) {
+	if e.opts.ReplacesRollout != 0 {
+		_, info, err := e.configs.Get(ctx, e.name, 0)
+		if info == nil {
+			return 0, err
+		}
+		e.opts.Rollout = info.Rollout
+	}
+	return e.configs.Publish(ctx, e.name, body, e.opts)
 }
 
 // editorOf is the editor that the person has chosen, "" if none.

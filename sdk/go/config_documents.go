@@ -112,11 +112,13 @@ type PublishOptions struct {
 	// Schema is a JSON Schema that this version and all later ones must satisfy; "" is none. Default the one
 	// that the document has.
 	Schema *string
-	// Rollout serves the version to some first. Default all at once.
+	// Rollout serves the version to some first. Default all at once, unless it replaces a rollout.
 	Rollout *Rollout
 	// ReplacesRollout is the version that is being rolled out, which this one replaces. Without it nothing is
-	// published beside a rollout (ErrRolloutDiffers).
+	// published beside a rollout (ErrRolloutDiffers). The new version keeps that rollout's audience, unless Rollout or Promote is set.
 	ReplacesRollout uint64
+	// Promote serves the version to everybody, and ends the rollout that it replaces.
+	Promote bool
 	// Fence refuses it unless a lock is held.
 	Fence *Fence
 	// RequestID names it; see PutOptions.
@@ -127,7 +129,7 @@ func publishRequest(name string, body []byte, opts *PublishOptions) *flotillav1.
 	opts = orNone(opts)
 	return &flotillav1.PublishConfigRequest{
 		Name: name, Body: body, ContentType: opts.ContentType, Comment: opts.Comment, ExpectedVersion: opts.Expected, Schema: opts.Schema,
-		Rollout: opts.Rollout.proto(), ReplacesRollout: opts.ReplacesRollout, Fence: opts.Fence.proto(), RequestId: opts.RequestID,
+		Rollout: opts.Rollout.proto(), ReplacesRollout: opts.ReplacesRollout, Promote: opts.Promote, Fence: opts.Fence.proto(), RequestId: opts.RequestID,
 	}
 }
 
@@ -257,12 +259,12 @@ func (c *Configs) Diff(ctx context.Context, name string, from, to uint64) (strin
 }
 
 // Rollback publishes an earlier version again, and returns the number of the new one. Of the options Expected,
-// ReplacesRollout, Comment, Fence and RequestID are used.
+// ReplacesRollout, Promote, Comment, Fence and RequestID are used.
 func (c *Configs) Rollback(ctx context.Context, name string, version uint64, opts *PublishOptions) (uint64, error) {
 	opts = orNone(opts)
 	req := &flotillav1.RollbackConfigRequest{
 		Namespace: c.namespace, RequestId: opts.RequestID, Name: name, Version: version, ExpectedVersion: opts.Expected,
-		Comment: opts.Comment, ReplacesRollout: opts.ReplacesRollout, Fence: opts.Fence.proto(),
+		Comment: opts.Comment, ReplacesRollout: opts.ReplacesRollout, Promote: opts.Promote, Fence: opts.Fence.proto(),
 	}
 	req.RequestId = c.client.ids.or(req.GetRequestId())
 	response, err := tryAgain(ctx, c.client, req, c.client.configs.RollbackConfig)

@@ -68,6 +68,7 @@ func checkPublish(req *flotillav1.PublishConfigRequest) error {
 		checkMeaning(req),
 		checkComment(req.GetComment()),
 		checkRollout(req.GetRollout()),
+		procedure.Require(!req.GetPromote() || req.GetRollout() == nil, "promote", "cannot be combined with a rollout"),
 	)
 }
 

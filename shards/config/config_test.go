@@ -235,6 +235,50 @@ func TestDocumentsChangeTogether(t *testing.T) {
 	require.True(t, n.Ready(t, ask))
 }
 
+func TestReplacingARolloutKeepsItsAudience(t *testing.T) {
+	t.Parallel()
+	canary := map[string]string{"ring": "canary"}
+	for name, replacing := range map[string]func(promote bool) proto.Message{
+		"publish": func(promote bool) proto.Message {
+			return &flotillav1.PublishConfigRequest{Name: "limits", Body: []byte("3"), ReplacesRollout: 2, Promote: promote}
+		},
+		"rollback": func(promote bool) proto.Message {
+			return &flotillav1.RollbackConfigRequest{Name: "limits", Version: 2, ReplacesRollout: 2, Promote: promote}
+		},
+	} {
+		replace := func(level uint32, promote bool) *proceduretest.Namespace {
+			n := proceduretest.New(config.Procedure())
+			n.OldLevel = level
+			publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("1")})
+			publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("2"), Rollout: &flotillav1.Rollout{Percent: new(50.0), Labels: canary}})
+			_, err := do(t, n, replacing(promote))
+			require.NoError(t, err, name)
+			return n
+		}
+		kept := get(t, replace(10, false), 0)
+		require.EqualValues(t, 1, kept.GetCurrentVersion(), name)
+		require.True(t, proto.Equal(&flotillav1.Rollout{Version: 3, Percent: new(50.0), Labels: canary}, kept.GetRollout()), name)
+		require.EqualValues(t, 3, servedTo(t, replace(10, true), "", nil), name)
+		require.EqualValues(t, 3, servedTo(t, replace(9, false), "", nil), "%s: old log entries keep their meaning", name)
+
+		op := procedure.NewTable(config.Procedure()).Op(replacing(false))
+		require.EqualValues(t, 10, op.LevelFor(replacing(false)), name)
+		require.EqualValues(t, 6, op.LevelFor(replacing(true)), name)
+	}
+}
+
+func TestPublishingReturnsWarnings(t *testing.T) {
+	t.Parallel()
+	for level, want := range map[uint32]int{9: 0, 10: 1} {
+		n := proceduretest.New(config.Procedure())
+		n.OldLevel = level
+		response, err := do(t, n, &flotillav1.PublishConfigRequest{Name: "a", Body: []byte("zip: 01234"), ContentType: "yaml", Warnings: []string{"a", "b"}})
+		require.NoError(t, err)
+		published, _ := response.(*flotillav1.PublishConfigResponse)
+		require.Len(t, published.GetWarnings(), want)
+	}
+}
+
 // TestOldVersionsAreForgotten, but for the one that is served.
 func TestOldVersionsAreForgotten(t *testing.T) {
 	t.Parallel()
@@ -311,7 +355,7 @@ func TestModel(t *testing.T) {
 			"publish": func(t *rapid.T) {
 				body, rolls := fmt.Sprint(rapid.Uint16().Draw(t, "body")), rapid.Bool().Draw(t, "rolls")
 				replaces, expects := rapid.SampledFrom([]int{0, 1, rollout, rollout}).Draw(t, "replaces"), rapid.SampledFrom([]int{0, 1, 2, newest(), newest(), newest()}).Draw(t, "expects")
-				req := &flotillav1.PublishConfigRequest{Name: "limits", Body: []byte(body), ReplacesRollout: uint64(replaces), ExpectedVersion: new(uint64(expects))}
+				req := &flotillav1.PublishConfigRequest{Name: "limits", Body: []byte(body), ReplacesRollout: uint64(replaces), Promote: !rolls, ExpectedVersion: new(uint64(expects))}
 				if rolls {
 					req.Rollout = &flotillav1.Rollout{Percent: new(0.0)}
 				}
@@ -335,7 +379,7 @@ func TestModel(t *testing.T) {
 					return
 				}
 				to := rapid.IntRange(deleted+1, len(bodies)).Draw(t, "to")
-				_, err := do(t, n, &flotillav1.RollbackConfigRequest{Name: "limits", Version: uint64(to), ReplacesRollout: uint64(rollout)})
+				_, err := do(t, n, &flotillav1.RollbackConfigRequest{Name: "limits", Version: uint64(to), ReplacesRollout: uint64(rollout), Promote: true})
 				require.NoError(t, err)
 				if rollout > 0 {
 					aborted[rollout] = true

@@ -15,7 +15,7 @@ import (
 // What follows happens before a request is written to the log (D3).
 
 func fill(req *flotillav1.PublishConfigRequest, with procedure.Filling) (err error) {
-	req.Author, req.CheckedSchema, req.Json = with.Caller(), 0, nil
+	req.Author, req.CheckedSchema, req.Json, req.Warnings = with.Caller(), 0, nil, nil
 	if len(req.GetContentType()) > typeBytesMax {
 		return mvcc.Invalid("content_type", "must have %d bytes at most", typeBytesMax)
 	}
@@ -54,6 +54,7 @@ func judge(req *flotillav1.PublishConfigRequest, answer proto.Message) error {
 	if !bytes.Equal(meaning, req.GetBody()) {
 		req.Json = meaning
 	}
+	req.Warnings = document.Warnings(req.GetContentType(), req.GetBody())
 	return checkMeaning(req)
 }
 

@@ -15,6 +15,13 @@ const ID = 5
 const level = 6
 
 const (
+	// levelKeptAudience is the feature level from which a version that replaces a rollout keeps its audience.
+	levelKeptAudience = 10
+	// levelWarnings is the feature level from which publishing returns warnings.
+	levelWarnings = 10
+)
+
+const (
 	publishes = tenancy.ActionConfigPublish
 	reads     = tenancy.ActionConfigRead
 )
@@ -25,6 +32,7 @@ func Procedure() *procedure.Procedure {
 	publishing.Fill, publishing.Ask, publishing.Judge = fill, askSchema, judge
 	rollingBack := declare(2, publishes, checkRollback)
 	rollingBack.Fill, rollingBack.Ask, rollingBack.Judge, rollingBack.Shows = fillRollback, askVersion, judgeRollback, judgedVersion
+	publishing.LevelOf, rollingBack.LevelOf = levelOf, levelOf
 	return &procedure.Procedure{
 		ID:     ID,
 		IsMark: func(key []byte) bool { return len(key) == 1 && key[0] == deletedRow },
@@ -43,6 +51,26 @@ func Procedure() *procedure.Procedure {
 			procedure.Read(declare(10, reads, checkNamed[*flotillav1.DiffConfigRequest]), compare),
 		},
 	}
+}
+
+// replacing is a request that can replace a rollout.
+type replacing interface {
+	GetReplacesRollout() uint64
+	GetPromote() bool
+}
+
+// keepsAudience reports whether a request replaces a rollout without naming another audience.
+func keepsAudience(req replacing) bool {
+	publishing, _ := req.(*flotillav1.PublishConfigRequest)
+	return req.GetReplacesRollout() != 0 && !req.GetPromote() && publishing.GetRollout() == nil
+}
+
+// levelOf has a request rejected during an upgrade, if older replicas would serve its version to everybody.
+func levelOf[R replacing](req R) uint32 {
+	if keepsAudience(req) {
+		return levelKeptAudience
+	}
+	return 0
 }
 
 // awaited is what is signalled when it is worth looking again.

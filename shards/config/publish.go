@@ -1,6 +1,8 @@
 package config
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -47,8 +49,12 @@ func publish(tx procedure.Tx, req *flotillav1.PublishConfigRequest) (*flotillav1
 	}
 	version := d.add(&flotillav1.ConfigDocument{
 		Body: req.GetBody(), Json: req.GetJson(), ContentType: req.GetContentType(), Comment: req.GetComment(), Author: req.GetAuthor(),
-	}, req.GetRollout())
-	return &flotillav1.PublishConfigResponse{Version: version}, nil
+	}, cmp.Or(req.GetRollout(), d.keptRollout(req)))
+	response := &flotillav1.PublishConfigResponse{Version: version}
+	if tx.Level() >= levelWarnings {
+		response.Warnings = req.GetWarnings()
+	}
+	return response, nil
 }
 
 func rollback(tx procedure.Tx, req *flotillav1.RollbackConfigRequest) (*flotillav1.RollbackConfigResponse, error) {
@@ -65,7 +71,15 @@ func rollback(tx procedure.Tx, req *flotillav1.RollbackConfigRequest) (*flotilla
 	}
 	back.Aborted = false
 	back.Name, back.Comment, back.Author, back.RollbackTo = "", req.GetComment(), req.GetAuthor(), req.GetVersion()
-	return &flotillav1.RollbackConfigResponse{Version: d.add(back, nil)}, nil
+	return &flotillav1.RollbackConfigResponse{Version: d.add(back, d.keptRollout(req))}, nil
+}
+
+// keptRollout returns the audience of the rollout that a request replaces, or nil if the new version is for everybody.
+func (d *doc) keptRollout(req replacing) *flotillav1.Rollout {
+	if !keepsAudience(req) || d.tx.Level() < levelKeptAudience {
+		return nil
+	}
+	return d.GetRollout().GetRollout()
 }
 
 // expect refuses to publish a version that its author would not have, had he seen what there is.

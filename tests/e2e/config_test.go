@@ -197,3 +197,29 @@ func TestWhatWasPublishedStaysPublished(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrInvalid)
 	require.ErrorContains(t, together("new, too"), "maximum: got 31, want 20")
 }
+
+func TestReplacingARolloutChangesOnlyWhatIsNamed(t *testing.T) {
+	t.Parallel()
+	home := process.NewHome(t)
+	home.Dev(t, t.TempDir())
+	publishYAML(t, home, "app", "v: 1")
+	for _, step := range []struct{ command, rollout string }{
+		{"publish app - --label ring=canary --percent 10", "version 2 to 10 % of map[ring:canary]\n"},
+		{"publish app - --replaces-rollout 2", "version 3 to 10 % of map[ring:canary]\n"},
+		{"publish app - --replaces-rollout 3 --percent 50", "version 4 to 50 % of map[ring:canary]\n"},
+		{"publish app - --replaces-rollout 4 --label ring=beta", "version 5 to 50 % of map[ring:beta]\n"},
+		{"rollback app 2 --replaces-rollout 5", "version 6 to 50 % of map[ring:beta]\n"},
+		{"publish app - --replaces-rollout 6 --promote", ""},
+	} {
+		got := home.RunWithInput(t, "{}", strings.Fields("config "+step.command)...)
+		require.Zero(t, got.Code, got.Stderr)
+		require.Equal(t, step.rollout, home.Run(t, "config", "rollout", "app").Stdout, step.command)
+	}
+
+	// Somebody narrows the rollout while the editor is open.
+	require.Equal(t, "8\n", home.RunWithInput(t, "1", "config", "publish", "app", "-", "--percent", "50").Stdout)
+	editor := "EDITOR='" + process.Program(t) + "' config rollout app --percent 5 && echo 2 >"
+	edited := home.With(editor).Run(t, "config", "edit", "app", "--replaces-rollout", "8")
+	require.Zero(t, edited.Code, edited.Stderr)
+	require.Equal(t, "version 9 to 5 %\n", home.Run(t, "config", "rollout", "app").Stdout)
+}

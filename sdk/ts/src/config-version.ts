@@ -26,21 +26,27 @@ export interface DocumentOptions {
   readonly ifVersion?: bigint;
   /** A JSON Schema that holds from now on; an empty one is none. Default: the one that the document has. */
   readonly schema?: string;
-  /** Serves the version to some first. Default: to all at once. */
+  /** Serves the version to some first. Default: to all at once, unless it replaces a rollout. */
   readonly rollout?: Rollout;
-  /** The version that is being rolled out, which this one replaces: without it nothing is published beside a rollout. */
+  /**
+   * The version that is being rolled out, which this one replaces: without it nothing is published beside a rollout. The new version keeps
+   * that rollout's audience, unless `rollout` or `promote` is set.
+   */
   readonly replacesRollout?: bigint;
+  /** Serves the version to everybody, and ends the rollout that it replaces. */
+  readonly promote?: boolean;
 }
 
 /** documentRequest is a document as requests to publish it have it. */
 export function documentRequest(name: string, body: Data, options: DocumentOptions) {
-  const { contentType = "json", comment = "", ifVersion, schema, rollout, replacesRollout = 0n } = options;
+  const { contentType = "json", comment = "", ifVersion, schema, rollout, replacesRollout = 0n, promote = false } = options;
   return {
     name,
     body: encode(body),
     contentType,
     comment,
     replacesRollout,
+    promote,
     ...(ifVersion !== undefined && { expectedVersion: ifVersion }),
     ...(schema !== undefined && { schema }),
     ...(rollout && { rollout: rolloutMessage(rollout) }),

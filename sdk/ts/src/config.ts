@@ -39,7 +39,9 @@ export interface ConfigChangeOptions extends CallOptions {
 
 export interface PublishOptions extends ConfigChangeOptions, DocumentOptions {}
 
-export interface RollbackOptions extends ConfigChangeOptions, Pick<DocumentOptions, "comment" | "ifVersion" | "replacesRollout"> {
+export interface RollbackOptions
+  extends ConfigChangeOptions,
+    Pick<DocumentOptions, "comment" | "ifVersion" | "replacesRollout" | "promote"> {
   /** The version to go back to. Default: the one that was served before. */
   readonly version?: bigint;
 }
@@ -148,10 +150,10 @@ export class Configs {
 
   /** Publishes what was served before again, as a new version, or another one. */
   async rollback(name: string, options: RollbackOptions = {}): Promise<bigint> {
-    const { comment = "", ifVersion, replacesRollout = 0n } = options;
+    const { comment = "", ifVersion, replacesRollout = 0n, promote = false } = options;
     const version = options.version ?? (await this.#get(name, { withoutBody: true }, options)).formerVersion;
     const expected = ifVersion === undefined ? {} : { expectedVersion: ifVersion };
-    const request = { ...this.#change(options), name, version, comment, replacesRollout, ...expected };
+    const request = { ...this.#change(options), name, version, comment, replacesRollout, promote, ...expected };
     return (await this.#connection.unary(ConfigService.method.rollbackConfig, request, options)).version;
   }
 

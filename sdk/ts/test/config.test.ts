@@ -85,6 +85,12 @@ describe("a rollout", () => {
     await client.configs.endRollout("flag", "abort");
     assert.equal(await served("eve"), "2");
     assert.equal((await all(client.configs.history("flag")))[0]?.aborted, true);
+
+    const canary = await client.configs.publish("flag", "5", { rollout: { labels: { ring: "first" } } });
+    const fixed = await client.configs.publish("flag", "6", { replacesRollout: canary });
+    assert.equal(await served("eve"), "2", "the audience stays");
+    await client.configs.publish("flag", "7", { replacesRollout: fixed, promote: true });
+    assert.equal(await served("eve"), "7");
   });
 });
 

@@ -247,21 +247,27 @@ type PublishConfigRequest struct {
 	// A JSON Schema, up to 64 KiB, that this version and all later ones must satisfy; empty is none.
 	// By default the document keeps the one it has.
 	Schema *string `protobuf:"bytes,8,opt,name=schema,proto3,oneof" json:"schema,omitempty"`
-	// Serve it to a part of the callers first. By default everybody gets it at once.
+	// Serve it to a part of the callers first. By default everybody gets it at once, unless it replaces
+	// a rollout.
 	Rollout *Rollout `protobuf:"bytes,9,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	// The version that is being rolled out, which this one replaces. A document is not published
-	// beside a rollout that the request does not name (ROLLOUT_DIFFERS). The new rollout, if there is
-	// one, reaches the same callers first.
+	// beside a rollout that the request does not name (ROLLOUT_DIFFERS). The new version keeps the
+	// percentage and labels of that rollout, unless `rollout` or `promote` is set.
 	ReplacesRollout uint64 `protobuf:"varint,10,opt,name=replaces_rollout,json=replacesRollout,proto3" json:"replaces_rollout,omitempty"`
+	// Serve it to everybody at once, and end the rollout that it replaces. Cannot be combined with
+	// `rollout`.
+	Promote bool `protobuf:"varint,15,opt,name=promote,proto3" json:"promote,omitempty"`
 	// Refuse it unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,11,opt,name=fence,proto3" json:"fence,omitempty"`
-	// What the body means, who publishes it and the schema it was checked against are filled in by
-	// the server.
+	// What the body means, who publishes it, the schema it was checked against and the warnings are
+	// filled in by the server.
 	Json []byte `protobuf:"bytes,12,opt,name=json,proto3" json:"json,omitempty"`
 	// See json.
 	Author string `protobuf:"bytes,13,opt,name=author,proto3" json:"author,omitempty"`
 	// See json.
 	CheckedSchema uint64 `protobuf:"varint,14,opt,name=checked_schema,json=checkedSchema,proto3" json:"checked_schema,omitempty"`
+	// See json.
+	Warnings      []string `protobuf:"bytes,16,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -366,6 +372,13 @@ func (x *PublishConfigRequest) GetReplacesRollout() uint64 {
 	return 0
 }
 
+func (x *PublishConfigRequest) GetPromote() bool {
+	if x != nil {
+		return x.Promote
+	}
+	return false
+}
+
 func (x *PublishConfigRequest) GetFence() *Fence {
 	if x != nil {
 		return x.Fence
@@ -394,11 +407,21 @@ func (x *PublishConfigRequest) GetCheckedSchema() uint64 {
 	return 0
 }
 
+func (x *PublishConfigRequest) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // PublishConfigResponse is the new version.
 type PublishConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its number.
-	Version       uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// Messages about values that may not mean what their author intended: numbers that YAML 1.1 and
+	// 1.2 read differently.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -438,6 +461,13 @@ func (x *PublishConfigResponse) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *PublishConfigResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // GetConfigRequest asks for a version.
@@ -1375,6 +1405,8 @@ type RollbackConfigRequest struct {
 	Comment string `protobuf:"bytes,6,opt,name=comment,proto3" json:"comment,omitempty"`
 	// See PublishConfigRequest.
 	ReplacesRollout uint64 `protobuf:"varint,7,opt,name=replaces_rollout,json=replacesRollout,proto3" json:"replaces_rollout,omitempty"`
+	// See PublishConfigRequest.
+	Promote bool `protobuf:"varint,11,opt,name=promote,proto3" json:"promote,omitempty"`
 	// Refuse it unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
 	// See PublishConfigRequest.json.
@@ -1462,6 +1494,13 @@ func (x *RollbackConfigRequest) GetReplacesRollout() uint64 {
 		return x.ReplacesRollout
 	}
 	return 0
+}
+
+func (x *RollbackConfigRequest) GetPromote() bool {
+	if x != nil {
+		return x.Promote
+	}
+	return false
 }
 
 func (x *RollbackConfigRequest) GetFence() *Fence {
@@ -1926,7 +1965,7 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
 	"\n" +
-	"\b_percent\"\xfd\x03\n" +
+	"\b_percent\"\xb3\x04\n" +
 	"\x14PublishConfigRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -1939,15 +1978,18 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\x06schema\x18\b \x01(\tH\x01R\x06schema\x88\x01\x01\x12.\n" +
 	"\arollout\x18\t \x01(\v2\x14.flotilla.v1.RolloutR\arollout\x12)\n" +
 	"\x10replaces_rollout\x18\n" +
-	" \x01(\x04R\x0freplacesRollout\x12(\n" +
+	" \x01(\x04R\x0freplacesRollout\x12\x18\n" +
+	"\apromote\x18\x0f \x01(\bR\apromote\x12(\n" +
 	"\x05fence\x18\v \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x12\n" +
 	"\x04json\x18\f \x01(\fR\x04json\x12\x16\n" +
 	"\x06author\x18\r \x01(\tR\x06author\x12%\n" +
-	"\x0echecked_schema\x18\x0e \x01(\x04R\rcheckedSchemaB\x13\n" +
+	"\x0echecked_schema\x18\x0e \x01(\x04R\rcheckedSchema\x12\x1a\n" +
+	"\bwarnings\x18\x10 \x03(\tR\bwarningsB\x13\n" +
 	"\x11_expected_versionB\t\n" +
-	"\a_schema\"1\n" +
+	"\a_schema\"M\n" +
 	"\x15PublishConfigResponse\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\x04R\aversion\"\x81\x01\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x81\x01\n" +
 	"\x10GetConfigRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2015,7 +2057,7 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\x12DiffConfigResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x04R\x02to\x12\x12\n" +
-	"\x04diff\x18\x03 \x01(\tR\x04diff\"\xf5\x02\n" +
+	"\x04diff\x18\x03 \x01(\tR\x04diff\"\x8f\x03\n" +
 	"\x15RollbackConfigRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -2024,7 +2066,8 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\x04R\aversion\x12.\n" +
 	"\x10expected_version\x18\x05 \x01(\x04H\x00R\x0fexpectedVersion\x88\x01\x01\x12\x18\n" +
 	"\acomment\x18\x06 \x01(\tR\acomment\x12)\n" +
-	"\x10replaces_rollout\x18\a \x01(\x04R\x0freplacesRollout\x12(\n" +
+	"\x10replaces_rollout\x18\a \x01(\x04R\x0freplacesRollout\x12\x18\n" +
+	"\apromote\x18\v \x01(\bR\apromote\x12(\n" +
 	"\x05fence\x18\b \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x16\n" +
 	"\x06author\x18\t \x01(\tR\x06author\x12%\n" +
 	"\x0echecked_schema\x18\n" +

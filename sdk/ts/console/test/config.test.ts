@@ -54,6 +54,31 @@ it("rolls nothing back over a version that was not seen", async (t) => {
   assert.equal(await served("raced"), "1");
 });
 
+it("keeps the audience of a rollout unless it is changed, and shows warnings", async (t) => {
+  const { configs } = cluster.client;
+  const labels = { ring: "canary" };
+  await configs.publish("staged", "zip: 1", yaml);
+  await configs.publish("staged", "zip: 2", { ...yaml, rollout: { percent: 10, labels } });
+  const page = await open(t, "#/config?name=staged");
+  const percent = page.getByLabel("Serve to, in %");
+  await button(page, "Edit").click();
+  assert.equal(await percent.inputValue(), "10");
+  await text(page).fill("zip: 01234");
+  await button(page, "Review and publish").click();
+  await page.getByRole("dialog", { name: "to 10 % of callers with ring=canary" }).waitFor();
+  await button(page, "Publish").click();
+  await page.getByText("Version 3 is published. Warning: line 1: 01234 is octal").waitFor();
+  assert.deepEqual((await configs.info("staged"))?.rollout, { version: 3n, percent: 10, labels });
+
+  await page.getByRole("heading", { name: "Version 3" }).waitFor();
+  await button(page, "Edit").click();
+  await percent.fill("100");
+  await button(page, "Review and publish").click();
+  await button(page, "Publish").click();
+  await page.getByText("Version 4 is published.").waitFor();
+  assert.deepEqual((await configs.info("staged"))?.rollout, { version: 4n, percent: 100, labels });
+});
+
 it("tells the slower of two who edit, and keeps the work of both", async (t) => {
   await cluster.client.configs.publish("shared", limits(100).replaceAll("\n", "\r\n"), yaml);
   const [first, second] = await Promise.all([open(t, "#/config?name=shared", { key: ada.secret }), open(t, "#/config?name=shared")]);

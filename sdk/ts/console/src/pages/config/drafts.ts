@@ -8,8 +8,8 @@ export interface Draft {
   readonly text: string;
   readonly contentType: string;
   readonly comment: string;
-  /** To how many callers it is served at first, as typed. */
-  readonly percent: string;
+  /** To how many callers it is served at first, as typed. Without it, the audience of a rollout stays. */
+  readonly percent?: string;
   /** What the text was made from. */
   readonly original: string;
   /** The original ends its lines as Windows does, and so will the new version. */

@@ -16,7 +16,7 @@ import { Diff } from "../../ui/diff.js";
 import { Card, Loaded, Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
 import { type Draft, keeper } from "./drafts.js";
-import { Author, type Authors } from "./parts.js";
+import { Author, type Authors, Reach } from "./parts.js";
 import { inOwnWords, readVersion } from "./read.js";
 
 const contentTypes = ["application/json", "application/yaml", "application/toml", "text/plain"];
@@ -35,7 +35,6 @@ export function beginDraft(name: string, from: ConfigDocument | undefined, newes
     crlf,
     contentType: from?.contentType ?? "application/json",
     comment: "",
-    percent: "100",
     expected: newest,
   });
 }
@@ -58,6 +57,7 @@ export function Editor(props: EditorProps) {
     keep({ ...draft, [field]: event.currentTarget.value });
   };
   const overtaken = state.newestVersion > draft.expected || (state.newestVersion === 0n && draft.expected > 0n);
+  const percent = draft.percent ?? String(state.rollout?.percent ?? 100);
   const allowed = may("config-publish", name);
   const cancel = () => {
     if (dropping.value || draft.text === draft.original) {
@@ -97,9 +97,14 @@ export function Editor(props: EditorProps) {
             </label>
             <label class="field">
               Serve to, in %
-              <input type="number" required min={0} max={100} step="any" value={draft.percent} onInput={typed("percent")} />
+              <input type="number" required min={0} max={100} step="any" value={percent} onInput={typed("percent")} />
             </label>
           </div>
+          {state.rollout && (
+            <p class="quiet">
+              It replaces version {String(state.rollout.version)}, which is served to <Reach of={state.rollout} />.
+            </p>
+          )}
           {!allowed && <Notice tone="warn">The key that you are signed in with now may not publish this.</Notice>}
           <div class="row end">
             <button type="button" class={dropping.value ? "danger" : undefined} onClick={cancel}>
@@ -175,23 +180,27 @@ function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): vo
   const { contentType, comment, expected } = draft;
   const [keep, address] = [keeper(name), href("config", { name })];
   const text = draft.crlf ? draft.text.replaceAll("\n", "\r\n") : draft.text;
-  const percent = Number(draft.percent);
+  const labels = rollout?.labels ?? {};
+  const percent = Number(draft.percent ?? rollout?.percent ?? 100);
+  const changed = percent !== (rollout?.percent ?? 100);
+  const promote = changed && percent === 100 && Object.keys(labels).length === 0;
   const request = {
-    ...{ namespace: namespace.value, name, body: encode(text), contentType, comment, expectedVersion: expected },
-    ...(percent < 100 && { rollout: { percent } }),
+    ...{ namespace: namespace.value, name, body: encode(text), contentType, comment, expectedVersion: expected, promote },
+    ...(changed && !promote && { rollout: { percent, labels } }),
     replacesRollout: rollout?.version ?? 0n,
   };
   const flags = {
     type: contentType,
     expect: String(expected),
     comment: comment || undefined,
-    percent: percent < 100 && String(percent),
+    percent: changed && !promote && String(percent),
     "replaces-rollout": rollout && String(rollout.version),
+    promote,
   };
   ask({
     title: (
       <>
-        Publish <Name of={name} /> to {percent < 100 ? `${percent} % of its` : "all"} callers?
+        Publish <Name of={name} /> to <Reach of={{ labels, ...(percent < 100 && { percent }) }} />?
       </>
     ),
     verb: "Publish",
@@ -204,10 +213,10 @@ function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): vo
     command: `printf %s ${quoted(text)} | ${command("config publish", [name, "-"], flags)}`,
     run: async (requestId) => {
       try {
-        const { version } = await api.unary(ConfigService.method.publishConfig, { ...request, requestId });
+        const { version, warnings } = await api.unary(ConfigService.method.publishConfig, { ...request, requestId });
         keep(undefined);
         go(address);
-        return `Version ${version} is published.`;
+        return [`Version ${version} is published.`, ...warnings.map((warning) => `Warning: ${warning}.`)].join(" ");
       } catch (error) {
         if (error instanceof ConflictError) {
           return undefined; // the editor shows who was faster

@@ -29,7 +29,7 @@ export function Author({ of, authors }: { of: string; authors: Authors }) {
 }
 
 /** Reach says whom a rollout serves: "10 % of those with region=eu". */
-export function Reach({ of: { percent, labels } }: { of: Rollout }) {
+export function Reach({ of: { percent, labels } }: { of: Pick<Rollout, "percent" | "labels"> }) {
   const needed = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
   return (
     <>

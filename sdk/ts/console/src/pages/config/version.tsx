@@ -118,7 +118,15 @@ export function Version({ name, number, state, others, authors }: VersionProps) 
 
 function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newestVersion, rollout }: GetConfigResponse): void {
   const { name, version } = to;
-  const request = { namespace: namespace.value, name, version, expectedVersion: newestVersion, replacesRollout: rollout?.version ?? 0n };
+  const promote = rollout !== undefined;
+  const request = {
+    namespace: namespace.value,
+    name,
+    version,
+    expectedVersion: newestVersion,
+    replacesRollout: rollout?.version ?? 0n,
+    promote,
+  };
   ask({
     title: `Roll back to version ${version}?`,
     verb: "Roll back",
@@ -134,6 +142,7 @@ function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newe
     command: command("config rollback", [name, String(version)], {
       expect: String(newestVersion),
       "replaces-rollout": rollout && String(rollout.version),
+      promote,
     }),
     run: async (requestId) => {
       try {
