@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"strings"
 
 	"connectrpc.com/connect"
 
@@ -54,6 +55,25 @@ func keys(c *call) any {
 		return c.fail(missing("no key begins with %q; keysOrNone allows that", c.text(0)))
 	}
 	return entries
+}
+
+// folder returns the keys in a folder, like ls and tree of consul-template. Keys that end in a slash stand for folders, and are left out.
+func folder(c *call, recursive bool) any {
+	prefix := c.text(0)
+	if prefix != "" && !strings.HasSuffix(prefix, "/") {
+		c.args[0] = prefix + "/"
+	}
+	entries, _ := c.ask(kindKeys).([]any)
+	c.steps += len(entries)
+	found := []any{}
+	for _, item := range entries {
+		entry, _ := item.(map[string]any)
+		name, _ := entry["Name"].(string)
+		if name != "" && !strings.HasSuffix(name, "/") && (recursive || !strings.Contains(name, "/")) {
+			found = append(found, map[string]any{"Key": name, "Path": entry["Key"], "Value": entry["Value"]})
+		}
+	}
+	return found
 }
 
 func documentOf(c *call) document {

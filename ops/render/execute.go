@@ -162,8 +162,11 @@ func (e *execution) loop(node *parse.RangeNode, dot any) error {
 			return err
 		}
 	}
-	if empty {
-		return e.list(node.ElseList, dot)
+	if !empty {
+		return nil
+	}
+	if err := e.list(node.ElseList, dot); !errors.Is(err, errBreak) { // in Go, a break here ends only this range
+		return err
 	}
 	return nil
 }
@@ -172,7 +175,7 @@ func (e *execution) loop(node *parse.RangeNode, dot any) error {
 func itemsOf(value any) (iter.Seq2[any, any], error) {
 	var count int64
 	var item func(i int64) (key, item any)
-	switch value := value.(type) {
+	switch value := bare(value).(type) {
 	case nil:
 	case int64:
 		count, item = value, func(i int64) (any, any) { return i, i }
@@ -275,7 +278,7 @@ func (e *execution) call(name string, words []parse.Node, dot any, piped []any) 
 	if !f.constant {
 		steps += weight(result)
 	}
-	return result, e.spend(steps)
+	return result, e.spend(steps + c.steps)
 }
 
 func (e *execution) operand(node parse.Node, dot any) (any, error) {
@@ -293,7 +296,7 @@ func (e *execution) operand(node parse.Node, dot any) (any, error) {
 			return node.Int64, nil
 		}
 		if node.IsFloat {
-			return decimal(strconv.FormatFloat(node.Float64, 'f', -1, 64)), nil
+			return numberOf(strconv.FormatFloat(node.Float64, 'f', -1, 64)), nil
 		}
 	case *parse.FieldNode:
 		return field(dot, node.Ident)

@@ -24,6 +24,7 @@ func sample(t *testing.T) *data {
 	require.NoError(t, err)
 	values := map[dependency]any{
 		{kindKey, "motd"}: "hello", {kindKey, "count"}: "7\n", {kindKey, "blank"}: "", {kindConfig, "shop"}: document{"as typed", value},
+		{kindKeys, "app/"}:  entries("app/", "", "a", "db/", "db/host"),
 		{kindKeys, "none/"}: []any{}, {kindService, "none"}: []any{}, {kindServices, ""}: []any{"orders"}, {kindServices, "x"}: []any{},
 		{kindService, "orders"}: healthy([]flotilla.Instance{
 			{ID: "a", Address: "::1", Port: 80, Zone: "us", Metadata: map[string]string{"team": "x"}},
@@ -37,6 +38,13 @@ func sample(t *testing.T) *data {
 		ask: func(d dependency) (any, error) { return values[d], nil }, instances: make(map[string][]any),
 		lookupEnv: func(name string) (string, bool) { return "eu", name == "ZONE" },
 	}
+}
+
+func entries(prefix string, names ...string) (list []any) {
+	for _, name := range names {
+		list = append(list, map[string]any{"Key": prefix + name, "Name": name, "Value": "1"})
+	}
+	return list
 }
 
 func execute(t *testing.T, text string) (string, error) {
@@ -82,6 +90,8 @@ func TestTemplatesMeanWhatTheyDoInGo(t *testing.T) {
 func TestFunctions(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
+		`{{range ls "app"}}{{.Key}} {{.Path}} {{.Value}}{{end}} {{tree "app/" | pluck "Key" | join ","}} {{len (ls "none")}}`:    "a app/a 1 a,db/host 0",
+		`{{printf "%.2f %.1f %s" 1.0 (config "shop").port 7}}`:                                                                   "1.00 8080.0 7",
 		`{{key "motd"}} {{keyOrDefault "gone" 1}} [{{keyOrDefault "blank" 1}}] {{keyExists "blank"}} {{keyExists "gone"}}`:       "hello 1 [] true false",
 		`{{with config "shop"}}{{.big}} {{.huge}} {{printf "%.1f %v" .ratio .ratio}} {{lt .ratio 1}}{{end}}`:                     "1000000 18446744073709551615 0.2 0.25 true",
 		`{{configText "shop"}} {{(config "shop").db | toJSON}} {{toJSON "<a\n"}}`:                                                `as typed {"host":"db1","pool":{"max":5},"user":"eve"} "<a\n"`,

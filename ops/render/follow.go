@@ -127,8 +127,8 @@ func followConfig(ctx context.Context, configs *flotilla.Configs, name string, s
 			continue
 		}
 		found := document{text: string(version.Body), value: string(version.Body)}
-		if meaning := version.JSON(); meaning != nil {
-			if found.value, err = fromJSON(meaning); err != nil {
+		if version.JSON() != nil {
+			if found.value, err = valueOf(version); err != nil {
 				return err
 			}
 		}

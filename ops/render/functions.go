@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -49,11 +50,11 @@ func functions() map[string]function {
 		"ge":       ordering(func(order int) bool { return order >= 0 }),
 		"len":      constant(takes("VALUE", length)),
 		"index":    constant(takes("VALUE INDEX...", index)),
-		"slice":    constant(takes("VALUE FROM [TO]...", slice)),
+		"slice":    constant(takes("VALUE [FROM] [TO]...", slice)),
 		"print":    takes("[VALUE]...", func(c *call) any { return fmt.Sprint(c.printable(0)...) }),
 		"println":  takes("[VALUE]...", func(c *call) any { return fmt.Sprintln(c.printable(0)...) }),
 		"printf":   takes("FORMAT [VALUE]...", printf),
-		"urlquery": onText(url.QueryEscape),
+		"urlquery": takes("[VALUE]...", func(c *call) any { return url.QueryEscape(fmt.Sprint(c.printable(0)...)) }),
 
 		// Data: see data.go.
 		"key":           constant(takes("KEY", key)),
@@ -61,6 +62,8 @@ func functions() map[string]function {
 		"keyExists":     constant(takes("KEY", func(c *call) any { return c.ask(kindKey) != nil })),
 		"keys":          constant(takes("PREFIX", keys)),
 		"keysOrNone":    constant(takes("PREFIX", func(c *call) any { return c.ask(kindKeys) })),
+		"ls":            takes("FOLDER", func(c *call) any { return folder(c, false) }),
+		"tree":          takes("FOLDER", func(c *call) any { return folder(c, true) }),
 		"config":        constant(takes("NAME", func(c *call) any { return documentOf(c).value })),
 		"configText":    constant(takes("NAME", func(c *call) any { return documentOf(c).text })),
 		"service":       constant(takes("NAME", service)),
@@ -108,7 +111,9 @@ func functions() map[string]function {
 type call struct {
 	args []any
 	data *data
-	err  error
+	// steps is the cost of work that neither the arguments nor the result show.
+	steps int
+	err   error
 }
 
 func (c *call) fail(err error) any {
@@ -141,6 +146,9 @@ func (c *call) textOf(value any) string {
 
 // whole also takes a text, as the values of keys are.
 func (c *call) whole(i int) int64 {
+	if number, ok := bare(c.args[i]).(int64); ok {
+		return number
+	}
 	number, err := strconv.ParseInt(strings.TrimSpace(c.text(i)), 10, 64)
 	if err != nil {
 		c.fail(fmt.Errorf("argument %d is not a whole number", i+1))
@@ -211,22 +219,30 @@ func index(c *call) any {
 			value = table[c.text(i)]
 			continue
 		}
-		list, ok := value.([]any)
+		size, ok := lengthOf(value)
 		if !ok {
 			return c.fail(fmt.Errorf("%s has no items", kindOf(value)))
 		}
 		at := c.whole(i)
-		if at < 0 || at >= int64(len(list)) {
-			return c.fail(fmt.Errorf("a list of %d has no item %d", len(list), at))
+		if at < 0 || at >= int64(size) {
+			return c.fail(fmt.Errorf("%s of %d has no item %d", kindOf(value), size, at))
 		}
-		value = list[at]
+		switch items := value.(type) {
+		case string:
+			value = int64(items[at])
+		case []any:
+			value = items[at]
+		}
 	}
 	return value
 }
 
 func slice(c *call) any {
 	size, _ := lengthOf(c.args[0])
-	from, to := c.whole(1), int64(size)
+	from, to := int64(0), int64(size)
+	if len(c.args) > 1 {
+		from = c.whole(1)
+	}
 	if len(c.args) > 2 {
 		to = c.whole(2)
 	}
@@ -251,7 +267,13 @@ func printf(c *call) any {
 	if unboundedVerb.MatchString(strings.ReplaceAll(format, "%%", "")) {
 		return c.fail(errors.New("a format cannot have *, [n] or a width of more than 999"))
 	}
-	text := fmt.Sprintf(format, args...)
+	formatted := slices.Clone(args)
+	for i, arg := range args {
+		if _, isText := arg.(string); !isText {
+			formatted[i] = printfArgument{arg}
+		}
+	}
+	text := fmt.Sprintf(format, formatted...)
 	if strings.Contains(text, "%!") && !strings.Contains(format+fmt.Sprint(args...), "%!") { // how fmt reports mistakes
 		return c.fail(fmt.Errorf("the format %q does not fit its arguments", format))
 	}

@@ -9,35 +9,17 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 )
 
-// The values of templates are those of JSON: nil, bool, string, int64, decimal, []any (a list) and map[string]any (a table).
-
-// A decimal is a number that is not an int64. It is printed with the digits that it came with.
-type decimal string
-
-// MarshalJSON implements json.Marshaler.
-func (d decimal) MarshalJSON() ([]byte, error) { return []byte(d), nil }
-
-// Format implements fmt.Formatter.
-func (d decimal) Format(state fmt.State, verb rune) {
-	if verb == 'v' || verb == 's' {
-		fmt.Fprintf(state, fmt.FormatString(state, verb), string(d))
-		return
-	}
-	number, _ := floatOf(d)
-	fmt.Fprintf(state, fmt.FormatString(state, verb), number)
-}
+// The values of templates are those of JSON: nil, bool, string, int64, scalar, []any (a list) and map[string]any (a table).
 
 func floatOf(value any) (number float64, ok bool) {
-	switch value := value.(type) {
+	switch value := bare(value).(type) {
 	case int64:
 		return float64(value), true
-	case decimal:
-		number, _ = strconv.ParseFloat(string(value), 64) // out of range is infinite
-		return number, true
+	case float64:
+		return value, true
 	default:
 		return 0, false
 	}
@@ -59,10 +41,7 @@ func fromJSON(text []byte) (value any, err error) {
 func withNumbers(value any) any {
 	switch value := value.(type) {
 	case json.Number:
-		if whole, err := value.Int64(); err == nil {
-			return whole
-		}
-		return decimal(value)
+		return numberOf(string(value))
 	case []any:
 		for i, item := range value {
 			value[i] = withNumbers(item)
@@ -88,7 +67,7 @@ func textOf(value any) (string, error) {
 	switch value := value.(type) {
 	case string:
 		return value, nil
-	case int64, decimal, bool:
+	case int64, scalar, bool:
 		return fmt.Sprint(value), nil
 	case nil:
 		return "", errors.New("there is no value: give one with default")
@@ -98,10 +77,10 @@ func textOf(value any) (string, error) {
 }
 
 func kindOf(value any) string {
-	switch value.(type) {
+	switch bare(value).(type) {
 	case string:
 		return "a text"
-	case int64, decimal:
+	case int64, float64:
 		return "a number"
 	case bool:
 		return "a boolean"
@@ -144,11 +123,12 @@ func isTrue(value any) bool {
 	if number, ok := floatOf(value); ok {
 		return number != 0
 	}
-	return value == true
+	return bare(value) == true
 }
 
 // compare orders two numbers or two texts.
 func compare(a, b any) (int, error) {
+	a, b = bare(a), bare(b)
 	if x, ok := a.(int64); ok {
 		if y, ok := b.(int64); ok {
 			return cmp.Compare(x, y), nil
@@ -171,8 +151,8 @@ func equal(a, b any) (bool, error) {
 	if a == nil || b == nil {
 		return a == nil && b == nil, nil
 	}
-	if x, ok := a.(bool); ok {
-		if y, ok := b.(bool); ok {
+	if x, ok := bare(a).(bool); ok {
+		if y, ok := bare(b).(bool); ok {
 			return x == y, nil
 		}
 	}

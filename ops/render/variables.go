@@ -38,7 +38,7 @@ func Variables(documents []*flotilla.ConfigVersion, prefix string) ([]string, er
 	values := make(map[string]string)
 	for _, version := range documents {
 		f := flattening{prefix: prefix, values: values, fields: make(map[string]string)}
-		if err := f.document(version.JSON()); err != nil {
+		if err := f.document(version); err != nil {
 			return nil, fmt.Errorf("version %d of %q: %w", version.Version, version.Name, err)
 		}
 	}
@@ -62,8 +62,8 @@ type flattening struct {
 	bytes  int
 }
 
-func (f *flattening) document(meaning []byte) error {
-	value, _ := fromJSON(meaning) // nil unless it is JSON, YAML or TOML
+func (f *flattening) document(version *flotilla.ConfigVersion) error {
+	value, _ := valueOf(version) // nil unless it is JSON, YAML or TOML
 	table, ok := value.(map[string]any)
 	if !ok {
 		return errors.New("it is not a table in JSON, YAML or TOML, so it has no variables: use --as-file")

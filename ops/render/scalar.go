@@ -1,0 +1,112 @@
+package render
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	documents "github.com/flotillakv/flotilla/shards/config/document"
+)
+
+// A scalar is a number or a boolean that is printed as it was typed. Integers and booleans in their usual spelling do not need one.
+type scalar struct {
+	text string
+	// value is an int64, a float64 or a bool, and canonical is its JSON.
+	value     any
+	canonical string
+}
+
+// numberOf returns the value of a JSON number.
+func numberOf(text string) any {
+	if whole, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return typedAs(whole, text)
+	}
+	number, _ := strconv.ParseFloat(text, 64) // out of range is infinite
+	return scalar{text: text, value: number, canonical: text}
+}
+
+// valueOf returns the value of a JSON, YAML or TOML document.
+func valueOf(version *flotilla.ConfigVersion) (any, error) {
+	value, err := fromJSON(version.JSON())
+	return typedAs(value, documents.Literals(version.ContentType, version.Body)), err
+}
+
+// typedAs gives the parts of a value the texts in literals, which has the same structure.
+func typedAs(value, literals any) any {
+	text, typed := literals.(string)
+	switch value := value.(type) {
+	case map[string]any:
+		table, _ := literals.(map[string]any)
+		for name, part := range table {
+			if item, ok := value[name]; ok {
+				value[name] = typedAs(item, part)
+			}
+		}
+	case []any:
+		list, _ := literals.([]any)
+		for i := range min(len(value), len(list)) {
+			value[i] = typedAs(value[i], list[i])
+		}
+	case string: // such as a date in TOML
+		if typed {
+			return text
+		}
+	case int64, bool:
+		if canonical := fmt.Sprint(value); typed && text != canonical {
+			return scalar{text: text, value: value, canonical: canonical}
+		}
+	case scalar:
+		if typed {
+			value.text = text
+			return value
+		}
+	}
+	return value
+}
+
+// bare returns a value without the text that it was typed as.
+func bare(value any) any {
+	if s, ok := value.(scalar); ok {
+		return s.value
+	}
+	return value
+}
+
+// String implements fmt.Stringer.
+func (s scalar) String() string { return s.text }
+
+// likeIdentifier matches numbers such as postal codes and phone numbers, whose first character JSON would lose.
+var likeIdentifier = regexp.MustCompile(`^[+0]\d+$`)
+
+// MarshalJSON implements json.Marshaler.
+func (s scalar) MarshalJSON() ([]byte, error) {
+	switch {
+	case json.Valid([]byte(s.text)):
+		return []byte(s.text), nil
+	case likeIdentifier.MatchString(s.text):
+		return json.Marshal(s.text)
+	default:
+		return []byte(s.canonical), nil
+	}
+}
+
+// A printfArgument is a number or a boolean that printf formats. Documents do not distinguish 1 from 1.0, so an integer fits the verbs
+// for floats too.
+type printfArgument struct{ value any }
+
+// Format implements fmt.Formatter.
+func (a printfArgument) Format(state fmt.State, verb rune) {
+	value := bare(a.value)
+	_, typed := a.value.(scalar)
+	number, isNumber := floatOf(value)
+	switch {
+	case verb == 's', typed && (verb == 'v' || verb == 'q'):
+		value = fmt.Sprint(a.value)
+	case isNumber && strings.ContainsRune("eEfFgG", verb):
+		value = number
+	}
+	fmt.Fprintf(state, fmt.FormatString(state, verb), value)
+}
