@@ -34,6 +34,7 @@ const (
 // configRunOptions are those of `flotilla config run`.
 type configRunOptions struct {
 	changeFlags
+	restart                   restartFlags
 	names, command            []string
 	prefix, check, signalName string
 	signal                    syscall.Signal
@@ -50,8 +51,12 @@ A later document overrides an earlier one. With --as-file the command gets one d
 whose path replaces {} in its arguments and is in $` + configFileVariable + `.
 
 After a change the command is started again, or gets --signal. It runs on unchanged over an outage,
-and if a document is deleted or refused. Signals are passed on, and the exit status is the command's.`,
+and if a document is deleted or refused. Signals are passed on, and the exit status is the command's.
+
+All instances see a change at the same time. --splay spreads their restarts, and --restart-lock has
+them restart one at a time.`,
 		Example: `  $ flotilla config run shared orders -- ./orders
+  $ flotilla config run orders --restart-lock orders-restart --ready 'curl -fs localhost:8080/ready' -- ./orders
   $ flotilla config run alerts --as-file --check 'amtool check-config {}' --signal HUP -- alertmanager --config.file={}`,
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
@@ -67,6 +72,7 @@ and if a document is deleted or refused. Signals are passed on, and the exit sta
 	}
 	f := cmd.Flags()
 	opts.bind(f)
+	opts.restart.bind(f)
 	f.StringVar(&opts.prefix, "prefix", "", "what the names of the variables begin with, such as APP_")
 	f.BoolVar(&opts.asFile, "as-file", false, "give the document as a file, not as variables")
 	f.StringVar(&opts.check, "check", "", "command for sh that must accept a new version; it gets the variables, or the file as {}")
@@ -75,9 +81,12 @@ and if a document is deleted or refused. Signals are passed on, and the exit sta
 	f.DurationVar(&opts.grace, "grace", registeredGrace, "how long the command may take to end before a restart, until it is killed")
 	config.OnCommandLine(f, "prefix", "as-file", "check", "signal", "once", "grace")
 	cmd.MarkFlagsMutuallyExclusive("as-file", "prefix")
-	cmd.MarkFlagsMutuallyExclusive("once", "signal")
+	for _, flag := range []string{"signal", "splay", "restart-lock"} {
+		cmd.MarkFlagsMutuallyExclusive("once", flag)
+	}
 	return lastingCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string, _ *interruptions) error {
 		r := &configRun{configRunOptions: opts, env: env, configs: ns.Configs, served: make(chan servedDocuments, 1)}
+		r.gate = &restartGate{restartFlags: opts.restart, env: env, locks: ns.Locks, timeout: opts.timeout}
 		return r.run(ctx)
 	})
 }
@@ -98,7 +107,7 @@ func (o *configRunOptions) validate() (err error) {
 	if _, err := exec.LookPath(o.command[0]); err != nil {
 		return fmt.Errorf("there is nothing to run: %w", err)
 	}
-	return errors.Join(render.ValidatePrefix(o.prefix), render.ValidateTimes(o.quiet, o.delayMax, o.timeout))
+	return errors.Join(o.restart.validate(), render.ValidatePrefix(o.prefix), render.ValidateTimes(o.quiet, o.delayMax, o.timeout))
 }
 
 // A configRun is one call of `flotilla config run`.
@@ -107,6 +116,7 @@ type configRun struct {
 
 	env     *Env
 	configs *flotilla.Configs
+	gate    *restartGate
 	// served holds the newest answer of the server.
 	served  chan servedDocuments
 	signals chan os.Signal
@@ -301,36 +311,50 @@ func (r *configRun) supervise(ctx context.Context) error {
 	timer := render.NewTimer(r.quiet, r.delayMax)
 	checking, stopChecking := context.WithCancel(ctx)
 	var preparing sync.WaitGroup
+	defer r.gate.release(ctx)
 	defer r.endLeftovers()
+	defer r.gate.pause()
 	defer preparing.Wait()
 	defer stopChecking()
-	prepared := make(chan preparation, 1)
+	entered, prepared := make(chan error, 1), make(chan preparation, 1)
 	newest, problem := r.skipped, ""
 	if r.refusal != nil && !r.once { // the check may have failed for a passing reason
 		problem = describe(r.refusal)
 		timer.Done(true)
 	}
-	var busy, restarting, ending bool // a change is being applied; the program is ended for it; it was asked to end for good
+	// A change waits at the gate; it is being applied; the program is ended for it; it was asked to end for good.
+	var entering, busy, restarting, ending bool
 	for {
 		served, due := r.served, timer.C
 		if busy || ending {
-			served, due = nil, nil
+			served = nil
+		}
+		if entering || busy || ending {
+			due = nil
 		}
 		select {
-		case newest = <-served:
+		case newest = <-served: // also at the gate, where a rollback may overtake the change
 			timer.Changed()
 		case <-due:
-			busy = true
+			entering = true
+			preparing.Go(func() { entered <- r.gate.enter(checking) })
+		case err := <-entered:
+			entering, busy = false, true
 			preparing.Go(func() {
-				next, err := r.prepare(checking, newest)
-				prepared <- preparation{next, err}
+				p := preparation{err: err}
+				if err == nil {
+					p.next, p.err = r.prepare(checking, newest)
+				}
+				prepared <- p
 			})
 		case p := <-prepared:
 			reapEnded() // the orphans of checks come to this process
 			timer.Done(p.err != nil)
 			problem = r.reportProblem(problem, p.err)
 			restarting = p.next != nil && !ending && r.apply(p.next)
-			busy = restarting
+			if busy = restarting; !restarting {
+				r.gate.leave(checking, p.next != nil, r.given.variables)
+			}
 		case s := <-r.signals:
 			// SIGQUIT does not end every program, but during a restart there is none to decide.
 			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT && restarting
@@ -350,6 +374,7 @@ func (r *configRun) supervise(ctx context.Context) error {
 				return err
 			}
 			busy, restarting = false, false
+			r.gate.leave(checking, true, r.given.variables)
 		}
 	}
 }

@@ -153,3 +153,38 @@ func TestValuesBecomeTheTextThatWasTyped(t *testing.T) {
 	require.Equal(t, `01234 01234 "1.10" 1.00 1 01234,1.10,0x1F,True {"phone":"+4930123456","version":1.10,"zip":"01234"}
 true true 32`, got.Stdout, got.Stderr)
 }
+
+func TestConfigRunRestartsOneAtATime(t *testing.T) {
+	t.Parallel()
+	home := process.NewHome(t)
+	home.Dev(t, t.TempDir())
+	publishYAML(t, home, "app", "v: 1")
+	launch := func(name string, flags ...string) *process.Command {
+		args := append([]string{"config", "run", "app", "--quiet-time", "10ms"}, flags...)
+		run := home.Launch(t, append(args, "--", "sh", "-c", "echo $V >>"+name+"; exec sleep 1000")...)
+		awaitText(t, home, name, "1\n")
+		return run
+	}
+	locked := []string{"--restart-lock", "restart", "--restart-hold", "0s", "--ready", "test $V = 3", "--splay", "10ms"}
+	runs := map[string]*process.Command{"a": launch("a", locked...), "b": launch("b", locked...)}
+	splayed := launch("splayed", "--splay", "1000000h")
+
+	// Version 2 never becomes ready, so the instance that restarts first keeps the lock.
+	publishYAML(t, home, "app", "v: 2")
+	require.Eventually(t, func() bool { return len(textIn(home, "a")+textIn(home, "b")) > len("1\n1\n") }, time.Minute, 10*time.Millisecond)
+	first, second := "a", "b"
+	if textIn(home, "a") == "1\n" {
+		first, second = second, first
+	}
+	runs[first].Await(t, "keeping the restart lock until the command is ready")
+	runs[second].Await(t, "waiting for the restart lock")
+
+	publishYAML(t, home, "app", "v: 3")
+	awaitText(t, home, first, "1\n2\n3\n")
+	require.Eventually(t, func() bool { return strings.HasSuffix(textIn(home, second), "3\n") }, time.Minute, 10*time.Millisecond)
+	require.Equal(t, "1\n", textIn(home, "splayed"))
+	for _, run := range []*process.Command{runs[first], runs[second], splayed} {
+		run.End(t)
+	}
+	require.Equal(t, 2, home.Run(t, "config", "run", "app", "--ready", "true", "--", "true").Code)
+}
