@@ -43,6 +43,8 @@ const (
 	MoveStep_MOVE_STEP_SLEEP MoveStep = 7
 	// It wakes up.
 	MoveStep_MOVE_STEP_WAKE MoveStep = 8
+	// Not part of a move: a rewound copy invalidates whatever is stale in the namespace that it replaces. Requires feature level 10.
+	MoveStep_MOVE_STEP_RECONCILE MoveStep = 9
 )
 
 // Enum value maps for MoveStep.
@@ -57,6 +59,7 @@ var (
 		6: "MOVE_STEP_SETTLE",
 		7: "MOVE_STEP_SLEEP",
 		8: "MOVE_STEP_WAKE",
+		9: "MOVE_STEP_RECONCILE",
 	}
 	MoveStep_value = map[string]int32{
 		"MOVE_STEP_UNSPECIFIED": 0,
@@ -68,6 +71,7 @@ var (
 		"MOVE_STEP_SETTLE":      6,
 		"MOVE_STEP_SLEEP":       7,
 		"MOVE_STEP_WAKE":        8,
+		"MOVE_STEP_RECONCILE":   9,
 	}
 )
 
@@ -122,7 +126,9 @@ type MoveNamespace struct {
 	// FOLLOW: for a backup, which has the leases as they are when it ends. So their changes are not noted.
 	WithoutLeases bool `protobuf:"varint,9,opt,name=without_leases,json=withoutLeases,proto3" json:"without_leases,omitempty"`
 	// SLEEP and WAKE: the number of the sleep, so that a step that comes late does nothing.
-	Sleep         uint64 `protobuf:"varint,10,opt,name=sleep,proto3" json:"sleep,omitempty"`
+	Sleep uint64 `protobuf:"varint,10,opt,name=sleep,proto3" json:"sleep,omitempty"`
+	// RECONCILE: the rows in which the replaced namespace differs, as that namespace has them.
+	Issued        []*IssuedRow `protobuf:"bytes,11,rep,name=issued,proto3" json:"issued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,6 +233,68 @@ func (x *MoveNamespace) GetSleep() uint64 {
 	return 0
 }
 
+func (x *MoveNamespace) GetIssued() []*IssuedRow {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
+// IssuedRow lists the tokens, receipts or versions that one row of a namespace has issued to callers.
+type IssuedRow struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kind of row (1 B), then its key.
+	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The numbers. Empty if the namespace has no such row.
+	Numbers       []uint64 `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IssuedRow) Reset() {
+	*x = IssuedRow{}
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IssuedRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IssuedRow) ProtoMessage() {}
+
+func (x *IssuedRow) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IssuedRow.ProtoReflect.Descriptor instead.
+func (*IssuedRow) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *IssuedRow) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *IssuedRow) GetNumbers() []uint64 {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
+}
+
 // MoveNamespaceResponse says how far a shard has come.
 type MoveNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -239,14 +307,16 @@ type MoveNamespaceResponse struct {
 	// The shard takes no part in moves yet: the step is to be taken again.
 	NotYet bool `protobuf:"varint,4,opt,name=not_yet,json=notYet,proto3" json:"not_yet,omitempty"`
 	// LEAVE: the counters that the namespace had.
-	State         *NamespaceState `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
+	State *NamespaceState `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
+	// RECONCILE: how many of the rows were applied. The rest must be sent again.
+	Reconciled    uint32 `protobuf:"varint,6,opt,name=reconciled,proto3" json:"reconciled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MoveNamespaceResponse) Reset() {
 	*x = MoveNamespaceResponse{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -258,7 +328,7 @@ func (x *MoveNamespaceResponse) String() string {
 func (*MoveNamespaceResponse) ProtoMessage() {}
 
 func (x *MoveNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -271,7 +341,7 @@ func (x *MoveNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*MoveNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *MoveNamespaceResponse) GetTo() []byte {
@@ -309,6 +379,13 @@ func (x *MoveNamespaceResponse) GetState() *NamespaceState {
 	return nil
 }
 
+func (x *MoveNamespaceResponse) GetReconciled() uint32 {
+	if x != nil {
+		return x.Reconciled
+	}
+	return 0
+}
+
 // MovedRow is a row of a namespace.
 type MovedRow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -330,7 +407,7 @@ type MovedRow struct {
 
 func (x *MovedRow) Reset() {
 	*x = MovedRow{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -342,7 +419,7 @@ func (x *MovedRow) String() string {
 func (*MovedRow) ProtoMessage() {}
 
 func (x *MovedRow) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -355,7 +432,7 @@ func (x *MovedRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MovedRow.ProtoReflect.Descriptor instead.
 func (*MovedRow) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *MovedRow) GetTable() uint32 {
@@ -416,14 +493,19 @@ type ExportNamespace struct {
 	// still.
 	Since uint64 `protobuf:"varint,5,opt,name=since,proto3" json:"since,omitempty"`
 	// The backup that had this revision, which must be one that the namespace knows.
-	SinceBackup   uint64 `protobuf:"varint,6,opt,name=since_backup,json=sinceBackup,proto3" json:"since_backup,omitempty"`
+	SinceBackup uint64 `protobuf:"varint,6,opt,name=since_backup,json=sinceBackup,proto3" json:"since_backup,omitempty"`
+	// List the issued rows instead, beginning with the key in `from`. With an epoch of 0 the namespace must be served.
+	// Requires feature level 10.
+	Issued bool `protobuf:"varint,7,opt,name=issued,proto3" json:"issued,omitempty"`
+	// With `issued`: include the keys that are attached to leases.
+	LeasedKeys    bool `protobuf:"varint,8,opt,name=leased_keys,json=leasedKeys,proto3" json:"leased_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExportNamespace) Reset() {
 	*x = ExportNamespace{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -435,7 +517,7 @@ func (x *ExportNamespace) String() string {
 func (*ExportNamespace) ProtoMessage() {}
 
 func (x *ExportNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -448,7 +530,7 @@ func (x *ExportNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportNamespace.ProtoReflect.Descriptor instead.
 func (*ExportNamespace) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExportNamespace) GetFrom() []byte {
@@ -493,6 +575,20 @@ func (x *ExportNamespace) GetSinceBackup() uint64 {
 	return 0
 }
 
+func (x *ExportNamespace) GetIssued() bool {
+	if x != nil {
+		return x.Issued
+	}
+	return false
+}
+
+func (x *ExportNamespace) GetLeasedKeys() bool {
+	if x != nil {
+		return x.LeasedKeys
+	}
+	return false
+}
+
 // ExportNamespaceResponse is a part of a namespace.
 type ExportNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -512,14 +608,16 @@ type ExportNamespaceResponse struct {
 	// The first part: what `since` asks for is left out.
 	GoesOn bool `protobuf:"varint,8,opt,name=goes_on,json=goesOn,proto3" json:"goes_on,omitempty"`
 	// The first pass is over: what comes now has changed since.
-	Copied        bool `protobuf:"varint,9,opt,name=copied,proto3" json:"copied,omitempty"`
+	Copied bool `protobuf:"varint,9,opt,name=copied,proto3" json:"copied,omitempty"`
+	// The issued rows, ordered by key. `to` is where the next page begins, and is empty after the last page.
+	Issued        []*IssuedRow `protobuf:"bytes,10,rep,name=issued,proto3" json:"issued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExportNamespaceResponse) Reset() {
 	*x = ExportNamespaceResponse{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -531,7 +629,7 @@ func (x *ExportNamespaceResponse) String() string {
 func (*ExportNamespaceResponse) ProtoMessage() {}
 
 func (x *ExportNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -544,7 +642,7 @@ func (x *ExportNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*ExportNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExportNamespaceResponse) GetRows() []*MovedRow {
@@ -610,6 +708,13 @@ func (x *ExportNamespaceResponse) GetCopied() bool {
 	return false
 }
 
+func (x *ExportNamespaceResponse) GetIssued() []*IssuedRow {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
 // ExportPlace is how far the exports of a namespace have come.
 type ExportPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -630,7 +735,7 @@ type ExportPlace struct {
 
 func (x *ExportPlace) Reset() {
 	*x = ExportPlace{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +747,7 @@ func (x *ExportPlace) String() string {
 func (*ExportPlace) ProtoMessage() {}
 
 func (x *ExportPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +760,7 @@ func (x *ExportPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPlace.ProtoReflect.Descriptor instead.
 func (*ExportPlace) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExportPlace) GetTable() uint32 {
@@ -720,7 +825,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +837,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +850,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *BackupState) GetState() *NamespaceState {
@@ -794,7 +899,7 @@ var File_flotilla_internal_v1_move_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\n" +
-	"\x1fflotilla/internal/v1/move.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\"\x86\x03\n" +
+	"\x1fflotilla/internal/v1/move.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\"\xbf\x03\n" +
 	"\rMoveNamespace\x122\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1e.flotilla.internal.v1.MoveStepR\x04step\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\fR\x04from\x122\n" +
@@ -806,27 +911,37 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\x06backup\x18\b \x01(\x04R\x06backup\x12%\n" +
 	"\x0ewithout_leases\x18\t \x01(\bR\rwithoutLeases\x12\x14\n" +
 	"\x05sleep\x18\n" +
-	" \x01(\x04R\x05sleep\"\xaa\x01\n" +
+	" \x01(\x04R\x05sleep\x127\n" +
+	"\x06issued\x18\v \x03(\v2\x1f.flotilla.internal.v1.IssuedRowR\x06issued\"7\n" +
+	"\tIssuedRow\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
+	"\anumbers\x18\x02 \x03(\x04R\anumbers\"\xca\x01\n" +
 	"\x15MoveNamespaceResponse\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\fR\x02to\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x18\n" +
 	"\aarrived\x18\x03 \x01(\bR\aarrived\x12\x17\n" +
 	"\anot_yet\x18\x04 \x01(\bR\x06notYet\x12:\n" +
-	"\x05state\x18\x05 \x01(\v2$.flotilla.internal.v1.NamespaceStateR\x05state\"\x90\x01\n" +
+	"\x05state\x18\x05 \x01(\v2$.flotilla.internal.v1.NamespaceStateR\x05state\x12\x1e\n" +
+	"\n" +
+	"reconciled\x18\x06 \x01(\rR\n" +
+	"reconciled\"\x90\x01\n" +
 	"\bMovedRow\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03sub\x18\x04 \x01(\rR\x03sub\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\fR\x05value\x12\x18\n" +
-	"\aremoved\x18\x06 \x01(\bR\aremoved\"\xa7\x01\n" +
+	"\aremoved\x18\x06 \x01(\bR\aremoved\"\xe0\x01\n" +
 	"\x0fExportNamespace\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x1b\n" +
 	"\tbytes_max\x18\x02 \x01(\rR\bbytesMax\x12\x14\n" +
 	"\x05whole\x18\x03 \x01(\bR\x05whole\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05since\x18\x05 \x01(\x04R\x05since\x12!\n" +
-	"\fsince_backup\x18\x06 \x01(\x04R\vsinceBackup\"\xce\x02\n" +
+	"\fsince_backup\x18\x06 \x01(\x04R\vsinceBackup\x12\x16\n" +
+	"\x06issued\x18\a \x01(\bR\x06issued\x12\x1f\n" +
+	"\vleased_keys\x18\b \x01(\bR\n" +
+	"leasedKeys\"\x87\x03\n" +
 	"\x17ExportNamespaceResponse\x122\n" +
 	"\x04rows\x18\x01 \x03(\v2\x1e.flotilla.internal.v1.MovedRowR\x04rows\x12=\n" +
 	"\aanswers\x18\x02 \x03(\v2#.flotilla.internal.v1.RequestAnswerR\aanswers\x12\x0e\n" +
@@ -836,7 +951,9 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\tkeys_done\x18\x06 \x01(\x04R\bkeysDone\x12\x12\n" +
 	"\x04keys\x18\a \x01(\x04R\x04keys\x12\x17\n" +
 	"\agoes_on\x18\b \x01(\bR\x06goesOn\x12\x16\n" +
-	"\x06copied\x18\t \x01(\bR\x06copied\"\x99\x01\n" +
+	"\x06copied\x18\t \x01(\bR\x06copied\x127\n" +
+	"\x06issued\x18\n" +
+	" \x03(\v2\x1f.flotilla.internal.v1.IssuedRowR\x06issued\"\x99\x01\n" +
 	"\vExportPlace\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x10\n" +
 	"\x03row\x18\x02 \x01(\fR\x03row\x12\x1a\n" +
@@ -851,7 +968,7 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12!\n" +
 	"\fnamespace_id\x18\x05 \x01(\x04R\vnamespaceId\x12\x0e\n" +
-	"\x02id\x18\x06 \x01(\x04R\x02id*\xd0\x01\n" +
+	"\x02id\x18\x06 \x01(\x04R\x02id*\xe9\x01\n" +
 	"\bMoveStep\x12\x19\n" +
 	"\x15MOVE_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10MOVE_STEP_FOLLOW\x10\x01\x12\x13\n" +
@@ -861,7 +978,8 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\x10MOVE_STEP_ARRIVE\x10\x05\x12\x14\n" +
 	"\x10MOVE_STEP_SETTLE\x10\x06\x12\x13\n" +
 	"\x0fMOVE_STEP_SLEEP\x10\a\x12\x12\n" +
-	"\x0eMOVE_STEP_WAKE\x10\bB\xd5\x01\n" +
+	"\x0eMOVE_STEP_WAKE\x10\b\x12\x17\n" +
+	"\x13MOVE_STEP_RECONCILE\x10\tB\xd5\x01\n" +
 	"\x18com.flotilla.internal.v1B\tMoveProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (
@@ -877,34 +995,37 @@ func file_flotilla_internal_v1_move_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_move_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_move_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_flotilla_internal_v1_move_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_flotilla_internal_v1_move_proto_goTypes = []any{
 	(MoveStep)(0),                   // 0: flotilla.internal.v1.MoveStep
 	(*MoveNamespace)(nil),           // 1: flotilla.internal.v1.MoveNamespace
-	(*MoveNamespaceResponse)(nil),   // 2: flotilla.internal.v1.MoveNamespaceResponse
-	(*MovedRow)(nil),                // 3: flotilla.internal.v1.MovedRow
-	(*ExportNamespace)(nil),         // 4: flotilla.internal.v1.ExportNamespace
-	(*ExportNamespaceResponse)(nil), // 5: flotilla.internal.v1.ExportNamespaceResponse
-	(*ExportPlace)(nil),             // 6: flotilla.internal.v1.ExportPlace
-	(*BackupState)(nil),             // 7: flotilla.internal.v1.BackupState
-	(*RequestAnswer)(nil),           // 8: flotilla.internal.v1.RequestAnswer
-	(*NamespaceState)(nil),          // 9: flotilla.internal.v1.NamespaceState
+	(*IssuedRow)(nil),               // 2: flotilla.internal.v1.IssuedRow
+	(*MoveNamespaceResponse)(nil),   // 3: flotilla.internal.v1.MoveNamespaceResponse
+	(*MovedRow)(nil),                // 4: flotilla.internal.v1.MovedRow
+	(*ExportNamespace)(nil),         // 5: flotilla.internal.v1.ExportNamespace
+	(*ExportNamespaceResponse)(nil), // 6: flotilla.internal.v1.ExportNamespaceResponse
+	(*ExportPlace)(nil),             // 7: flotilla.internal.v1.ExportPlace
+	(*BackupState)(nil),             // 8: flotilla.internal.v1.BackupState
+	(*RequestAnswer)(nil),           // 9: flotilla.internal.v1.RequestAnswer
+	(*NamespaceState)(nil),          // 10: flotilla.internal.v1.NamespaceState
 }
 var file_flotilla_internal_v1_move_proto_depIdxs = []int32{
-	0, // 0: flotilla.internal.v1.MoveNamespace.step:type_name -> flotilla.internal.v1.MoveStep
-	3, // 1: flotilla.internal.v1.MoveNamespace.rows:type_name -> flotilla.internal.v1.MovedRow
-	8, // 2: flotilla.internal.v1.MoveNamespace.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	9, // 3: flotilla.internal.v1.MoveNamespace.state:type_name -> flotilla.internal.v1.NamespaceState
-	9, // 4: flotilla.internal.v1.MoveNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
-	3, // 5: flotilla.internal.v1.ExportNamespaceResponse.rows:type_name -> flotilla.internal.v1.MovedRow
-	8, // 6: flotilla.internal.v1.ExportNamespaceResponse.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	9, // 7: flotilla.internal.v1.ExportNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
-	9, // 8: flotilla.internal.v1.BackupState.state:type_name -> flotilla.internal.v1.NamespaceState
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	0,  // 0: flotilla.internal.v1.MoveNamespace.step:type_name -> flotilla.internal.v1.MoveStep
+	4,  // 1: flotilla.internal.v1.MoveNamespace.rows:type_name -> flotilla.internal.v1.MovedRow
+	9,  // 2: flotilla.internal.v1.MoveNamespace.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	10, // 3: flotilla.internal.v1.MoveNamespace.state:type_name -> flotilla.internal.v1.NamespaceState
+	2,  // 4: flotilla.internal.v1.MoveNamespace.issued:type_name -> flotilla.internal.v1.IssuedRow
+	10, // 5: flotilla.internal.v1.MoveNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
+	4,  // 6: flotilla.internal.v1.ExportNamespaceResponse.rows:type_name -> flotilla.internal.v1.MovedRow
+	9,  // 7: flotilla.internal.v1.ExportNamespaceResponse.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	10, // 8: flotilla.internal.v1.ExportNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
+	2,  // 9: flotilla.internal.v1.ExportNamespaceResponse.issued:type_name -> flotilla.internal.v1.IssuedRow
+	10, // 10: flotilla.internal.v1.BackupState.state:type_name -> flotilla.internal.v1.NamespaceState
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_move_proto_init() }
@@ -919,7 +1040,7 @@ func file_flotilla_internal_v1_move_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_move_proto_rawDesc), len(file_flotilla_internal_v1_move_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1645,7 +1645,9 @@ type EtcdUser struct {
 	// The salt with which its password becomes the secret of that key; empty if it has no password.
 	Salt []byte `protobuf:"bytes,5,opt,name=salt,proto3" json:"salt,omitempty"`
 	// SHA-256 of that secret.
-	SecretHash    []byte `protobuf:"bytes,6,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
+	SecretHash []byte `protobuf:"bytes,6,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
+	// The roles that a user of this tenant had when it was deleted. The tenant is kept while one of them covers a key.
+	FormerRoles   []string `protobuf:"bytes,7,rep,name=former_roles,json=formerRoles,proto3" json:"former_roles,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1718,6 +1720,13 @@ func (x *EtcdUser) GetSalt() []byte {
 func (x *EtcdUser) GetSecretHash() []byte {
 	if x != nil {
 		return x.SecretHash
+	}
+	return nil
+}
+
+func (x *EtcdUser) GetFormerRoles() []string {
+	if x != nil {
+		return x.FormerRoles
 	}
 	return nil
 }
@@ -2097,6 +2106,8 @@ type NamespaceRecord struct {
 	Elsewhere *NamespaceElsewhere `protobuf:"bytes,9,opt,name=elsewhere,proto3" json:"elsewhere,omitempty"`
 	// The ticket with which it came from another cluster.
 	ArrivalTicket string `protobuf:"bytes,10,opt,name=arrival_ticket,json=arrivalTicket,proto3" json:"arrival_ticket,omitempty"`
+	// The rewind that created it, at create_time_ms. Absent if it was created otherwise.
+	Rewind        *NamespaceRewind `protobuf:"bytes,11,opt,name=rewind,proto3" json:"rewind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2201,6 +2212,86 @@ func (x *NamespaceRecord) GetArrivalTicket() string {
 	return ""
 }
 
+func (x *NamespaceRecord) GetRewind() *NamespaceRewind {
+	if x != nil {
+		return x.Rewind
+	}
+	return nil
+}
+
+// NamespaceRewind is the stored form of flotilla.admin.v1.Rewind.
+type NamespaceRewind struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The moment as it was requested.
+	Request string `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	// The revision whose keys were restored.
+	KeysRevision uint64 `protobuf:"varint,2,opt,name=keys_revision,json=keysRevision,proto3" json:"keys_revision,omitempty"`
+	// The time of those keys, in milliseconds since 1970; 0 if it is unknown.
+	KeysTimeMs uint64 `protobuf:"varint,3,opt,name=keys_time_ms,json=keysTimeMs,proto3" json:"keys_time_ms,omitempty"`
+	// The revision at which the namespace continued.
+	Revision      uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamespaceRewind) Reset() {
+	*x = NamespaceRewind{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceRewind) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceRewind) ProtoMessage() {}
+
+func (x *NamespaceRewind) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceRewind.ProtoReflect.Descriptor instead.
+func (*NamespaceRewind) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *NamespaceRewind) GetRequest() string {
+	if x != nil {
+		return x.Request
+	}
+	return ""
+}
+
+func (x *NamespaceRewind) GetKeysRevision() uint64 {
+	if x != nil {
+		return x.KeysRevision
+	}
+	return 0
+}
+
+func (x *NamespaceRewind) GetKeysTimeMs() uint64 {
+	if x != nil {
+		return x.KeysTimeMs
+	}
+	return 0
+}
+
+func (x *NamespaceRewind) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 // NamespaceElsewhere says which other cluster serves a namespace.
 type NamespaceElsewhere struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2220,7 +2311,7 @@ type NamespaceElsewhere struct {
 
 func (x *NamespaceElsewhere) Reset() {
 	*x = NamespaceElsewhere{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2232,7 +2323,7 @@ func (x *NamespaceElsewhere) String() string {
 func (*NamespaceElsewhere) ProtoMessage() {}
 
 func (x *NamespaceElsewhere) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2245,7 +2336,7 @@ func (x *NamespaceElsewhere) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceElsewhere.ProtoReflect.Descriptor instead.
 func (*NamespaceElsewhere) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NamespaceElsewhere) GetClusterId() string {
@@ -2309,7 +2400,7 @@ type APIKeyRecord struct {
 
 func (x *APIKeyRecord) Reset() {
 	*x = APIKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2412,7 @@ func (x *APIKeyRecord) String() string {
 func (*APIKeyRecord) ProtoMessage() {}
 
 func (x *APIKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2425,7 @@ func (x *APIKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use APIKeyRecord.ProtoReflect.Descriptor instead.
 func (*APIKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *APIKeyRecord) GetTenant() string {
@@ -2406,7 +2497,7 @@ type KeyUseRecord struct {
 
 func (x *KeyUseRecord) Reset() {
 	*x = KeyUseRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2509,7 @@ func (x *KeyUseRecord) String() string {
 func (*KeyUseRecord) ProtoMessage() {}
 
 func (x *KeyUseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2522,7 @@ func (x *KeyUseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUseRecord.ProtoReflect.Descriptor instead.
 func (*KeyUseRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *KeyUseRecord) GetTimeMs() uint64 {
@@ -2461,7 +2552,7 @@ type OperatorRecord struct {
 
 func (x *OperatorRecord) Reset() {
 	*x = OperatorRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2564,7 @@ func (x *OperatorRecord) String() string {
 func (*OperatorRecord) ProtoMessage() {}
 
 func (x *OperatorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2577,7 @@ func (x *OperatorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperatorRecord.ProtoReflect.Descriptor instead.
 func (*OperatorRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *OperatorRecord) GetSecretHash() []byte {
@@ -2538,7 +2629,7 @@ type TokenKeyRecord struct {
 
 func (x *TokenKeyRecord) Reset() {
 	*x = TokenKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2641,7 @@ func (x *TokenKeyRecord) String() string {
 func (*TokenKeyRecord) ProtoMessage() {}
 
 func (x *TokenKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2654,7 @@ func (x *TokenKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenKeyRecord.ProtoReflect.Descriptor instead.
 func (*TokenKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TokenKeyRecord) GetSeed() []byte {
@@ -2591,7 +2682,7 @@ type PairKeyRecord struct {
 
 func (x *PairKeyRecord) Reset() {
 	*x = PairKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2603,7 +2694,7 @@ func (x *PairKeyRecord) String() string {
 func (*PairKeyRecord) ProtoMessage() {}
 
 func (x *PairKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2616,7 +2707,7 @@ func (x *PairKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PairKeyRecord.ProtoReflect.Descriptor instead.
 func (*PairKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PairKeyRecord) GetKey() []byte {
@@ -2641,7 +2732,7 @@ type IssuersRecord struct {
 
 func (x *IssuersRecord) Reset() {
 	*x = IssuersRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2653,7 +2744,7 @@ func (x *IssuersRecord) String() string {
 func (*IssuersRecord) ProtoMessage() {}
 
 func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2666,7 +2757,7 @@ func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuersRecord.ProtoReflect.Descriptor instead.
 func (*IssuersRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *IssuersRecord) GetIssuers() []*v1.Issuer {
@@ -2710,7 +2801,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2722,7 +2813,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2735,7 +2826,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PurgeRecord) GetShardId() uint64 {
@@ -2832,7 +2923,7 @@ type NamespaceMoveRecord struct {
 
 func (x *NamespaceMoveRecord) Reset() {
 	*x = NamespaceMoveRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2844,7 +2935,7 @@ func (x *NamespaceMoveRecord) String() string {
 func (*NamespaceMoveRecord) ProtoMessage() {}
 
 func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2857,7 +2948,7 @@ func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMoveRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceMoveRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NamespaceMoveRecord) GetTenant() string {
@@ -2970,7 +3061,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2982,7 +3073,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +3086,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AuditRecord) GetEntry() *v11.AuditEntry {
@@ -3022,7 +3113,7 @@ type UsageRecord struct {
 
 func (x *UsageRecord) Reset() {
 	*x = UsageRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3125,7 @@ func (x *UsageRecord) String() string {
 func (*UsageRecord) ProtoMessage() {}
 
 func (x *UsageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3138,7 @@ func (x *UsageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRecord.ProtoReflect.Descriptor instead.
 func (*UsageRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UsageRecord) GetUsage() *v1.Usage {
@@ -3079,7 +3170,7 @@ type StoredRun struct {
 
 func (x *StoredRun) Reset() {
 	*x = StoredRun{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3091,7 +3182,7 @@ func (x *StoredRun) String() string {
 func (*StoredRun) ProtoMessage() {}
 
 func (x *StoredRun) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3104,7 +3195,7 @@ func (x *StoredRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
 func (*StoredRun) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StoredRun) GetStartHour() uint64 {
@@ -3141,7 +3232,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3153,7 +3244,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3166,7 +3257,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -3198,7 +3289,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3301,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3223,7 +3314,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -3279,7 +3370,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3291,7 +3382,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3304,7 +3395,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -3392,7 +3483,7 @@ type UpgradeHold struct {
 
 func (x *UpgradeHold) Reset() {
 	*x = UpgradeHold{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3404,7 +3495,7 @@ func (x *UpgradeHold) String() string {
 func (*UpgradeHold) ProtoMessage() {}
 
 func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3417,7 +3508,7 @@ func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
 func (*UpgradeHold) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpgradeHold) GetSinceMs() uint64 {
@@ -3458,7 +3549,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3470,7 +3561,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3483,7 +3574,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -3561,7 +3652,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3573,7 +3664,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3586,7 +3677,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -3716,7 +3807,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3728,7 +3819,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3741,7 +3832,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -3787,7 +3878,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3799,7 +3890,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3812,7 +3903,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -3876,7 +3967,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3888,7 +3979,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3901,7 +3992,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -3958,7 +4049,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3970,7 +4061,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3983,7 +4074,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -4036,7 +4127,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4048,7 +4139,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4061,7 +4152,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -4205,7 +4296,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x10named_usage_hour\x18\v \x01(\x04R\x0enamedUsageHour\x12\x18\n" +
 	"\aorigins\x18\f \x03(\tR\aorigins\x12=\n" +
 	"\arestore\x18\r \x01(\v2#.flotilla.internal.v1.TenantRestoreR\arestore\x12;\n" +
-	"\tetcd_user\x18\x0e \x01(\v2\x1e.flotilla.internal.v1.EtcdUserR\betcdUser\"\xb6\x01\n" +
+	"\tetcd_user\x18\x0e \x01(\v2\x1e.flotilla.internal.v1.EtcdUserR\betcdUser\"\xd9\x01\n" +
 	"\bEtcdUser\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\x05roles\x18\x02 \x03(\v2\x1e.flotilla.internal.v1.EtcdRoleR\x05roles\x12\x14\n" +
@@ -4213,7 +4304,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x06key_id\x18\x04 \x01(\tR\x05keyId\x12\x12\n" +
 	"\x04salt\x18\x05 \x01(\fR\x04salt\x12\x1f\n" +
 	"\vsecret_hash\x18\x06 \x01(\fR\n" +
-	"secretHash\"f\n" +
+	"secretHash\x12!\n" +
+	"\fformer_roles\x18\a \x03(\tR\vformerRoles\"f\n" +
 	"\bEtcdRole\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12F\n" +
 	"\vpermissions\x18\x02 \x03(\v2$.flotilla.internal.v1.EtcdPermissionR\vpermissions\"R\n" +
@@ -4236,7 +4328,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x0ecreate_time_ms\x18\x04 \x01(\x04R\fcreateTimeMs\x12$\n" +
 	"\x0eremove_time_ms\x18\x05 \x01(\x04R\fremoveTimeMs\x12(\n" +
 	"\x10named_usage_hour\x18\x06 \x01(\x04R\x0enamedUsageHour\x12/\n" +
-	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\xe0\x02\n" +
+	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\x9f\x03\n" +
 	"\x0fNamespaceRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bshard_id\x18\x02 \x01(\x04R\ashardId\x12\x14\n" +
@@ -4248,7 +4340,14 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x06sleeps\x18\b \x01(\x04R\x06sleeps\x12F\n" +
 	"\telsewhere\x18\t \x01(\v2(.flotilla.internal.v1.NamespaceElsewhereR\telsewhere\x12%\n" +
 	"\x0earrival_ticket\x18\n" +
-	" \x01(\tR\rarrivalTicket\"\xb5\x01\n" +
+	" \x01(\tR\rarrivalTicket\x12=\n" +
+	"\x06rewind\x18\v \x01(\v2%.flotilla.internal.v1.NamespaceRewindR\x06rewind\"\x8e\x01\n" +
+	"\x0fNamespaceRewind\x12\x18\n" +
+	"\arequest\x18\x01 \x01(\tR\arequest\x12#\n" +
+	"\rkeys_revision\x18\x02 \x01(\x04R\fkeysRevision\x12 \n" +
+	"\fkeys_time_ms\x18\x03 \x01(\x04R\n" +
+	"keysTimeMs\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision\"\xb5\x01\n" +
 	"\x12NamespaceElsewhere\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -4455,7 +4554,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -4481,35 +4580,36 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*TenantRestore)(nil),       // 21: flotilla.internal.v1.TenantRestore
 	(*RemovedTenantRecord)(nil), // 22: flotilla.internal.v1.RemovedTenantRecord
 	(*NamespaceRecord)(nil),     // 23: flotilla.internal.v1.NamespaceRecord
-	(*NamespaceElsewhere)(nil),  // 24: flotilla.internal.v1.NamespaceElsewhere
-	(*APIKeyRecord)(nil),        // 25: flotilla.internal.v1.APIKeyRecord
-	(*KeyUseRecord)(nil),        // 26: flotilla.internal.v1.KeyUseRecord
-	(*OperatorRecord)(nil),      // 27: flotilla.internal.v1.OperatorRecord
-	(*TokenKeyRecord)(nil),      // 28: flotilla.internal.v1.TokenKeyRecord
-	(*PairKeyRecord)(nil),       // 29: flotilla.internal.v1.PairKeyRecord
-	(*IssuersRecord)(nil),       // 30: flotilla.internal.v1.IssuersRecord
-	(*PurgeRecord)(nil),         // 31: flotilla.internal.v1.PurgeRecord
-	(*NamespaceMoveRecord)(nil), // 32: flotilla.internal.v1.NamespaceMoveRecord
-	(*AuditRecord)(nil),         // 33: flotilla.internal.v1.AuditRecord
-	(*UsageRecord)(nil),         // 34: flotilla.internal.v1.UsageRecord
-	(*StoredRun)(nil),           // 35: flotilla.internal.v1.StoredRun
-	(*ShardRecord)(nil),         // 36: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 37: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 38: flotilla.internal.v1.ClusterRecord
-	(*UpgradeHold)(nil),         // 39: flotilla.internal.v1.UpgradeHold
-	(*PlacementPause)(nil),      // 40: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 41: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 42: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 43: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 44: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 45: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 46: flotilla.internal.v1.ReplicaRecord
-	(*v1.Limits)(nil),           // 47: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 48: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 49: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 50: flotilla.v1.Issuer
-	(*v11.AuditEntry)(nil),      // 51: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 52: flotilla.v1.Usage
+	(*NamespaceRewind)(nil),     // 24: flotilla.internal.v1.NamespaceRewind
+	(*NamespaceElsewhere)(nil),  // 25: flotilla.internal.v1.NamespaceElsewhere
+	(*APIKeyRecord)(nil),        // 26: flotilla.internal.v1.APIKeyRecord
+	(*KeyUseRecord)(nil),        // 27: flotilla.internal.v1.KeyUseRecord
+	(*OperatorRecord)(nil),      // 28: flotilla.internal.v1.OperatorRecord
+	(*TokenKeyRecord)(nil),      // 29: flotilla.internal.v1.TokenKeyRecord
+	(*PairKeyRecord)(nil),       // 30: flotilla.internal.v1.PairKeyRecord
+	(*IssuersRecord)(nil),       // 31: flotilla.internal.v1.IssuersRecord
+	(*PurgeRecord)(nil),         // 32: flotilla.internal.v1.PurgeRecord
+	(*NamespaceMoveRecord)(nil), // 33: flotilla.internal.v1.NamespaceMoveRecord
+	(*AuditRecord)(nil),         // 34: flotilla.internal.v1.AuditRecord
+	(*UsageRecord)(nil),         // 35: flotilla.internal.v1.UsageRecord
+	(*StoredRun)(nil),           // 36: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 37: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 38: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 39: flotilla.internal.v1.ClusterRecord
+	(*UpgradeHold)(nil),         // 40: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 41: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 42: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 43: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 44: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 45: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 46: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 47: flotilla.internal.v1.ReplicaRecord
+	(*v1.Limits)(nil),           // 48: flotilla.v1.Limits
+	(*v1.Permission)(nil),       // 49: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 50: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 51: flotilla.v1.Issuer
+	(*v11.AuditEntry)(nil),      // 52: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 53: flotilla.v1.Usage
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	11, // 0: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
@@ -4519,35 +4619,36 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	13, // 4: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	13, // 5: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	14, // 6: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	47, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	48, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
 	1,  // 8: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
 	21, // 9: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 10: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
 	18, // 11: flotilla.internal.v1.EtcdUser.roles:type_name -> flotilla.internal.v1.EtcdRole
 	19, // 12: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
 	18, // 13: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
-	24, // 14: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
-	48, // 15: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	49, // 16: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	50, // 17: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	3,  // 18: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
-	2,  // 19: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	51, // 20: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	52, // 21: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	35, // 22: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	37, // 23: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	40, // 24: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	39, // 25: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 26: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	42, // 27: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	46, // 28: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	44, // 29: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	5,  // 30: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	25, // 14: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
+	24, // 15: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
+	49, // 16: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	50, // 17: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	51, // 18: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	3,  // 19: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
+	2,  // 20: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
+	52, // 21: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	53, // 22: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	36, // 23: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	38, // 24: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	41, // 25: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	40, // 26: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 27: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	43, // 28: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	47, // 29: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	45, // 30: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	5,  // 31: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -4563,7 +4664,7 @@ func file_flotilla_internal_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   41,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

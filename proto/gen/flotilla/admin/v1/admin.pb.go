@@ -771,7 +771,9 @@ type SetTenantLimitsRequest struct {
 	// Limits of its own, all of them; those that are 0 are the plan's.
 	Limits *v1.Limits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
 	// Its share of a busy shard, as a multiple of others': 1 to 100.
-	Weight        *uint32 `protobuf:"varint,4,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
+	Weight *uint32 `protobuf:"varint,4,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
+	// If not empty, only the fields of `limits` with these names are set, and the tenant's other limits stay unchanged.
+	LimitNames    []string `protobuf:"bytes,5,rep,name=limit_names,json=limitNames,proto3" json:"limit_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -832,6 +834,13 @@ func (x *SetTenantLimitsRequest) GetWeight() uint32 {
 		return *x.Weight
 	}
 	return 0
+}
+
+func (x *SetTenantLimitsRequest) GetLimitNames() []string {
+	if x != nil {
+		return x.LimitNames
+	}
+	return nil
 }
 
 // SetTenantLimitsResponse is the tenant as it is now.
@@ -2884,12 +2893,14 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x10GetTenantRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"F\n" +
 	"\x11GetTenantResponse\x121\n" +
-	"\x06tenant\x18\x01 \x01(\v2\x19.flotilla.admin.v1.TenantR\x06tenant\"\xa7\x01\n" +
+	"\x06tenant\x18\x01 \x01(\v2\x19.flotilla.admin.v1.TenantR\x06tenant\"\xc8\x01\n" +
 	"\x16SetTenantLimitsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x17\n" +
 	"\x04plan\x18\x02 \x01(\tH\x00R\x04plan\x88\x01\x01\x12+\n" +
 	"\x06limits\x18\x03 \x01(\v2\x13.flotilla.v1.LimitsR\x06limits\x12\x1b\n" +
-	"\x06weight\x18\x04 \x01(\rH\x01R\x06weight\x88\x01\x01B\a\n" +
+	"\x06weight\x18\x04 \x01(\rH\x01R\x06weight\x88\x01\x01\x12\x1f\n" +
+	"\vlimit_names\x18\x05 \x03(\tR\n" +
+	"limitNamesB\a\n" +
 	"\x05_planB\t\n" +
 	"\a_weight\"L\n" +
 	"\x17SetTenantLimitsResponse\x121\n" +

@@ -9,6 +9,7 @@ package adminv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -165,7 +166,9 @@ type ReplaceNamespaceRequest struct {
 	// The namespace.
 	Namespace string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The state of the backup, as in CompleteRestore.
-	State         []byte `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
+	State []byte `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
+	// Stored with the namespace, so that a repeated command can be recognized.
+	Rewind        *Rewind `protobuf:"bytes,5,opt,name=rewind,proto3" json:"rewind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -228,6 +231,95 @@ func (x *ReplaceNamespaceRequest) GetState() []byte {
 	return nil
 }
 
+func (x *ReplaceNamespaceRequest) GetRewind() *Rewind {
+	if x != nil {
+		return x.Rewind
+	}
+	return nil
+}
+
+// Rewind describes the last rewind of a namespace.
+type Rewind struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The moment as it was requested, up to 256 bytes. The cluster does not interpret it.
+	Request string `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	// The revision whose keys were restored.
+	KeysRevision uint64 `protobuf:"varint,2,opt,name=keys_revision,json=keysRevision,proto3" json:"keys_revision,omitempty"`
+	// The time of those keys; absent if it is unknown.
+	KeysTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=keys_time,json=keysTime,proto3" json:"keys_time,omitempty"`
+	// Output only: when the rewind took effect.
+	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
+	// Output only: the revision at which the namespace continued.
+	Revision      uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rewind) Reset() {
+	*x = Rewind{}
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rewind) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rewind) ProtoMessage() {}
+
+func (x *Rewind) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rewind.ProtoReflect.Descriptor instead.
+func (*Rewind) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Rewind) GetRequest() string {
+	if x != nil {
+		return x.Request
+	}
+	return ""
+}
+
+func (x *Rewind) GetKeysRevision() uint64 {
+	if x != nil {
+		return x.KeysRevision
+	}
+	return 0
+}
+
+func (x *Rewind) GetKeysTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.KeysTime
+	}
+	return nil
+}
+
+func (x *Rewind) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Rewind) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 // ReplaceNamespaceResponse says that the restored namespace is served.
 type ReplaceNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -239,7 +331,7 @@ type ReplaceNamespaceResponse struct {
 
 func (x *ReplaceNamespaceResponse) Reset() {
 	*x = ReplaceNamespaceResponse{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[1]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -251,7 +343,7 @@ func (x *ReplaceNamespaceResponse) String() string {
 func (*ReplaceNamespaceResponse) ProtoMessage() {}
 
 func (x *ReplaceNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[1]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -264,7 +356,7 @@ func (x *ReplaceNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ReplaceNamespaceResponse) GetRevision() uint64 {
@@ -299,7 +391,7 @@ type SendNamespaceRequest struct {
 
 func (x *SendNamespaceRequest) Reset() {
 	*x = SendNamespaceRequest{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[2]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -311,7 +403,7 @@ func (x *SendNamespaceRequest) String() string {
 func (*SendNamespaceRequest) ProtoMessage() {}
 
 func (x *SendNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[2]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -324,7 +416,7 @@ func (x *SendNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*SendNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SendNamespaceRequest) GetTenant() string {
@@ -405,14 +497,18 @@ type SendNamespaceResponse struct {
 	// READ: how many keys were read.
 	KeysDone uint64 `protobuf:"varint,9,opt,name=keys_done,json=keysDone,proto3" json:"keys_done,omitempty"`
 	// READ: how many keys there are.
-	Keys          uint64 `protobuf:"varint,10,opt,name=keys,proto3" json:"keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Keys uint64 `protobuf:"varint,10,opt,name=keys,proto3" json:"keys,omitempty"`
+	// LOOK: the last rewind of the namespace in this cluster, if there was one.
+	Rewind *Rewind `protobuf:"bytes,11,opt,name=rewind,proto3" json:"rewind,omitempty"`
+	// LOOK: this cluster has never issued an AWS access key.
+	NoAwsAccessKeys bool `protobuf:"varint,12,opt,name=no_aws_access_keys,json=noAwsAccessKeys,proto3" json:"no_aws_access_keys,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SendNamespaceResponse) Reset() {
 	*x = SendNamespaceResponse{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[3]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +520,7 @@ func (x *SendNamespaceResponse) String() string {
 func (*SendNamespaceResponse) ProtoMessage() {}
 
 func (x *SendNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[3]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +533,7 @@ func (x *SendNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*SendNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SendNamespaceResponse) GetClusterId() string {
@@ -510,6 +606,20 @@ func (x *SendNamespaceResponse) GetKeys() uint64 {
 	return 0
 }
 
+func (x *SendNamespaceResponse) GetRewind() *Rewind {
+	if x != nil {
+		return x.Rewind
+	}
+	return nil
+}
+
+func (x *SendNamespaceResponse) GetNoAwsAccessKeys() bool {
+	if x != nil {
+		return x.NoAwsAccessKeys
+	}
+	return false
+}
+
 // ReceiveNamespaceRequest is a step in the cluster that gets a namespace.
 type ReceiveNamespaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -535,7 +645,7 @@ type ReceiveNamespaceRequest struct {
 
 func (x *ReceiveNamespaceRequest) Reset() {
 	*x = ReceiveNamespaceRequest{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[4]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +657,7 @@ func (x *ReceiveNamespaceRequest) String() string {
 func (*ReceiveNamespaceRequest) ProtoMessage() {}
 
 func (x *ReceiveNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[4]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +670,7 @@ func (x *ReceiveNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReceiveNamespaceRequest) GetTenant() string {
@@ -634,7 +744,7 @@ type ReceiveNamespaceResponse struct {
 
 func (x *ReceiveNamespaceResponse) Reset() {
 	*x = ReceiveNamespaceResponse{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[5]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +756,7 @@ func (x *ReceiveNamespaceResponse) String() string {
 func (*ReceiveNamespaceResponse) ProtoMessage() {}
 
 func (x *ReceiveNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[5]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +769,7 @@ func (x *ReceiveNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReceiveNamespaceResponse) GetClusterId() string {
@@ -696,7 +806,7 @@ type SleepNamespaceRequest struct {
 
 func (x *SleepNamespaceRequest) Reset() {
 	*x = SleepNamespaceRequest{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[6]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -708,7 +818,7 @@ func (x *SleepNamespaceRequest) String() string {
 func (*SleepNamespaceRequest) ProtoMessage() {}
 
 func (x *SleepNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[6]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -721,7 +831,7 @@ func (x *SleepNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SleepNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*SleepNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SleepNamespaceRequest) GetTenant() string {
@@ -747,7 +857,7 @@ type SleepNamespaceResponse struct {
 
 func (x *SleepNamespaceResponse) Reset() {
 	*x = SleepNamespaceResponse{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[7]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -759,7 +869,7 @@ func (x *SleepNamespaceResponse) String() string {
 func (*SleepNamespaceResponse) ProtoMessage() {}
 
 func (x *SleepNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[7]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -772,7 +882,7 @@ func (x *SleepNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SleepNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*SleepNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{8}
 }
 
 // WakeNamespaceRequest names a namespace.
@@ -788,7 +898,7 @@ type WakeNamespaceRequest struct {
 
 func (x *WakeNamespaceRequest) Reset() {
 	*x = WakeNamespaceRequest{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[8]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -800,7 +910,7 @@ func (x *WakeNamespaceRequest) String() string {
 func (*WakeNamespaceRequest) ProtoMessage() {}
 
 func (x *WakeNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[8]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -813,7 +923,7 @@ func (x *WakeNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*WakeNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WakeNamespaceRequest) GetTenant() string {
@@ -839,7 +949,7 @@ type WakeNamespaceResponse struct {
 
 func (x *WakeNamespaceResponse) Reset() {
 	*x = WakeNamespaceResponse{}
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[9]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +961,7 @@ func (x *WakeNamespaceResponse) String() string {
 func (*WakeNamespaceResponse) ProtoMessage() {}
 
 func (x *WakeNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[9]
+	mi := &file_flotilla_admin_v1_namespace_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,19 +974,26 @@ func (x *WakeNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*WakeNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{10}
 }
 
 var File_flotilla_admin_v1_namespace_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_namespace_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/admin/v1/namespace.proto\x12\x11flotilla.admin.v1\"\x7f\n" +
+	"!flotilla/admin/v1/namespace.proto\x12\x11flotilla.admin.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb2\x01\n" +
 	"\x17ReplaceNamespaceRequest\x12\x18\n" +
 	"\arestore\x18\x01 \x01(\tR\arestore\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x14\n" +
-	"\x05state\x18\x04 \x01(\fR\x05state\"6\n" +
+	"\x05state\x18\x04 \x01(\fR\x05state\x121\n" +
+	"\x06rewind\x18\x05 \x01(\v2\x19.flotilla.admin.v1.RewindR\x06rewind\"\xcc\x01\n" +
+	"\x06Rewind\x12\x18\n" +
+	"\arequest\x18\x01 \x01(\tR\arequest\x12#\n" +
+	"\rkeys_revision\x18\x02 \x01(\x04R\fkeysRevision\x127\n" +
+	"\tkeys_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bkeysTime\x12.\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1a\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\"6\n" +
 	"\x18ReplaceNamespaceResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\"\xf6\x01\n" +
 	"\x14SendNamespaceRequest\x12\x16\n" +
@@ -888,7 +1005,7 @@ const file_flotilla_admin_v1_namespace_proto_rawDesc = "" +
 	"\x06ticket\x18\x06 \x01(\tR\x06ticket\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\a \x01(\tR\tclusterId\x12\x18\n" +
-	"\aaddress\x18\b \x01(\tR\aaddress\"\x8b\x02\n" +
+	"\aaddress\x18\b \x01(\tR\aaddress\"\xeb\x02\n" +
 	"\x15SendNamespaceResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12(\n" +
@@ -901,7 +1018,9 @@ const file_flotilla_admin_v1_namespace_proto_rawDesc = "" +
 	"\x04more\x18\b \x01(\bR\x04more\x12\x1b\n" +
 	"\tkeys_done\x18\t \x01(\x04R\bkeysDone\x12\x12\n" +
 	"\x04keys\x18\n" +
-	" \x01(\x04R\x04keys\"\x80\x02\n" +
+	" \x01(\x04R\x04keys\x121\n" +
+	"\x06rewind\x18\v \x01(\v2\x19.flotilla.admin.v1.RewindR\x06rewind\x12+\n" +
+	"\x12no_aws_access_keys\x18\f \x01(\bR\x0fnoAwsAccessKeys\"\x80\x02\n" +
 	"\x17ReceiveNamespaceRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x122\n" +
@@ -955,29 +1074,35 @@ func file_flotilla_admin_v1_namespace_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_admin_v1_namespace_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_flotilla_admin_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_flotilla_admin_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_flotilla_admin_v1_namespace_proto_goTypes = []any{
 	(SendStep)(0),                    // 0: flotilla.admin.v1.SendStep
 	(ReceiveStep)(0),                 // 1: flotilla.admin.v1.ReceiveStep
 	(*ReplaceNamespaceRequest)(nil),  // 2: flotilla.admin.v1.ReplaceNamespaceRequest
-	(*ReplaceNamespaceResponse)(nil), // 3: flotilla.admin.v1.ReplaceNamespaceResponse
-	(*SendNamespaceRequest)(nil),     // 4: flotilla.admin.v1.SendNamespaceRequest
-	(*SendNamespaceResponse)(nil),    // 5: flotilla.admin.v1.SendNamespaceResponse
-	(*ReceiveNamespaceRequest)(nil),  // 6: flotilla.admin.v1.ReceiveNamespaceRequest
-	(*ReceiveNamespaceResponse)(nil), // 7: flotilla.admin.v1.ReceiveNamespaceResponse
-	(*SleepNamespaceRequest)(nil),    // 8: flotilla.admin.v1.SleepNamespaceRequest
-	(*SleepNamespaceResponse)(nil),   // 9: flotilla.admin.v1.SleepNamespaceResponse
-	(*WakeNamespaceRequest)(nil),     // 10: flotilla.admin.v1.WakeNamespaceRequest
-	(*WakeNamespaceResponse)(nil),    // 11: flotilla.admin.v1.WakeNamespaceResponse
+	(*Rewind)(nil),                   // 3: flotilla.admin.v1.Rewind
+	(*ReplaceNamespaceResponse)(nil), // 4: flotilla.admin.v1.ReplaceNamespaceResponse
+	(*SendNamespaceRequest)(nil),     // 5: flotilla.admin.v1.SendNamespaceRequest
+	(*SendNamespaceResponse)(nil),    // 6: flotilla.admin.v1.SendNamespaceResponse
+	(*ReceiveNamespaceRequest)(nil),  // 7: flotilla.admin.v1.ReceiveNamespaceRequest
+	(*ReceiveNamespaceResponse)(nil), // 8: flotilla.admin.v1.ReceiveNamespaceResponse
+	(*SleepNamespaceRequest)(nil),    // 9: flotilla.admin.v1.SleepNamespaceRequest
+	(*SleepNamespaceResponse)(nil),   // 10: flotilla.admin.v1.SleepNamespaceResponse
+	(*WakeNamespaceRequest)(nil),     // 11: flotilla.admin.v1.WakeNamespaceRequest
+	(*WakeNamespaceResponse)(nil),    // 12: flotilla.admin.v1.WakeNamespaceResponse
+	(*timestamppb.Timestamp)(nil),    // 13: google.protobuf.Timestamp
 }
 var file_flotilla_admin_v1_namespace_proto_depIdxs = []int32{
-	0, // 0: flotilla.admin.v1.SendNamespaceRequest.step:type_name -> flotilla.admin.v1.SendStep
-	1, // 1: flotilla.admin.v1.ReceiveNamespaceRequest.step:type_name -> flotilla.admin.v1.ReceiveStep
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3,  // 0: flotilla.admin.v1.ReplaceNamespaceRequest.rewind:type_name -> flotilla.admin.v1.Rewind
+	13, // 1: flotilla.admin.v1.Rewind.keys_time:type_name -> google.protobuf.Timestamp
+	13, // 2: flotilla.admin.v1.Rewind.time:type_name -> google.protobuf.Timestamp
+	0,  // 3: flotilla.admin.v1.SendNamespaceRequest.step:type_name -> flotilla.admin.v1.SendStep
+	3,  // 4: flotilla.admin.v1.SendNamespaceResponse.rewind:type_name -> flotilla.admin.v1.Rewind
+	1,  // 5: flotilla.admin.v1.ReceiveNamespaceRequest.step:type_name -> flotilla.admin.v1.ReceiveStep
+	6,  // [6:6] is the sub-list for method output_type
+	6,  // [6:6] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_namespace_proto_init() }
@@ -991,7 +1116,7 @@ func file_flotilla_admin_v1_namespace_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_admin_v1_namespace_proto_rawDesc), len(file_flotilla_admin_v1_namespace_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4,13 +4,15 @@
 
 import type { GenEnum, GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import type { Timestamp } from "@bufbuild/protobuf/wkt";
+import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file flotilla/admin/v1/namespace.proto.
  */
 export const file_flotilla_admin_v1_namespace: GenFile = /*@__PURE__*/
-  fileDesc("CiFmbG90aWxsYS9hZG1pbi92MS9uYW1lc3BhY2UucHJvdG8SEWZsb3RpbGxhLmFkbWluLnYxIlwKF1JlcGxhY2VOYW1lc3BhY2VSZXF1ZXN0Eg8KB3Jlc3RvcmUYASABKAkSDgoGdGVuYW50GAIgASgJEhEKCW5hbWVzcGFjZRgDIAEoCRINCgVzdGF0ZRgEIAEoDCIsChhSZXBsYWNlTmFtZXNwYWNlUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQitQEKFFNlbmROYW1lc3BhY2VSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIRCgluYW1lc3BhY2UYAiABKAkSKQoEc3RlcBgDIAEoDjIbLmZsb3RpbGxhLmFkbWluLnYxLlNlbmRTdGVwEgwKBG1vdmUYBCABKAkSDAoEZnJvbRgFIAEoDBIOCgZ0aWNrZXQYBiABKAkSEgoKY2x1c3Rlcl9pZBgHIAEoCRIPCgdhZGRyZXNzGAggASgJIrsBChVTZW5kTmFtZXNwYWNlUmVzcG9uc2USEgoKY2x1c3Rlcl9pZBgBIAEoCRIYChBvdGhlcl9jbHVzdGVyX2lkGAIgASgJEg4KBnRpY2tldBgDIAEoCRIMCgRtb3ZlGAQgASgJEg0KBXN0YXRlGAUgASgMEgwKBHJvd3MYBiABKAwSCgoCdG8YByABKAwSDAoEbW9yZRgIIAEoCBIRCglrZXlzX2RvbmUYCSABKAQSDAoEa2V5cxgKIAEoBCK9AQoXUmVjZWl2ZU5hbWVzcGFjZVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhEKCW5hbWVzcGFjZRgCIAEoCRIsCgRzdGVwGAMgASgOMh4uZmxvdGlsbGEuYWRtaW4udjEuUmVjZWl2ZVN0ZXASEgoKY2x1c3Rlcl9pZBgEIAEoCRIOCgZ0aWNrZXQYBSABKAkSDwoHcmVzdG9yZRgGIAEoCRINCgVzdGF0ZRgHIAEoDBINCgVwYXJ0cxgIIAEoBCJQChhSZWNlaXZlTmFtZXNwYWNlUmVzcG9uc2USEgoKY2x1c3Rlcl9pZBgBIAEoCRIOCgZ0aWNrZXQYAiABKAkSEAoIcmV2aXNpb24YAyABKAQiOgoVU2xlZXBOYW1lc3BhY2VSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIRCgluYW1lc3BhY2UYAiABKAkiGAoWU2xlZXBOYW1lc3BhY2VSZXNwb25zZSI5ChRXYWtlTmFtZXNwYWNlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJIhcKFVdha2VOYW1lc3BhY2VSZXNwb25zZSq0AQoIU2VuZFN0ZXASGQoVU0VORF9TVEVQX1VOU1BFQ0lGSUVEEAASEgoOU0VORF9TVEVQX0xPT0sQARITCg9TRU5EX1NURVBfQkVHSU4QAhISCg5TRU5EX1NURVBfUkVBRBADEhMKD1NFTkRfU1RFUF9QQVVTRRAEEhQKEFNFTkRfU1RFUF9DT01NSVQQBRIRCg1TRU5EX1NURVBfRU5EEAYSEgoOU0VORF9TVEVQX1VORE8QByqJAQoLUmVjZWl2ZVN0ZXASHAoYUkVDRUlWRV9TVEVQX1VOU1BFQ0lGSUVEEAASFQoRUkVDRUlWRV9TVEVQX0xPT0sQARIXChNSRUNFSVZFX1NURVBfRVhQRUNUEAISFQoRUkVDRUlWRV9TVEVQX09QRU4QAxIVChFSRUNFSVZFX1NURVBfVk9JRBAEYgZwcm90bzM");
+  fileDesc("CiFmbG90aWxsYS9hZG1pbi92MS9uYW1lc3BhY2UucHJvdG8SEWZsb3RpbGxhLmFkbWluLnYxIocBChdSZXBsYWNlTmFtZXNwYWNlUmVxdWVzdBIPCgdyZXN0b3JlGAEgASgJEg4KBnRlbmFudBgCIAEoCRIRCgluYW1lc3BhY2UYAyABKAkSDQoFc3RhdGUYBCABKAwSKQoGcmV3aW5kGAUgASgLMhkuZmxvdGlsbGEuYWRtaW4udjEuUmV3aW5kIpsBCgZSZXdpbmQSDwoHcmVxdWVzdBgBIAEoCRIVCg1rZXlzX3JldmlzaW9uGAIgASgEEi0KCWtleXNfdGltZRgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKAoEdGltZRgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEAoIcmV2aXNpb24YBSABKAQiLAoYUmVwbGFjZU5hbWVzcGFjZVJlc3BvbnNlEhAKCHJldmlzaW9uGAEgASgEIrUBChRTZW5kTmFtZXNwYWNlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJEikKBHN0ZXAYAyABKA4yGy5mbG90aWxsYS5hZG1pbi52MS5TZW5kU3RlcBIMCgRtb3ZlGAQgASgJEgwKBGZyb20YBSABKAwSDgoGdGlja2V0GAYgASgJEhIKCmNsdXN0ZXJfaWQYByABKAkSDwoHYWRkcmVzcxgIIAEoCSKCAgoVU2VuZE5hbWVzcGFjZVJlc3BvbnNlEhIKCmNsdXN0ZXJfaWQYASABKAkSGAoQb3RoZXJfY2x1c3Rlcl9pZBgCIAEoCRIOCgZ0aWNrZXQYAyABKAkSDAoEbW92ZRgEIAEoCRINCgVzdGF0ZRgFIAEoDBIMCgRyb3dzGAYgASgMEgoKAnRvGAcgASgMEgwKBG1vcmUYCCABKAgSEQoJa2V5c19kb25lGAkgASgEEgwKBGtleXMYCiABKAQSKQoGcmV3aW5kGAsgASgLMhkuZmxvdGlsbGEuYWRtaW4udjEuUmV3aW5kEhoKEm5vX2F3c19hY2Nlc3Nfa2V5cxgMIAEoCCK9AQoXUmVjZWl2ZU5hbWVzcGFjZVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhEKCW5hbWVzcGFjZRgCIAEoCRIsCgRzdGVwGAMgASgOMh4uZmxvdGlsbGEuYWRtaW4udjEuUmVjZWl2ZVN0ZXASEgoKY2x1c3Rlcl9pZBgEIAEoCRIOCgZ0aWNrZXQYBSABKAkSDwoHcmVzdG9yZRgGIAEoCRINCgVzdGF0ZRgHIAEoDBINCgVwYXJ0cxgIIAEoBCJQChhSZWNlaXZlTmFtZXNwYWNlUmVzcG9uc2USEgoKY2x1c3Rlcl9pZBgBIAEoCRIOCgZ0aWNrZXQYAiABKAkSEAoIcmV2aXNpb24YAyABKAQiOgoVU2xlZXBOYW1lc3BhY2VSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIRCgluYW1lc3BhY2UYAiABKAkiGAoWU2xlZXBOYW1lc3BhY2VSZXNwb25zZSI5ChRXYWtlTmFtZXNwYWNlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJIhcKFVdha2VOYW1lc3BhY2VSZXNwb25zZSq0AQoIU2VuZFN0ZXASGQoVU0VORF9TVEVQX1VOU1BFQ0lGSUVEEAASEgoOU0VORF9TVEVQX0xPT0sQARITCg9TRU5EX1NURVBfQkVHSU4QAhISCg5TRU5EX1NURVBfUkVBRBADEhMKD1NFTkRfU1RFUF9QQVVTRRAEEhQKEFNFTkRfU1RFUF9DT01NSVQQBRIRCg1TRU5EX1NURVBfRU5EEAYSEgoOU0VORF9TVEVQX1VORE8QByqJAQoLUmVjZWl2ZVN0ZXASHAoYUkVDRUlWRV9TVEVQX1VOU1BFQ0lGSUVEEAASFQoRUkVDRUlWRV9TVEVQX0xPT0sQARIXChNSRUNFSVZFX1NURVBfRVhQRUNUEAISFQoRUkVDRUlWRV9TVEVQX09QRU4QAxIVChFSRUNFSVZFX1NURVBfVk9JRBAEYgZwcm90bzM", [file_google_protobuf_timestamp]);
 
 /**
  * ReplaceNamespaceRequest names a restore, and the namespace whose place it takes.
@@ -45,6 +47,13 @@ export type ReplaceNamespaceRequest = Message<"flotilla.admin.v1.ReplaceNamespac
    * @generated from field: bytes state = 4;
    */
   state: Uint8Array;
+
+  /**
+   * Stored with the namespace, so that a repeated command can be recognized.
+   *
+   * @generated from field: flotilla.admin.v1.Rewind rewind = 5;
+   */
+  rewind?: Rewind | undefined;
 };
 
 /**
@@ -53,6 +62,55 @@ export type ReplaceNamespaceRequest = Message<"flotilla.admin.v1.ReplaceNamespac
  */
 export const ReplaceNamespaceRequestSchema: GenMessage<ReplaceNamespaceRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_namespace, 0);
+
+/**
+ * Rewind describes the last rewind of a namespace.
+ *
+ * @generated from message flotilla.admin.v1.Rewind
+ */
+export type Rewind = Message<"flotilla.admin.v1.Rewind"> & {
+  /**
+   * The moment as it was requested, up to 256 bytes. The cluster does not interpret it.
+   *
+   * @generated from field: string request = 1;
+   */
+  request: string;
+
+  /**
+   * The revision whose keys were restored.
+   *
+   * @generated from field: uint64 keys_revision = 2;
+   */
+  keysRevision: bigint;
+
+  /**
+   * The time of those keys; absent if it is unknown.
+   *
+   * @generated from field: google.protobuf.Timestamp keys_time = 3;
+   */
+  keysTime?: Timestamp | undefined;
+
+  /**
+   * Output only: when the rewind took effect.
+   *
+   * @generated from field: google.protobuf.Timestamp time = 4;
+   */
+  time?: Timestamp | undefined;
+
+  /**
+   * Output only: the revision at which the namespace continued.
+   *
+   * @generated from field: uint64 revision = 5;
+   */
+  revision: bigint;
+};
+
+/**
+ * Describes the message flotilla.admin.v1.Rewind.
+ * Use `create(RewindSchema)` to create a new message.
+ */
+export const RewindSchema: GenMessage<Rewind> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_namespace, 1);
 
 /**
  * ReplaceNamespaceResponse says that the restored namespace is served.
@@ -73,7 +131,7 @@ export type ReplaceNamespaceResponse = Message<"flotilla.admin.v1.ReplaceNamespa
  * Use `create(ReplaceNamespaceResponseSchema)` to create a new message.
  */
 export const ReplaceNamespaceResponseSchema: GenMessage<ReplaceNamespaceResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 1);
+  messageDesc(file_flotilla_admin_v1_namespace, 2);
 
 /**
  * SendNamespaceRequest is a step in the cluster that has a namespace.
@@ -143,7 +201,7 @@ export type SendNamespaceRequest = Message<"flotilla.admin.v1.SendNamespaceReque
  * Use `create(SendNamespaceRequestSchema)` to create a new message.
  */
 export const SendNamespaceRequestSchema: GenMessage<SendNamespaceRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 2);
+  messageDesc(file_flotilla_admin_v1_namespace, 3);
 
 /**
  * SendNamespaceResponse is the answer to a step.
@@ -220,6 +278,20 @@ export type SendNamespaceResponse = Message<"flotilla.admin.v1.SendNamespaceResp
    * @generated from field: uint64 keys = 10;
    */
   keys: bigint;
+
+  /**
+   * LOOK: the last rewind of the namespace in this cluster, if there was one.
+   *
+   * @generated from field: flotilla.admin.v1.Rewind rewind = 11;
+   */
+  rewind?: Rewind | undefined;
+
+  /**
+   * LOOK: this cluster has never issued an AWS access key.
+   *
+   * @generated from field: bool no_aws_access_keys = 12;
+   */
+  noAwsAccessKeys: boolean;
 };
 
 /**
@@ -227,7 +299,7 @@ export type SendNamespaceResponse = Message<"flotilla.admin.v1.SendNamespaceResp
  * Use `create(SendNamespaceResponseSchema)` to create a new message.
  */
 export const SendNamespaceResponseSchema: GenMessage<SendNamespaceResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 3);
+  messageDesc(file_flotilla_admin_v1_namespace, 4);
 
 /**
  * ReceiveNamespaceRequest is a step in the cluster that gets a namespace.
@@ -297,7 +369,7 @@ export type ReceiveNamespaceRequest = Message<"flotilla.admin.v1.ReceiveNamespac
  * Use `create(ReceiveNamespaceRequestSchema)` to create a new message.
  */
 export const ReceiveNamespaceRequestSchema: GenMessage<ReceiveNamespaceRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 4);
+  messageDesc(file_flotilla_admin_v1_namespace, 5);
 
 /**
  * ReceiveNamespaceResponse is the answer to a step.
@@ -332,7 +404,7 @@ export type ReceiveNamespaceResponse = Message<"flotilla.admin.v1.ReceiveNamespa
  * Use `create(ReceiveNamespaceResponseSchema)` to create a new message.
  */
 export const ReceiveNamespaceResponseSchema: GenMessage<ReceiveNamespaceResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 5);
+  messageDesc(file_flotilla_admin_v1_namespace, 6);
 
 /**
  * SleepNamespaceRequest names a namespace.
@@ -360,7 +432,7 @@ export type SleepNamespaceRequest = Message<"flotilla.admin.v1.SleepNamespaceReq
  * Use `create(SleepNamespaceRequestSchema)` to create a new message.
  */
 export const SleepNamespaceRequestSchema: GenMessage<SleepNamespaceRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 6);
+  messageDesc(file_flotilla_admin_v1_namespace, 7);
 
 /**
  * SleepNamespaceResponse says that it sleeps.
@@ -375,7 +447,7 @@ export type SleepNamespaceResponse = Message<"flotilla.admin.v1.SleepNamespaceRe
  * Use `create(SleepNamespaceResponseSchema)` to create a new message.
  */
 export const SleepNamespaceResponseSchema: GenMessage<SleepNamespaceResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 7);
+  messageDesc(file_flotilla_admin_v1_namespace, 8);
 
 /**
  * WakeNamespaceRequest names a namespace.
@@ -403,7 +475,7 @@ export type WakeNamespaceRequest = Message<"flotilla.admin.v1.WakeNamespaceReque
  * Use `create(WakeNamespaceRequestSchema)` to create a new message.
  */
 export const WakeNamespaceRequestSchema: GenMessage<WakeNamespaceRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 8);
+  messageDesc(file_flotilla_admin_v1_namespace, 9);
 
 /**
  * WakeNamespaceResponse says that it is awake.
@@ -418,7 +490,7 @@ export type WakeNamespaceResponse = Message<"flotilla.admin.v1.WakeNamespaceResp
  * Use `create(WakeNamespaceResponseSchema)` to create a new message.
  */
 export const WakeNamespaceResponseSchema: GenMessage<WakeNamespaceResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_namespace, 9);
+  messageDesc(file_flotilla_admin_v1_namespace, 10);
 
 /**
  * SendStep is what the cluster that has a namespace does to move it to another one.
