@@ -13,8 +13,8 @@ import (
 )
 
 // In etcd the root user sees the keys of all users. Here an operator finds a user's keys by their home: the NAME of
-// a prefix /NAME/. A home belongs to the first user who is granted something in it, until that user is deleted, because
-// the keys stay in its tenant when the role goes.
+// a prefix /NAME/. A home belongs to the first user who is granted something in it, until that user's tenant is
+// deleted, because the keys stay in the tenant when the role goes.
 
 const (
 	// EtcdNameBytesMax bounds the name of a user, a role or a home.
@@ -116,7 +116,7 @@ func (e *etcdChange) moveUser(ctx context.Context, from, to *etcdOwner) error {
 		return err
 	}
 	moved := proto.CloneOf(from.user)
-	moved.Homes = to.user.GetHomes()
+	moved.Homes, moved.FormerRoles = to.user.GetHomes(), to.user.GetFormerRoles()
 	leadTo(&e.change, to.id, to.user, moved)
 	to.user, to.message.Description, from.user = moved, etcdDescription(moved.GetName()), nil
 	e.deleteTenant(from)

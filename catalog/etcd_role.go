@@ -112,14 +112,16 @@ func (c *Catalog) RevokeEtcdPermission(ctx context.Context, name string, prefix 
 
 // DeleteEtcdRole deletes a role, and takes it from its user. It returns ErrEtcdRoleNotFound.
 func (c *Catalog) DeleteEtcdRole(ctx context.Context, name string) error {
-	return c.changeEtcd(ctx, func(e *etcdChange) error {
-		_, owner, err := e.role(ctx, name)
+	var unowned *internalv1.EtcdRole
+	err := c.changeEtcd(ctx, func(e *etcdChange) error {
+		role, owner, err := e.role(ctx, name)
 		if err != nil {
 			return err
 		}
 		detail := fmt.Sprintf("etcd role %q deleted", name)
 		e.remove(etcdRolesPrefix + name)
 		if owner == nil {
+			unowned = role
 			c.audit(ctx, &e.change, tenancy.TenantRef{}, name, detail)
 			return nil
 		}
@@ -127,6 +129,17 @@ func (c *Catalog) DeleteEtcdRole(ctx context.Context, name string) error {
 		owner.user.Roles = slices.Delete(owner.user.Roles, at, at+1)
 		return e.store(ctx, owner, detail)
 	})
+	if err != nil {
+		return err
+	}
+	for _, p := range unowned.GetPermissions() {
+		if home, ok := EtcdHomeOf(p.GetPrefix()); ok {
+			if tenant, err := c.EtcdHome(ctx, home); err == nil {
+				c.ReleaseEtcdTenant(ctx, tenant.ID)
+			}
+		}
+	}
+	return nil
 }
 
 // GrantEtcdRole gives a role to a user. If an operator has revoked the user's API key, it gets a new one.

@@ -108,8 +108,8 @@ func (c *Catalog) etcdNames(ctx context.Context, prefix, what string) ([]string,
 	return names, err
 }
 
-// AddEtcdUser creates a user's tenant with namespaces, or gives the user the tenant that keeps the keys under
-// /<name>/ for it. It returns ErrEtcdUserExists.
+// AddEtcdUser creates a user's tenant with namespaces, or gives the user the tenant that was kept when it was deleted,
+// or that keeps the keys under /<name>/ for it. It returns ErrEtcdUserExists.
 func (c *Catalog) AddEtcdUser(ctx context.Context, name string, password EtcdPassword, namespaces []string) error {
 	c.placing.Lock()
 	defer c.placing.Unlock()
@@ -121,7 +121,10 @@ func (c *Catalog) AddEtcdUser(ctx context.Context, name string, password EtcdPas
 		if present != nil {
 			return ErrEtcdUserExists
 		}
-		owner, err := e.owner(ctx, etcdHomesPrefix+name)
+		owner, err := e.keptTenant(ctx, name)
+		if err == nil && owner == nil {
+			owner, err = e.owner(ctx, etcdHomesPrefix+name)
+		}
 		if err == nil && !owner.waits() {
 			owner, err = e.createTenant(ctx, name, namespaces)
 		}
@@ -145,10 +148,11 @@ func (c *Catalog) SetEtcdPassword(ctx context.Context, name string, password Etc
 	})
 }
 
-// DeleteEtcdUser deletes a user and its tenant, without a grace period. Its roles stay, as they do in etcd. A tenant
-// that was being deleted already keeps its grace period. It returns ErrEtcdUserNotFound.
+// DeleteEtcdUser deletes a user. Its roles stay, as they do in etcd. Its tenant is deleted without a grace period, unless one of those
+// roles covers a key (etcd_kept.go). A tenant that was being deleted already keeps its grace period. It returns ErrEtcdUserNotFound.
 func (c *Catalog) DeleteEtcdUser(ctx context.Context, name string) error {
 	var id tenancy.TenantID
+	var kept bool
 	err := c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, name)
 		if err != nil {
@@ -160,18 +164,33 @@ func (c *Catalog) DeleteEtcdUser(ctx context.Context, name string) error {
 		for _, role := range owner.user.GetRoles() {
 			e.put(etcdRolesPrefix+role.GetName(), &internalv1.EtcdNameRecord{Role: role})
 		}
-		id, owner.user = owner.id, nil
+		id = owner.id
+		if owner.user, err = e.keptFor(ctx, owner); err != nil {
+			return err
+		}
+		if kept = owner.user != nil; kept {
+			return e.store(ctx, owner, fmt.Sprintf("etcd user %q deleted; its tenant is kept while its roles cover keys", name))
+		}
 		e.deleteTenant(owner)
 		return e.store(ctx, owner, fmt.Sprintf("etcd user %q deleted, and its tenant with it", name))
 	})
-	if err != nil {
-		return err
+	switch {
+	case err != nil:
+	case kept:
+		c.ReleaseEtcdTenant(ctx, id)
+	default:
+		c.eraseNow(ctx, id)
 	}
-	// The user may be added again at once, so its tenant's name is freed now. The reaper does what fails here.
-	for done := false; !done && err == nil; {
-		done, err = c.EraseTenant(ctx, id)
+	return err
+}
+
+// eraseNow frees the name of a deleted tenant, because its user may be added again at once. The reaper does what fails here.
+func (c *Catalog) eraseNow(ctx context.Context, id tenancy.TenantID) {
+	for {
+		if done, err := c.EraseTenant(ctx, id); done || err != nil {
+			return
+		}
 	}
-	return nil
 }
 
 // An etcdOwner is the tenant of a user, as a change has read it.

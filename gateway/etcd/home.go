@@ -57,7 +57,11 @@ func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHa
 	}
 	defer c.answer.Release()
 	ctx, _ = meter.WithCall(ctx)
-	if deletion, ok := req.(*pb.DeleteRangeRequest); ok && len(deletion.GetRangeEnd()) > 0 {
+	deletion, deletes := req.(*pb.DeleteRangeRequest)
+	if deletes {
+		defer s.cfg.Catalog.ReleaseEtcdTenant(ctx, tenant.ID) // these may be the last keys of a deleted user
+	}
+	if len(deletion.GetRangeEnd()) > 0 {
 		return s.deleteInHome(ctx, deletion)
 	}
 	response, err := patiently(ctx, func() (any, error) { return handler(ctx, req) })

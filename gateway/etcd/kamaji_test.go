@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -244,4 +245,43 @@ func TestUsersAndTheirTenants(t *testing.T) {
 	p.purge()
 	require.Equal(t, before, p.records())
 	must(t)(p.connect("").Put(as(ctx, key), &pb.PutRequest{Key: []byte("k")}))
+}
+
+// TestKamajiPlanesShareAUser removes one of two control planes that have the same user name.
+func TestKamajiPlanesShareAUser(t *testing.T) {
+	t.Parallel()
+	p, ctx := newPlatform(t), t.Context()
+	before := p.records()
+	for _, tt := range []struct{ user, prefix, next string }{
+		{"default_shared", "/b/", "default_shared"},
+		{"shared", "/b/", "renamed"},
+		{"shared", "b", "shared"},
+	} {
+		p.root.setUp(t, tt.user, "a")
+		must(t)(p.root.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "b"}))
+		require.NoError(t, p.root.permit(t, "b", tt.prefix, authpb.Permission_READWRITE))
+		require.NoError(t, p.root.grant(t, tt.user, "b"))
+		key := tt.prefix + "pods"
+		require.NoError(t, errors.Join(p.connect(tt.user).put(t, "/a/pods"), p.connect(tt.user).put(t, key)))
+
+		must(t)(p.root.RoleDelete(ctx, &pb.AuthRoleDeleteRequest{Role: "a"}))
+		must(t)(p.root.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("/a/"), RangeEnd: []byte("/a0")}))
+		for range 2 { // the second time the user has no role
+			must(t)(p.root.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: tt.user}))
+			p.purge()
+			require.ErrorIs(t, p.connect(tt.user).put(t, key), rpctypes.ErrGRPCAuthFailed)
+			require.NoError(t, p.root.addUser(t, tt.user))
+		}
+		if tt.next != tt.user {
+			must(t)(p.root.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: tt.user}))
+			require.NoError(t, p.root.addUser(t, tt.next))
+		}
+		require.NoError(t, p.root.grant(t, tt.next, "b"))
+		require.Equal(t, []string{key}, p.connect(tt.next).keys(t, tt.prefix))
+
+		must(t)(p.connect(tt.next).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(key)}))
+		p.root.tearDown(t, tt.next, "b", 0)
+		p.purge()
+		require.Equal(t, before, p.records())
+	}
 }

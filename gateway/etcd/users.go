@@ -89,7 +89,7 @@ func (s *authServer) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (*
 	return &pb.AuthUserListResponse{Header: header, Users: users}, err
 }
 
-// UserDelete implements Auth. Unlike in etcd, the user's keys go with it.
+// UserDelete implements Auth. Unlike in etcd, the user's keys go with it, unless one of its roles still covers some.
 func (s *authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
 	header, err := s.manage(ctx, "UserDelete", func(c *catalog.Catalog) error { return c.DeleteEtcdUser(ctx, cut(r.GetName())) })
 	return &pb.AuthUserDeleteResponse{Header: header}, err

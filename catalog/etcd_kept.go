@@ -1,0 +1,159 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// Several Kamaji control planes can share one user, each with a role of its own. Removing one control plane deletes that user.
+//
+// U2: deleting a user never removes keys that one of its roles covers. Its tenant is kept without a user instead, and remembers the roles.
+// A user of the same name gets the tenant back, and so does a new user who is granted one of its homes.
+
+// etcdFormerRolesMax bounds the roles that a tenant remembers.
+const etcdFormerRolesMax = 64
+
+// keptFor returns the record that replaces a deleted user, or nil if no role can cover any of its keys.
+func (e *etcdChange) keptFor(ctx context.Context, o *etcdOwner) (*internalv1.EtcdUser, error) {
+	roles, err := e.formerRoles(ctx, o.user)
+	if err != nil {
+		return nil, err
+	}
+	roles = slices.DeleteFunc(append(roles, o.user.GetRoles()...), func(r *internalv1.EtcdRole) bool { return len(r.GetPermissions()) == 0 })
+	if len(roles) == 0 || o.message.GetState() == TenantDeleting {
+		return nil, nil //nolint:nilnil // the tenant is not kept
+	}
+	if len(roles) > etcdFormerRolesMax {
+		return nil, etcdRefusal("delete some of them first", "more than %d roles cover the keys of this user", etcdFormerRolesMax)
+	}
+	kept := &internalv1.EtcdUser{}
+	var granted []string
+	for _, role := range roles {
+		kept.FormerRoles = append(kept.FormerRoles, role.GetName())
+		for _, p := range role.GetPermissions() {
+			home, _ := EtcdHomeOf(p.GetPrefix())
+			granted = append(granted, string(home))
+		}
+	}
+	for _, home := range o.user.GetHomes() { // an unused home becomes free for other users
+		used := slices.Contains(granted, string(home))
+		if !used {
+			if used, err = e.catalog.hasKeys(ctx, o.id, tenancy.DefaultNamespace, fmt.Appendf(nil, "/%s/", home)); err != nil {
+				return nil, err
+			}
+		}
+		if used {
+			kept.Homes = append(kept.Homes, home)
+		}
+	}
+	return kept, nil
+}
+
+// formerRoles reads the roles of deleted users of a tenant that still exist, and have no user.
+func (e *etcdChange) formerRoles(ctx context.Context, user *internalv1.EtcdUser) (roles []*internalv1.EtcdRole, err error) {
+	for _, name := range user.GetFormerRoles() {
+		r, err := e.name(ctx, etcdRolesPrefix+name)
+		if err != nil {
+			return nil, err
+		}
+		if role := r.message.GetRole(); role != nil {
+			roles = append(roles, role)
+		}
+	}
+	return roles, nil
+}
+
+// isKept reports whether the tenant has outlived its user.
+func (o *etcdOwner) isKept() bool { return o.waits() && len(o.user.GetFormerRoles()) > 0 }
+
+// tenant reads a tenant by its id.
+func (e *etcdChange) tenant(ctx context.Context, id tenancy.TenantID) (*etcdOwner, error) {
+	r, err := read(ctx, e.catalog, tenantKey(id), &internalv1.TenantRecord{})
+	return &etcdOwner{id: id, record: r, user: proto.CloneOf(r.message.GetEtcdUser())}, err
+}
+
+// keptTenant finds the tenant that was kept when a user of this name was deleted; nil if there is none.
+func (e *etcdChange) keptTenant(ctx context.Context, name string) (*etcdOwner, error) {
+	for _, id := range []tenancy.TenantID{tenancy.TenantID(name), hashedTenant(name)} {
+		owner, err := e.tenant(ctx, id)
+		if err != nil || owner.isKept() && owner.message.GetDescription() == etcdDescription(name) {
+			return owner, err
+		}
+	}
+	return nil, nil //nolint:nilnil // there is none
+}
+
+// ReleaseEtcdTenant deletes a tenant that has outlived its user, if its default namespace has no keys and no former role covers a key
+// elsewhere. It leaves all other tenants alone. A failure is only logged, because keeping the tenant is safe.
+func (c *Catalog) ReleaseEtcdTenant(ctx context.Context, id tenancy.TenantID) {
+	var released bool
+	err := c.changeEtcd(ctx, func(e *etcdChange) error {
+		released = false
+		owner, err := e.tenant(ctx, id)
+		if err != nil || !owner.isKept() {
+			return err
+		}
+		if needed, err := e.isNeeded(ctx, owner); err != nil || needed {
+			return err
+		}
+		if err := c.checkAllHandedOver(ctx, id); err != nil {
+			return err
+		}
+		released, owner.user = true, nil
+		e.deleteTenant(owner)
+		return e.store(ctx, owner, "deleted: its etcd user was deleted, and no role covers any of its keys")
+	})
+	if err != nil {
+		c.log.Warn("cannot check whether the tenant of a deleted etcd user is still needed; keeping it", "tenant", string(id), "err", err)
+	} else if released {
+		c.eraseNow(ctx, id)
+	}
+}
+
+func (e *etcdChange) isNeeded(ctx context.Context, o *etcdOwner) (bool, error) {
+	if used, err := e.catalog.hasKeys(ctx, o.id, tenancy.DefaultNamespace, nil); err != nil || used {
+		return used, err
+	}
+	roles, err := e.formerRoles(ctx, o.user)
+	if err != nil {
+		return false, err
+	}
+	namespaces, err := e.catalog.names(ctx, span{prefix: namespacePrefix(o.id)})
+	if err != nil {
+		return false, err
+	}
+	for _, role := range roles {
+		for _, p := range role.GetPermissions() {
+			for _, namespace := range namespaces {
+				if used, err := e.catalog.hasKeys(ctx, o.id, namespace, p.GetPrefix()); err != nil || used {
+					return used, err
+				}
+			}
+		}
+	}
+	return false, nil
+}
+
+// hasKeys reports whether this cluster stores a key with a prefix in a namespace.
+func (c *Catalog) hasKeys(ctx context.Context, tenant tenancy.TenantID, namespace string, prefix []byte) (bool, error) {
+	r, err := read(ctx, c, namespaceKey(tenant, namespace), &internalv1.NamespaceRecord{})
+	if err != nil || !r.exists() {
+		return false, err
+	}
+	at, keys := routeOf(r.message), tenancy.KeysWith(prefix)
+	page, err := answerAs[*flotillav1.RangeResponse](c.host.Query(ctx, at.Shard, at.Namespace, shards.Linearizable, &flotillav1.RangeRequest{
+		Keys: &flotillav1.KeyRange{Start: keys.Start, End: keys.End}, KeysOnly: true, Limit: 1,
+	}))
+	if err != nil {
+		return false, fmt.Errorf("look for keys in namespace %d: %w", at.Namespace, err)
+	}
+	return len(page.GetKvs()) > 0, nil
+}
