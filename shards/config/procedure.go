@@ -36,6 +36,7 @@ func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{
 		ID:     ID,
 		IsMark: func(key []byte) bool { return len(key) == 1 && key[0] == deletedRow },
+		Rewind: &procedure.Rewind{Issued: issued, Reconcile: reconcile, First: []byte{deletedRow}},
 		Ops: []*procedure.Op{
 			procedure.Write(publishing, publish),
 			procedure.Write(rollingBack, rollback),

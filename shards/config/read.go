@@ -76,18 +76,26 @@ func history(rows procedure.Rows, req *flotillav1.ListConfigVersionsRequest) (*f
 		next = min(next, req.GetBefore()-1)
 	}
 	for ; next > 0 && next >= state.GetOldest(); next-- {
+		info := readInfo(rows, req.GetName(), next)
+		if info == nil { // discarded by a rewind
+			continue
+		}
 		if len(response.GetVersions()) == cmp.Or(int(req.GetLimit()), historyDefault) {
 			response.More = true
 			break
 		}
-		response.Versions = append(response.Versions, readInfo(rows, req.GetName(), next))
+		response.Versions = append(response.Versions, info)
 	}
 	return response, nil
 }
 
 func compare(rows procedure.Rows, req *flotillav1.DiffConfigRequest) (*flotillav1.DiffConfigResponse, error) {
-	answer := &flotillav1.DiffConfigResponse{To: cmp.Or(req.GetTo(), readState(rows, req.GetName()).GetNewest())}
+	state := readState(rows, req.GetName())
+	answer := &flotillav1.DiffConfigResponse{To: cmp.Or(req.GetTo(), state.GetNewest())}
 	answer.From = cmp.Or(req.GetFrom(), max(answer.GetTo(), 1)-1)
+	for req.GetFrom() == 0 && answer.GetFrom() > state.GetOldest() && answer.GetFrom() < state.GetNewest() && readInfo(rows, req.GetName(), answer.GetFrom()) == nil {
+		answer.From-- // discarded by a rewind
+	}
 	var bodies [2][]byte
 	for i, version := range []uint64{answer.GetFrom(), answer.GetTo()} {
 		if version == 0 && i == 0 { // before the first one there was nothing

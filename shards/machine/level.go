@@ -102,6 +102,9 @@ const LevelDepartures = 9
 // levelProposers is the level from which a shard records who proposed its entries.
 const levelProposers = 10
 
+// LevelReconcile is the level from which a rewind is reconciled with the namespace that it replaces.
+const LevelReconcile = 10
+
 // fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Levels 3
 // and 10 brought none.
 //

@@ -48,6 +48,9 @@ func Export(from Stored, id tenancy.NamespaceID, req *internalv1.ExportNamespace
 	if err := readState(from, id, &state); err != nil {
 		return nil, err
 	}
+	if req.GetIssued() {
+		return listIssued(from, id, &state, req)
+	}
 	stage := state.GetMove().GetStage()
 	if stage != stageFollowed && (stage != stageLeft || req.GetWhole()) || req.GetEpoch() != 0 && req.GetEpoch() != state.GetEpoch() {
 		return nil, &WrongEpochError{Epoch: state.GetEpoch()}

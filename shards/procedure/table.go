@@ -37,6 +37,21 @@ type Procedure struct {
 	LeaseEnded func(tx Tx, name []byte)
 	// Wake is called for each timer once it is due, in a commit of its own.
 	Wake func(tx Tx, name []byte)
+	// Rewind is nil if all that the procedure issues hangs on leases.
+	Rewind *Rewind
+}
+
+// Rewind keeps a rewind from making stale tokens, receipts and versions valid again. The rows of the rewound copy are compared with
+// those of the namespace that it replaces.
+type Rewind struct {
+	// Issued returns the numbers that a row has issued to callers. For other rows it returns nil, and a greater key at which
+	// the scan continues.
+	Issued func(rows Reader, key []byte) (numbers []uint64, skipTo []byte)
+	// Reconcile is called in the copy for each row that differs, with the numbers of the replaced namespace; nil if that has no such row.
+	// The copy may lack the row too, and the call may be repeated.
+	Reconcile func(tx Tx, key []byte, live []uint64)
+	// First is the key of a row to reconcile before the others, if there is one.
+	First []byte
 }
 
 // Table is all operations of some procedures, and what else can be asked. It is not changed once it is made.
@@ -82,6 +97,11 @@ func (t *Table) With(requests ...*Op) *Table {
 
 // Procedure returns the one with an id, nil if there is none.
 func (t *Table) Procedure(id byte) *Procedure { return t.procedures[id] }
+
+// Procedures returns all procedures, ordered by id.
+func (t *Table) Procedures() []*Procedure {
+	return slices.SortedFunc(maps.Values(t.procedures), func(a, b *Procedure) int { return cmp.Compare(a.ID, b.ID) })
+}
 
 // Ops returns the operations of all procedures, by their numbers.
 func (t *Table) Ops() []*Op {

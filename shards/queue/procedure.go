@@ -57,6 +57,7 @@ func Procedure() *procedure.Procedure {
 		},
 		OnLease:    receives,
 		LeaseEnded: leaseEnded,
+		Rewind:     &procedure.Rewind{Issued: issued, Reconcile: reconcile},
 		Wake:       wake,
 	}
 }

@@ -196,7 +196,10 @@ func runs(rows procedure.Rows, req *flotillav1.ListRunsRequest) (*flotillav1.Lis
 		return nil, err
 	}
 	for number := state.GetRuns(); number > 0 && number > state.GetRuns()-min(state.GetRuns(), runsKept); number-- {
-		entry := procedure.OrNew(procedure.ReadRow[flotillav1.ScheduleRun](rows, runKey(req.GetName(), number)))
+		entry := procedure.ReadRow[flotillav1.ScheduleRun](rows, runKey(req.GetName(), number))
+		if entry == nil { // discarded by a rewind
+			continue
+		}
 		entry.Going = slices.Contains(state.GetGoing(), number)
 		response.Runs = append(response.Runs, entry)
 	}

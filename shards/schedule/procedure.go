@@ -41,7 +41,8 @@ func Procedure() *procedure.Procedure {
 			procedure.Read(sending(declare(6, checkNamed[*flotillav1.ListRunsRequest])).Inspecting(), runs),
 			procedure.Read(sending(procedure.OfPage(7, level, sends, checkList)).Inspecting(), list),
 		},
-		Wake: wake,
+		Wake:   wake,
+		Rewind: &procedure.Rewind{Issued: issued, Reconcile: reconcile},
 	}
 }
 

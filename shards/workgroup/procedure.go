@@ -35,6 +35,7 @@ func Procedure() *procedure.Procedure {
 		Fence:      checkFence,
 		LeaseEnded: leaseEnded,
 		Wake:       wake,
+		Rewind:     &procedure.Rewind{Issued: issued, Reconcile: reconcile},
 	}
 }
 

@@ -112,8 +112,15 @@ func release(tx procedure.Tx, req *flotillav1.ReleasePartitionsRequest) (*flotil
 	if err != nil {
 		return nil, err
 	}
+	g.release(w, req.GetPartitionTokens())
+	g.settle()
+	return &flotillav1.ReleasePartitionsResponse{}, nil
+}
+
+// release takes the partitions with these tokens from a worker.
+func (g *group) release(w *internalv1.WorkGroupWorker, tokens []uint64) {
 	for p, token := range g.GetTokens() {
-		if token == 0 || g.GetOwners()[p] != w.GetNumber() || !slices.Contains(req.GetPartitionTokens(), token) {
+		if token == 0 || g.GetOwners()[p] != w.GetNumber() || !slices.Contains(tokens, token) {
 			continue
 		}
 		g.take(p)
@@ -124,8 +131,6 @@ func release(tx procedure.Tx, req *flotillav1.ReleasePartitionsRequest) (*flotil
 	if w.GetNextToken() != 0 {
 		g.pass(w)
 	}
-	g.settle()
-	return &flotillav1.ReleasePartitionsResponse{}, nil
 }
 
 // openWorker opens a group with the worker that has the token.

@@ -1,0 +1,259 @@
+package machine
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A rewind replaces a namespace with an older copy of it. The copy contains leases, fencing tokens, receipts and versions that have
+// become stale since.
+//
+// B3: a rewind makes nothing valid that is stale in the namespace that it replaces, and whatever is valid in both stays valid.
+//
+// Both namespaces list their issued rows (listIssued). The catalog compares the lists (DifferingRows), and sends the differences to the
+// copy (reconcile).
+
+// The kinds of issued rows, in the order in which they are reconciled. The kind is the first byte of an issued row's key.
+const (
+	issuedLease = iota + 1
+	// issuedFirst is procedure.Rewind.First.
+	issuedFirst
+	issuedProcedure
+	// issuedHeld is a name that hangs on a lease, such as the claim of a lock.
+	issuedHeld
+	// issuedLeasedKey has the create revision of a key, which is the fencing token of an etcd lock.
+	issuedLeasedKey
+)
+
+const (
+	// issuedPageCost bounds one page of issued rows, and reconcileCost one command. A row costs 1, plus 1 for each costBytes.
+	issuedPageCost = 5000
+	reconcileCost  = 1000
+	costBytes      = 256
+)
+
+// issuedPage is one page of issued rows.
+type issuedPage struct {
+	from     Stored
+	id       tenancy.NamespaceID
+	start    []byte
+	left     int
+	response internalv1.ExportNamespaceResponse
+}
+
+// listIssued returns the page of a namespace's issued rows that begins at the key in the request.
+func listIssued(from Stored, id tenancy.NamespaceID, state *internalv1.NamespaceState, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
+	if epoch := req.GetEpoch(); state.GetDrop() != nil || epoch == 0 && isElsewhere(state.GetMove()) || epoch != 0 && epoch != state.GetEpoch() {
+		return nil, &WrongEpochError{Epoch: state.GetEpoch()}
+	}
+	p := &issuedPage{from: from, id: id, start: req.GetFrom(), left: issuedPageCost}
+	exists := func([]byte) ([]uint64, []byte) { return []uint64{1}, nil }
+	err := procedure.Try(func() {
+		p.scan(issuedLease, TableLeases, shardRows, namespaceKey(id), namespaceKey(id+1), exists)
+		for _, of := range procedures.Procedures() {
+			if of.Rewind != nil && of.Rewind.First != nil {
+				first := append([]byte{of.ID}, of.Rewind.First...)
+				p.scanRange(issuedFirst, TableProcedures, id, nil, first, append(slices.Clip(first), 0), p.ofProcedure)
+			}
+		}
+		p.scan(issuedProcedure, TableProcedures, id, nil, nil, p.ofProcedure)
+		p.scan(issuedHeld, TableLeaseHeld, id, nil, nil, exists)
+		if keys := StateOf(state); req.GetLeasedKeys() {
+			p.scan(issuedLeasedKey, TableLeaseKeys, id, nil, nil, func(row []byte) ([]uint64, []byte) {
+				found, err := mvcc.Get(from.Namespace(id), &keys, &flotillav1.GetRequest{Key: AttachedKey(row)})
+				if err != nil {
+					procedure.Fail(err)
+				}
+				p.left -= len(found.GetKv().GetValue()) / (16 * costBytes)
+				return []uint64{found.GetKv().GetCreateRevision()}, nil
+			})
+		}
+	})
+	return &p.response, err
+}
+
+func (p *issuedPage) ofProcedure(key []byte) (numbers []uint64, skipTo []byte) {
+	of := procedures.Procedure(key[0])
+	if of == nil || of.Rewind == nil {
+		return nil, []byte{key[0] + 1}
+	}
+	if numbers, skipTo = of.Rewind.Issued(procedureRows{p.from, p.id, of.ID}, key[1:]); skipTo != nil {
+		skipTo = append([]byte{of.ID}, skipTo...)
+	}
+	return numbers, skipTo
+}
+
+// scan lists the rows of a table whose keys begin with a prefix, which the issued rows omit.
+func (p *issuedPage) scan(kind byte, table Table, of tenancy.NamespaceID, prefix, end []byte, issued func(key []byte) ([]uint64, []byte)) {
+	p.scanRange(kind, table, of, prefix, nil, end, issued)
+}
+
+// scanRange is scan from a key on. issued is as in procedure.Rewind.
+func (p *issuedPage) scanRange(kind byte, table Table, of tenancy.NamespaceID, prefix, start, end []byte, issued func(key []byte) ([]uint64, []byte)) {
+	if p.response.To != nil || len(p.start) > 0 && p.start[0] > kind {
+		return
+	}
+	if len(p.start) > 0 && p.start[0] == kind && bytes.Compare(p.start[1:], start) > 0 {
+		start = p.start[1:]
+	}
+	for seek := true; seek && (end == nil || bytes.Compare(slices.Concat(prefix, start), end) < 0); {
+		seek = false
+		var failed error
+		it := p.from.Rows(table, of, slices.Concat(prefix, start), end)
+		for !seek && failed == nil && it.Next() {
+			key := append([]byte{kind}, it.Key()[len(prefix):]...)
+			if p.left <= 0 {
+				p.response.To = key
+				break
+			}
+			var numbers []uint64
+			failed = procedure.Try(func() { numbers, start = issued(key[1:]) })
+			p.left -= 1 + (len(key)+8*len(numbers))/costBytes
+			if seek = start != nil; len(numbers) > 0 {
+				p.response.Issued = append(p.response.Issued, &internalv1.IssuedRow{Key: key, Numbers: numbers})
+			}
+		}
+		if err := errors.Join(failed, it.Close()); err != nil {
+			procedure.Fail(fmt.Errorf("list the issued rows of table %d: %w", table, err))
+		}
+	}
+}
+
+// DifferingRows compares two pages of issued rows up to a key, or to the end if that is nil. It returns the rows to reconcile.
+func DifferingRows(rewound, live []*internalv1.IssuedRow, end []byte) (rows []*internalv1.IssuedRow) {
+	for len(rewound)+len(live) > 0 {
+		var row *internalv1.IssuedRow
+		var differs bool
+		switch {
+		case len(live) == 0 || len(rewound) > 0 && bytes.Compare(rewound[0].GetKey(), live[0].GetKey()) < 0:
+			row, differs, rewound = &internalv1.IssuedRow{Key: rewound[0].GetKey()}, true, rewound[1:]
+		case len(rewound) > 0 && bytes.Equal(rewound[0].GetKey(), live[0].GetKey()):
+			row, differs = live[0], !slices.Equal(rewound[0].GetNumbers(), live[0].GetNumbers())
+			rewound, live = rewound[1:], live[1:]
+		default: // only procedures need to know about rows that the copy lacks
+			row, live = live[0], live[1:]
+			differs = row.GetKey()[0] == issuedFirst || row.GetKey()[0] == issuedProcedure
+		}
+		if end != nil && bytes.Compare(row.GetKey(), end) >= 0 {
+			break
+		}
+		if differs {
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+// reconcile applies the first rows of a RECONCILE step to a copy that has arrived, and reports how many.
+func (s *moveStep) reconcile() error {
+	if s.m.shard.GetLevel() < LevelReconcile {
+		s.response.NotYet = true
+		return nil
+	}
+	if s.ns.move.GetStage() != stageSettling || s.epoch != s.ns.epoch || s.ns.drop != nil {
+		return notNow("the namespace is not a complete restore")
+	}
+	before, left := s.ns.state, reconcileCost
+	for _, row := range s.req.GetIssued() {
+		if left <= 0 {
+			break
+		}
+		cost, err := s.m.alone(s.b, s.ns).reconcile(row.GetKey(), row.GetNumbers())
+		if err != nil {
+			return err
+		}
+		left -= 1 + cost
+		s.response.Reconciled++
+	}
+	return s.m.changed(s.b, s.ns, before, s.ns.historySeconds)
+}
+
+// reconcile applies one row.
+func (s *scope) reconcile(key []byte, live []uint64) (cost int, err error) {
+	if len(key) < 2 {
+		return 0, nil
+	}
+	switch kind, key := key[0], key[1:]; {
+	case kind == issuedFirst, kind == issuedProcedure:
+		return s.reconcileIn(key[0], func(of *procedure.Procedure, tx procedureTx) {
+			if of.Rewind != nil {
+				of.Rewind.Reconcile(tx, key[1:], live)
+			}
+		})
+	case len(key) < leaseIDBytes:
+		return 0, nil
+	case kind == issuedLease:
+		return s.endStaleLease(int64(binary.BigEndian.Uint64(key)))
+	case kind == issuedHeld:
+		return s.endStaleHeld(key)
+	case kind == issuedLeasedKey:
+		return s.recreateKey(AttachedKey(key))
+	}
+	return 0, nil
+}
+
+// reconcileIn runs a function in a transaction of a procedure.
+func (s *scope) reconcileIn(id byte, do func(*procedure.Procedure, procedureTx)) (cost int, err error) {
+	of := procedures.Procedure(id)
+	if of == nil {
+		return 0, nil
+	}
+	tx := s.begin()
+	if err := procedure.Try(func() { do(of, tx.of(id)) }); err != nil {
+		return 0, err
+	}
+	for _, row := range tx.rows {
+		cost += 1 + len(row.value)/costBytes
+	}
+	return cost, tx.commit()
+}
+
+func (s *scope) endStaleLease(id int64) (cost int, err error) {
+	name := leaseName{s.id, id}
+	held := s.m.leases.find(name)
+	if held == nil {
+		return 0, nil
+	}
+	attached, err := attachedTo(s.batch, name, held.Lease)
+	if err != nil {
+		return 0, err
+	}
+	_, err = s.endLease(id, attached)
+	return len(attached.keys) + len(attached.held), err
+}
+
+// endStaleHeld ends one name as if its lease had ended. The lease stays.
+func (s *scope) endStaleHeld(row []byte) (cost int, err error) {
+	if _, found, err := s.batch.Row(TableLeaseHeld, s.id, row); err != nil || !found {
+		return 0, err
+	}
+	lease, held := int64(binary.BigEndian.Uint64(row)), AttachedKey(row)
+	return s.reconcileIn(held[0], func(of *procedure.Procedure, tx procedureTx) {
+		tx.Unhang(lease, held[1:])
+		of.LeaseEnded(tx, held[1:])
+	})
+}
+
+// recreateKey gives a key a new create revision, unless it got one in this restore.
+func (s *scope) recreateKey(key []byte) (cost int, err error) {
+	keys := s.batch.Namespace(s.id)
+	found, err := mvcc.Get(keys, &s.ns.state, &flotillav1.GetRequest{Key: key})
+	kv := found.GetKv()
+	if err != nil || kv == nil || kv.GetCreateRevision() > uint64(s.ns.state.RestoredRevision) {
+		return 0, err
+	}
+	if _, err := mvcc.Delete(keys, &s.ns.state, s, &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key}}); err != nil {
+		return 0, err
+	}
+	_, err = mvcc.Put(keys, &s.ns.state, s, &flotillav1.PutRequest{Key: key, Value: kv.GetValue(), Lease: kv.GetLease()})
+	return len(kv.GetValue()) / costBytes, err
+}

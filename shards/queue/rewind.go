@@ -1,0 +1,64 @@
+package queue
+
+import (
+	"encoding/binary"
+	"slices"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/procedure"
+)
+
+// issued implements procedure.Rewind: the version of a queue, and the messages of a delivery that have valid receipts.
+func issued(rows procedure.Reader, key []byte) (numbers []uint64, skipTo []byte) {
+	if key[0] == stateRows {
+		return []uint64{openQueue(rows, string(key[1:])).version()}, nil
+	}
+	if key[0] != contentRows {
+		return nil, []byte{key[0] + 1}
+	}
+	name, life, rest := procedure.SplitNumbered(key[1:])
+	if rest[0] < deliveryRows {
+		return nil, append(procedure.NumberedKey(contentRows, name, life, 1), deliveryRows)
+	}
+	if rest[0] > deliveryRows || openQueue(rows, name).GetLife() != life {
+		return nil, procedure.NumberedKey(contentRows, name, life+1, 0)
+	}
+	for _, given := range procedure.ReadRow[internalv1.QueueDelivery](rows, key).GetMessages() {
+		numbers = append(numbers, uint64(given.GetNumber()))
+	}
+	return numbers, nil
+}
+
+// reconcile implements procedure.Rewind. A queue whose version is stale gets a new one. A message whose receipt is stale returns to
+// its queue, and that delivery does not count.
+func reconcile(tx procedure.Tx, key []byte, live []uint64) {
+	s := &session{tx: tx}
+	if key[0] == stateRows {
+		if q := s.open(string(key[1:])); q.GetLife() != 0 {
+			q.Version = tx.NextToken()
+			q.change()
+			s.save()
+		}
+		return
+	}
+	name, life, rest := procedure.SplitNumbered(key[1:])
+	q := s.open(name)
+	d := q.delivery(binary.BigEndian.Uint64(rest[1:]))
+	if d == nil || q.GetLife() != life {
+		return
+	}
+	var stale, canceled []string
+	for _, given := range d.GetMessages() {
+		switch {
+		case slices.Contains(live, uint64(given.GetNumber())):
+		case given.GetPlace() >= leftPlaces: // it waits for the end of a lease that is still alive, so it was canceled
+			canceled = append(canceled, receiptOf(d.number, given))
+		default:
+			stale = append(stale, receiptOf(d.number, given))
+		}
+	}
+	// Neither call can fail: the receipts are valid in this copy.
+	_, _ = ack(tx, &flotillav1.AckMessagesRequest{Queue: name, Receipts: canceled})
+	_, _ = settleEach(tx, name, stale, true, func(q *queue, given *internalv1.QueueDelivered) { q.giveBack(given, comeback{untried: true}) })
+}

@@ -1,0 +1,31 @@
+package workgroup
+
+import "github.com/flotillakv/flotilla/shards/procedure"
+
+// issued implements procedure.Rewind: the fencing token of each partition, and a final 0 so that the list is never empty.
+func issued(rows procedure.Reader, key []byte) (numbers []uint64, skipTo []byte) {
+	if key[0] != stateRows {
+		return nil, []byte{progressRows + 1}
+	}
+	return append(readState(rows, string(key[1:])).GetTokens(), 0), nil
+}
+
+// reconcile implements procedure.Rewind. Partitions whose tokens are stale are released, and assigned again with new tokens.
+func reconcile(tx procedure.Tx, key []byte, live []uint64) {
+	g := open(tx, string(key[1:]))
+	if g == nil {
+		return
+	}
+	stale := make(map[uint32][]uint64)
+	for p, token := range g.GetTokens() {
+		if token != 0 && (p >= len(live) || live[p] != token) {
+			stale[g.GetOwners()[p]] = append(stale[g.GetOwners()[p]], token)
+		}
+	}
+	for _, w := range g.GetWorkers() {
+		if tokens := stale[w.GetNumber()]; len(tokens) > 0 {
+			g.release(w, tokens)
+		}
+	}
+	g.settle()
+}
