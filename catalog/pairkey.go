@@ -15,6 +15,12 @@ func (c *Catalog) PairKey(ctx context.Context) (auth.PairKey, error) {
 	return find(ctx, c, pairKeyKey, tenancy.ErrUnauthenticated, func(r *internalv1.PairKeyRecord) (auth.PairKey, error) { return auth.NewPairKey(r.GetKey()) })
 }
 
+// HasPairKey reports whether the cluster has ever issued an AWS access key. The read is linearizable.
+func (c *Catalog) HasPairKey(ctx context.Context) (bool, error) {
+	stored, err := read(ctx, c, pairKeyKey, &internalv1.PairKeyRecord{})
+	return stored.exists(), err
+}
+
 // MakePairKey is PairKey that makes the key if there is none yet. It never changes afterwards.
 func (c *Catalog) MakePairKey(ctx context.Context) (auth.PairKey, error) {
 	var record *internalv1.PairKeyRecord

@@ -11,6 +11,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -22,6 +23,7 @@ import (
 // called again if its answer is lost.
 func (c *Catalog) Replace(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
+	rewind *internalv1.NamespaceRewind,
 ) (revision uint64, err error) {
 	present, err := c.served(ctx, tenant, name)
 	if err != nil {
@@ -39,6 +41,11 @@ func (c *Catalog) Replace(
 		return 0, err
 	}
 	at := restoredAt(id, r.message)
+	live := routeOf(present.message)
+	live.Epoch = 0 // a backup may be changing it
+	if err := c.reconcile(ctx, at, live, true); err != nil {
+		return 0, err
+	}
 	state, err := c.stateOf(ctx, at.Shard, id)
 	if err != nil {
 		return 0, err
@@ -56,9 +63,50 @@ func (c *Catalog) Replace(
 	if err := c.keepLeases(ctx, routeOf(present.message), at, limits); err != nil {
 		return 0, err
 	}
+	if rewind != nil {
+		rewind.Revision = state.GetRevision()
+	}
 	how := restoredNaming(backup, state.GetRevision())
-	how.replaces, how.audit = true, how.audit+", in place"
+	how.replaces, how.rewind, how.audit = true, rewind, how.audit+", in place"
 	return state.GetRevision(), c.open(ctx, at, tenant, name, limits, how)
+}
+
+// reconciledBytesMax is the approximate size limit of one RECONCILE command.
+const reconciledBytesMax = 64 << 10
+
+// reconcile invalidates everything in a rewound copy that is stale in the live namespace (shards/machine/rewind.go). It runs twice:
+// while the namespace is served, and again while its callers wait for the swap. The second run finds only recent changes, and skips
+// the leased keys, which take too long to read.
+func (c *Catalog) reconcile(ctx context.Context, rewound, live Route, leasedKeys bool) error {
+	if err := c.RequireLevel(ctx, machine.LevelReconcile); errors.As(err, new(*shards.LevelError)) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for from := []byte(nil); ; {
+		var pages [2]*internalv1.ExportNamespaceResponse
+		for i, at := range []Route{rewound, live} {
+			var err error
+			if pages[i], err = c.Export(ctx, at, &internalv1.ExportNamespace{Issued: true, LeasedKeys: leasedKeys, From: from, Epoch: at.Epoch}); err != nil {
+				return err
+			}
+		}
+		from = earlier(pages[0].GetTo(), pages[1].GetTo())
+		for rows := machine.DifferingRows(pages[0].GetIssued(), pages[1].GetIssued(), from); len(rows) > 0; {
+			count := 0
+			for size := 0; count < len(rows) && size < reconciledBytesMax; count++ {
+				size += proto.Size(rows[count])
+			}
+			done, err := c.TakeMoveStep(ctx, rewound, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECONCILE, Issued: rows[:count]})
+			if err != nil {
+				return err
+			}
+			rows = rows[done.GetReconciled():]
+		}
+		if from == nil {
+			return nil
+		}
+	}
 }
 
 // leasesKeptMax bounds the leases that keepLeases grants, one after the other.

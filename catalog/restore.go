@@ -301,6 +301,8 @@ type naming struct {
 	highest uint64
 	// replaces says that the namespace of its name need not be empty.
 	replaces bool
+	// rewind is stored with the namespace; nil unless it is rewound.
+	rewind *internalv1.NamespaceRewind
 	// ticket is that with which it comes from another cluster.
 	ticket string
 	// audit is what the audit log tells.
@@ -353,7 +355,7 @@ func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, n
 		case how.ticket != "":
 			err = c.purgeLater(ctx, &t, refOf(tenant, owner.message), present.message)
 		case present.exists():
-			err = c.vacate(ctx, &t, at.Namespace, tenant, name, owner.message, present, how)
+			err = c.vacate(ctx, &t, at, tenant, name, owner.message, present, how)
 		default:
 			owner.message.Namespaces++
 		}
@@ -369,6 +371,7 @@ func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, n
 		t.replace(namespaceKey(tenant, name), present.revision, &internalv1.NamespaceRecord{
 			Id: uint64(at.Namespace), ShardId: uint64(at.Shard), Epoch: at.Epoch, CreateTimeMs: uint64(c.now().UnixMilli()),
 			Restored: true, RestoredRevision: how.highest, ArrivalTicket: cmp.Or(how.ticket, present.message.GetArrivalTicket()),
+			Rewind: how.rewind,
 		})
 		t.replace(moveKey(at.Namespace), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, ToShardId: uint64(at.Shard), Epoch: at.Epoch - 1,
@@ -385,7 +388,7 @@ func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, n
 // vacate has a namespace that is empty, or is replaced, make room for one that was restored: its callers wait from now on, and then find
 // that one. If nobody goes on, it is served again as one is whose backup was given up.
 func (c *Catalog) vacate(
-	ctx context.Context, t *change, by tenancy.NamespaceID, tenant tenancy.TenantID, name string,
+	ctx context.Context, t *change, by Route, tenant tenancy.TenantID, name string,
 	owner *internalv1.TenantRecord, present record[*internalv1.NamespaceRecord], how naming,
 ) error {
 	if err := checkHere(present.message); err != nil {
@@ -396,9 +399,11 @@ func (c *Catalog) vacate(
 	if err != nil {
 		return err
 	}
-	reason := fmt.Sprintf("restored namespace %d takes its place", by)
+	reason := fmt.Sprintf("restored namespace %d takes its place", by.Namespace)
 	if !m.exists() {
+		pause := pauseTime // a rewind is reconciled meanwhile
 		if !how.replaces {
+			pause = vacantTime
 			if err := c.checkEmpty(ctx, tenant, name, present.message); err != nil {
 				return err
 			}
@@ -406,7 +411,7 @@ func (c *Catalog) vacate(
 		m.message = &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: present.message.GetShardId(), Epoch: present.message.GetEpoch(),
 			State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING, SinceMs: uint64(c.now().UnixMilli()),
-			UntilMs: uint64(c.now().Add(vacantTime).UnixMilli()), By: ActorOf(ctx), Reason: reason,
+			UntilMs: uint64(c.now().Add(pause).UnixMilli()), By: ActorOf(ctx), Reason: reason,
 		}
 		var begin change
 		begin.expect(namespaceKey(tenant, name), present.revision)
@@ -437,6 +442,8 @@ func (c *Catalog) vacate(
 		refused = wrongStage("the namespace has come to a higher revision than its restore", "nothing was changed, check the clocks of the nodes")
 	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // since the first look
 		refused = inUse(tenant, name)
+	case how.replaces:
+		refused = c.reconcile(ctx, by, at, false)
 	}
 	if refused != nil {
 		if err := c.EndBackup(ctx, Backup{namespace: id, epoch: m.message.GetEpoch(), since: m.message.GetSinceMs()}); err != nil {

@@ -58,7 +58,16 @@ func (h *operatorHandler) ReplaceNamespace(ctx context.Context, req *adminv1.Rep
 	if err != nil {
 		return nil, err
 	}
-	revision, err := h.catalog.Replace(ctx, id, tenant, req.GetNamespace(), limits, state)
+	var rewind *internalv1.NamespaceRewind
+	if r := req.GetRewind(); r != nil {
+		if err := checkLine("rewind.request", r.GetRequest()); err != nil {
+			return nil, err
+		}
+		rewind = &internalv1.NamespaceRewind{
+			Request: r.GetRequest(), KeysRevision: r.GetKeysRevision(), KeysTimeMs: uint64(max(r.GetKeysTime().AsTime().UnixMilli(), 0)),
+		}
+	}
+	revision, err := h.catalog.Replace(ctx, id, tenant, req.GetNamespace(), limits, state, rewind)
 	return &adminv1.ReplaceNamespaceResponse{Revision: revision}, err
 }
 
@@ -79,9 +88,7 @@ func (h *operatorHandler) SendNamespace(ctx context.Context, req *adminv1.SendNa
 	done := &adminv1.SendNamespaceResponse{}
 	switch req.GetStep() {
 	case adminv1.SendStep_SEND_STEP_LOOK:
-		r, err := h.catalog.NamespaceRecord(ctx, tenant, name)
-		done.ClusterId, done.OtherClusterId, done.Ticket = h.clusterID, r.GetElsewhere().GetClusterId(), r.GetElsewhere().GetDepartureTicket()
-		return done, err
+		return h.look(ctx, tenant, name)
 	case adminv1.SendStep_SEND_STEP_BEGIN:
 		move, level, err := h.catalog.BeginDeparture(ctx, tenant, name)
 		if err != nil {
@@ -109,6 +116,28 @@ func (h *operatorHandler) SendNamespace(ctx context.Context, req *adminv1.SendNa
 	case adminv1.SendStep_SEND_STEP_UNSPECIFIED:
 	}
 	return nil, errNoStep
+}
+
+// look describes a namespace for a move or a rewind.
+func (h *operatorHandler) look(ctx context.Context, tenant tenancy.TenantID, name string) (*adminv1.SendNamespaceResponse, error) {
+	r, err := h.catalog.NamespaceRecord(ctx, tenant, name)
+	if err != nil {
+		return nil, err
+	}
+	found := &adminv1.SendNamespaceResponse{
+		ClusterId: h.clusterID, OtherClusterId: r.GetElsewhere().GetClusterId(), Ticket: r.GetElsewhere().GetDepartureTicket(),
+	}
+	if last := r.GetRewind(); last != nil {
+		found.Rewind = &adminv1.Rewind{
+			Request: last.GetRequest(), KeysRevision: last.GetKeysRevision(), Time: timeOf(r.GetCreateTimeMs()), Revision: last.GetRevision(),
+		}
+		if last.GetKeysTimeMs() != 0 {
+			found.Rewind.KeysTime = timeOf(last.GetKeysTimeMs())
+		}
+	}
+	hasPairKey, err := h.catalog.HasPairKey(ctx)
+	found.NoAwsAccessKeys = !hasPairKey
+	return found, err
 }
 
 var errNoStep = &mvcc.InvalidError{Field: "step", Message: "must be one that this version knows"}

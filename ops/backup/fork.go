@@ -25,17 +25,13 @@ func (c *Carrier) Fork(ctx context.Context, tenant, namespace string, revision u
 func (c *Carrier) stageFork(
 	ctx context.Context, tenant, namespace string, then forkPoint, toTenant, toNamespace string, replaces bool,
 ) (r *restore, was uint64, err error) {
-	begun, err := goOn(ctx, c, c.Cluster.BeginBackup, &adminv1.BeginBackupRequest{Tenant: tenant, Namespace: namespace, RequestId: rand.Text()})
+	id, endBackup, err := c.beginFork(ctx, tenant, namespace)
 	if err != nil {
 		return nil, 0, err
 	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		_, _ = goOn(ctx, c, c.Cluster.EndBackup, &adminv1.EndBackupRequest{Backup: begun.GetBackup()}) // else the cluster does, in a minute
-	}()
+	defer endBackup()
 	then.of = tenant + "/" + namespace
-	if err := c.refuseLost(ctx, begun.GetBackup(), then); err != nil {
+	if _, _, err := c.findInHistory(ctx, id, then); err != nil {
 		return nil, 0, err
 	}
 	if r, err = c.beginAs(ctx, toTenant, toNamespace, nil, replaces); err != nil {
@@ -43,7 +39,7 @@ func (c *Carrier) stageFork(
 	}
 	var end End
 	oldest := uint64(0)
-	err = c.read(ctx, begun.GetBackup(), nil, func(part *adminv1.ReadBackupResponse) error {
+	err = c.read(ctx, id, nil, func(part *adminv1.ReadBackupResponse) error {
 		oldest = part.GetOldestRevision()
 		if err := r.writeAll(ctx, part.GetHistory()); err != nil {
 			return err
@@ -74,26 +70,38 @@ type forkPoint struct {
 	of       string
 	revision uint64
 	at       time.Time
+	// rewound is the last rewind of the namespace, or nil. The history begins there, but may have no moment for the next ten seconds.
+	rewound *adminv1.Rewind
 }
 
-// refuseLost refuses a moment that the history does not have, before anything is copied. What the cluster cannot tell yet shows in the
-// end.
-func (c *Carrier) refuseLost(ctx context.Context, id string, then forkPoint) error {
+// beginFork begins a backup that is not written to files. The caller must call end.
+func (c *Carrier) beginFork(ctx context.Context, tenant, namespace string) (id string, end func(), err error) {
+	begun, err := goOn(ctx, c, c.Cluster.BeginBackup, &adminv1.BeginBackupRequest{Tenant: tenant, Namespace: namespace, RequestId: rand.Text()})
+	return begun.GetBackup(), func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		_, _ = goOn(ctx, c, c.Cluster.EndBackup, &adminv1.EndBackupRequest{Backup: begun.GetBackup()}) // else the cluster does, in a minute
+	}, err
+}
+
+// findInHistory looks a moment up before anything is copied, and returns its revision and the current revision. Both are 0 if the
+// cluster cannot say yet.
+func (c *Carrier) findInHistory(ctx context.Context, id string, then forkPoint) (revision, current uint64, err error) {
 	if then.revision == 0 && then.at.IsZero() {
-		return nil
+		return 0, 0, nil
 	}
 	if _, err := goOn(ctx, c, c.Cluster.ReadBackup, &adminv1.ReadBackupRequest{Backup: id}); err != nil {
-		return err
+		return 0, 0, err
 	}
 	outline, err := goOn(ctx, c, c.Cluster.ReadBackup, &adminv1.ReadBackupRequest{Backup: id, Outline: true})
 	if err != nil {
-		return err
+		return 0, 0, err
 	}
 	var end End
 	if end.take(outline) {
-		_, err = then.among(&end, outline.GetOldestRevision())
+		revision, err = then.among(&end, outline.GetOldestRevision())
 	}
-	return err
+	return revision, end.Revision, err
 }
 
 // among is the revision that the namespace had at the moment, if its history still has that: it begins with the oldest revision.
@@ -117,6 +125,11 @@ func (p forkPoint) among(end *End, oldest uint64) (revision uint64, err error) {
 		}
 		if first = time.UnixMilli(known.TimeMS); !first.After(p.at) {
 			return known.Revision, nil
+		}
+	}
+	if begins := p.rewound.GetRevision(); begins != 0 && begins >= oldest {
+		if first = p.rewound.GetTime().AsTime(); !first.After(p.at) {
+			return begins, nil
 		}
 	}
 	return 0, noHistoryError{fmt.Errorf("%s has no history from %s: it goes back to %s",

@@ -249,7 +249,8 @@ func (c *Carrier) NewestSet(ctx context.Context, tenant string) (*Found, error) 
 	if err != nil {
 		return nil, err
 	}
-	list = append(list[:len(folders[tenant])], packed...)
+	damaged := slices.DeleteFunc(slices.Clone(list[len(folders[tenant]):]), func(b Found) bool { return b.Err == nil }) // they may have the tenant
+	list = slices.Concat(damaged, list[:len(folders[tenant])], packed)
 	slices.SortStableFunc(list, func(a, b Found) int {
 		return strings.Compare(a.Folder[len(nameOf(a.Folder)):], b.Folder[len(nameOf(b.Folder)):])
 	})

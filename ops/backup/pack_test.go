@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -137,6 +139,20 @@ func TestPackedSetsBeginAnew(t *testing.T) {
 	tenant, err := c.NewestSet(t.Context(), "acme")
 	require.NoError(t, err)
 	require.Len(t, tenant.Members, 5)
+}
+
+func TestDamagedPackedSetIsNotSkipped(t *testing.T) {
+	t.Parallel()
+	p, c := newPackedCarrier(t)
+	p.set(&adminv1.Packed{Name: "acme/live", Revision: 5})
+	p.save(t, c)
+	p.set(&adminv1.Packed{Name: "acme/live", Revision: 6})
+	newest := p.save(t, c)
+	dir, ok := c.Place.(backup.Dir)
+	require.True(t, ok)
+	require.NoError(t, os.WriteFile(filepath.Join(string(dir), newest.Folder, "manifest.json"), []byte("damaged"), 0o600))
+	_, err := c.NewestSet(t.Context(), "acme")
+	require.ErrorContains(t, err, "is damaged")
 }
 
 // TestPackedSetsBeginAnewWithAnotherKey, so that nothing stays in clear text, or needs a private key that was thrown away.

@@ -202,6 +202,45 @@ func PointAt(list []Found, at time.Time) (Point, error) {
 	return p, nil
 }
 
+// Skipped checks the folders that may hold a backup of a namespace which is closer to a moment than the chosen point. The zero time means
+// the newest backup. It returns an error for a damaged backup, and otherwise a note on the last folder that was skipped.
+func Skipped(list []Found, tenant, namespace string, p Point, at time.Time) (notes []string, err error) {
+	if p.Before != nil && p.Before.Time.Equal(at) {
+		return nil, nil
+	}
+	// Folder names end with the second in which the backup began, so they sort by time.
+	began := func(b *Found) string {
+		if name := nameOf(b.Folder); name != "" {
+			return b.Folder[len(name):]
+		}
+		return "." + b.Time.UTC().Format(folderTime) // it was renamed
+	}
+	after := ""
+	for i := range list {
+		b := &list[i]
+		ours := b.Err == nil && b.Tenant == tenant && b.Namespace == namespace
+		if ours && !at.IsZero() && b.Time.After(at) && (after == "" || began(b) < after) {
+			after = began(b)
+		}
+	}
+	for i := range list {
+		b := &list[i]
+		if name := nameOf(b.Folder); name != folderName(tenant, namespace) && name != clusterName ||
+			p.Before != nil && began(b) <= began(p.Before) || after != "" && began(b) >= after {
+			continue
+		}
+		switch {
+		case errors.Is(b.Err, ErrUnfinished):
+			notes = []string{b.Folder + " has no manifest: it is unfinished or incomplete"}
+		case b.Err != nil:
+			return nil, fmt.Errorf("%w; to use an older backup, name its folder", b.Err)
+		case !b.IsSet() && p.Before != nil && b.Cluster() != p.Before.Cluster():
+			notes = []string{b.Folder + " is from another cluster"}
+		}
+	}
+	return notes, nil
+}
+
 // RestorePoint makes a namespace that has the keys of a moment, and returns the revision at which it goes on.
 func (c *Carrier) RestorePoint(ctx context.Context, p Point, tenant, namespace string) (revision uint64, err error) {
 	if p.After == nil {

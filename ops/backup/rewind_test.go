@@ -6,7 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/flotillakv/flotilla/ops/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -16,7 +18,11 @@ import (
 type tellingCluster struct{ fakeCluster }
 
 func (*tellingCluster) BeginRestore(_ context.Context, req *adminv1.BeginRestoreRequest) (*adminv1.BeginRestoreResponse, error) {
-	return nil, errors.New("takes " + string(req.GetState()))
+	return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("takes "+string(req.GetState())))
+}
+
+func (*tellingCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {
+	return &adminv1.SendNamespaceResponse{}, nil
 }
 
 // TestRewindTakesOnlyOwnBackups, unless one is named: another cluster, or an earlier tenant, may have the same names.
@@ -50,5 +56,32 @@ func TestMomentBeforeAllThatABackupTells(t *testing.T) {
 		p, err := backup.PointAt(list, time.Unix(at, 0))
 		require.NoError(t, err)
 		require.Equal(t, want, p.Untold, at)
+	}
+}
+
+// rewoundCluster has a namespace that was rewound by three minutes at the time 1000.
+type rewoundCluster struct{ fakeCluster }
+
+func (*rewoundCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {
+	return &adminv1.SendNamespaceResponse{Rewind: &adminv1.Rewind{Request: "3m0s ago", Time: timestamppb.New(time.Unix(1000, 0))}}, nil
+}
+
+func (*rewoundCluster) BeginBackup(context.Context, *adminv1.BeginBackupRequest) (*adminv1.BeginBackupResponse, error) {
+	return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("it rewinds"))
+}
+
+func TestRelativeMomentRepeatsOnlyAcrossTheLastRewind(t *testing.T) {
+	t.Parallel()
+	c := &backup.Carrier{Cluster: &rewoundCluster{}}
+	done, err := c.Rewind(t.Context(), backup.Rewind{At: time.Unix(999, 0), Ago: 3 * time.Minute})
+	require.NoError(t, err)
+	require.NotZero(t, done.Repeated)
+	for _, w := range []backup.Rewind{
+		{At: time.Unix(1001, 0), Ago: 3 * time.Minute},
+		{At: time.Unix(999, 0), Ago: time.Minute},
+		{At: time.Unix(999, 0), Ago: 3 * time.Minute, Again: true},
+	} {
+		_, err := c.Rewind(t.Context(), w)
+		require.ErrorContains(t, err, "it rewinds")
 	}
 }

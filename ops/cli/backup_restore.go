@@ -84,12 +84,21 @@ func (r *restoreCommand) namespace(cmd *cobra.Command, address, name string) err
 		return err
 	}
 	from := cmp.Or(r.from, name)
+	unreadable := slices.DeleteFunc(slices.Clone(list), func(b backup.Found) bool { return b.Err == nil })
 	if list, err = r.fromSets(cmd.Context(), place, list, from); err != nil {
 		return err
 	}
+	all := slices.Concat(list, unreadable)
 	point, err := chosen(list, address, from, r.at.Time)
 	if err != nil {
 		return err
+	}
+	skipped, err := backup.Skipped(all, point.Before.Tenant, point.Before.Namespace, point, r.at.Time)
+	if err != nil {
+		return err
+	}
+	for _, note := range skipped {
+		tell(r.env.Err, "flotilla: skipped:", note)
 	}
 	client, err := r.admin.connect(cmd, r.env)
 	if err != nil {

@@ -12,6 +12,8 @@ import (
 type moment struct {
 	time.Time
 	now func() time.Time
+	// ago is 0 unless the time was given relative to now.
+	ago time.Duration
 }
 
 // The spellings of a time of the calendar; those without a zone are by the clock of this machine.
@@ -34,7 +36,7 @@ func (*moment) Type() string { return "time" }
 func (m *moment) Set(text string) error {
 	text = strings.TrimSpace(text)
 	if ago, err := timespan.Parse(strings.TrimSpace(strings.TrimSuffix(text, "ago"))); err == nil && ago > 0 {
-		m.Time = m.now().Add(-ago)
+		m.Time, m.ago = m.now().Add(-ago), ago
 		return nil
 	}
 	day, rest, hasTime := strings.Cut(strings.ToUpper(text), " ")
@@ -43,7 +45,7 @@ func (m *moment) Set(text string) error {
 	}
 	for _, layout := range momentLayouts {
 		if at, err := time.ParseInLocation(layout, strings.TrimSuffix(day, "UTC")+zoneOf(day), time.Local); err == nil {
-			m.Time = at
+			m.Time, m.ago = at, 0
 			return nil
 		}
 	}

@@ -1,0 +1,222 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+// succeeds returns a function that requires a call to succeed, and returns its result.
+func succeeds[T any](result T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		require.NoError(t, err)
+		return result
+	}
+}
+
+func TestRepeatedRewindChangesNothing(t *testing.T) {
+	t.Parallel()
+	dev := process.Dev(t)
+	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+	p.put("in the backup", "", 0)
+	operate(t, dev, done, "backup create dev/default backups")
+	good := p.put("before the moment", "", 0)
+	at := time.Now()
+	rewind := "backup rewind dev/default backups --or-earlier --at "
+	first := operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano))
+	revision := p.put("after the rewind", "", 0)
+	operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano))
+	require.Len(t, p.values(0), 3)
+	require.Regexp(t, fmt.Sprintf(`moment: +\S+ \(revision %d\)\n +source: +its own history\n +lost: `, good), first)
+
+	// A relative time is a little later on each run.
+	require.Contains(t, operate(t, dev, failed, rewind+at.Add(time.Microsecond).UTC().Format(time.RFC3339Nano)), "--again")
+	require.Len(t, p.values(0), 3)
+
+	for i := range 2 {
+		operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", revision))
+		p.put(fmt.Sprint("later ", i), "", 0)
+	}
+	require.Len(t, p.values(0), 5)
+
+	require.Regexp(t, `source: +the backup dev\.default\..*\n +earlier: `, operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano)+" --again"))
+	require.Len(t, p.values(0), 1)
+}
+
+// TestMomentRightAfterARewindIsInTheHistory must not fall back to a backup from before that rewind.
+func TestMomentRightAfterARewindIsInTheHistory(t *testing.T) {
+	t.Parallel()
+	dev := process.Dev(t)
+	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+	p.put("in the backup", "", 0)
+	operate(t, dev, done, "backup create dev/default backups")
+	operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", p.put("after the backup", "", 0)))
+	at := time.Now()
+	p.put("after the moment", "", 0)
+	operate(t, dev, done, "backup rewind dev/default backups --or-earlier --at "+at.UTC().Format(time.RFC3339Nano))
+	require.Contains(t, p.values(0), "after the backup")
+}
+
+func TestDamagedBackupIsNotSkipped(t *testing.T) {
+	t.Parallel()
+	dev, place := process.Dev(t), t.TempDir()
+	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+	for _, key := range []string{"first", "second"} {
+		p.put(key, "", 0)
+		operate(t, dev, done, "backup create dev/default "+place)
+	}
+	folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
+	manifest := filepath.Join(folders[1], "manifest.json")
+	require.NoError(t, os.WriteFile(manifest, []byte("damaged"), 0o600))
+	for _, command := range []string{"backup rewind dev/default " + place, "backup restore " + place + " dev/copy"} {
+		require.Contains(t, operate(t, dev, failed, command), filepath.Base(folders[1])+"/manifest.json is damaged")
+	}
+	require.Len(t, p.values(0), 2)
+	operate(t, dev, done, "backup restore "+folders[0]+" dev/copy")
+
+	require.NoError(t, os.Remove(manifest))
+	require.Contains(t, operate(t, dev, done, "backup rewind dev/default "+place), "skipped: "+filepath.Base(folders[1]))
+}
+
+// TestRewindRevivesNothingStale changes half of what a backup has, and rewinds to the backup. The unchanged half stays valid.
+func TestRewindRevivesNothingStale(t *testing.T) {
+	t.Parallel()
+	dev, ctx := process.Dev(t), t.Context()
+	ns := dev.Client(t).Namespace("default")
+	as := connect.WithInterceptors(process.Bearer(dev.Info.APIKey))
+	locks := flotillav1connect.NewLockServiceClient(http.DefaultClient, dev.Info.APIURL, as)
+	groups := flotillav1connect.NewWorkGroupServiceClient(http.DefaultClient, dev.Info.APIURL, as)
+	queues := flotillav1connect.NewQueueServiceClient(http.DefaultClient, dev.Info.APIURL, as)
+	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+	lease, revoked := p.grant(), p.grant()
+	acquire := func(name string) uint64 {
+		return succeeds(locks.AcquireLock(ctx, &flotillav1.AcquireLockRequest{Name: name, Lease: lease, LineUp: true}))(t).GetToken()
+	}
+	fenced := func(name string, token uint64) error {
+		_, err := ns.KV.Put(ctx, "fenced", nil, &flotilla.PutOptions{Fence: &flotilla.Fence{Lock: name, Token: token}})
+		return err
+	}
+	ack := func(receipt string) *flotillav1.ReceiptResult {
+		return succeeds(queues.AckMessages(ctx, &flotillav1.AckMessagesRequest{Queue: "q", Receipts: []string{receipt}}))(t).GetResults()[0]
+	}
+	publish := func(name, body string) uint64 {
+		return succeeds(ns.Configs.Publish(ctx, name, fmt.Appendf(nil, "%q", body), nil))(t)
+	}
+	created := func(key string) uint64 { return succeeds(ns.KV.Get(ctx, key, nil))(t).CreateRevision }
+
+	kept, released, waiter := acquire("kept"), acquire("released"), acquire("released")
+	worker := succeeds(groups.JoinWorkGroup(ctx, &flotillav1.JoinWorkGroupRequest{Name: "g", Worker: "w", Lease: lease, Partitions: 2}))(t).GetToken()
+	partitions := succeeds(groups.AwaitAssignment(ctx, &flotillav1.AwaitAssignmentRequest{Name: "g", Token: worker}))(t).GetPartitions()
+	for _, body := range []string{"settled", "in flight"} {
+		succeeds(ns.Queue("q").Send(ctx, []byte(body), nil))(t)
+	}
+	messages := succeeds(queues.ReceiveMessages(ctx, &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 2, Visibility: durationpb.New(time.Hour)}))(t).GetMessages()
+	queueVersion := succeeds(queues.GetQueue(ctx, &flotillav1.GetQueueRequest{Queue: "q"}))(t).GetVersion()
+	for _, name := range []string{"changed", "deleted", "same"} {
+		publish(name, "old")
+	}
+	configs := flotillav1connect.NewConfigServiceClient(http.DefaultClient, dev.Info.APIURL, as)
+	stage := func(body string, replaces uint64) uint64 {
+		return succeeds(configs.PublishConfig(ctx, &flotillav1.PublishConfigRequest{
+			Name: "staged", Body: []byte(body), Rollout: &flotillav1.Rollout{Percent: new(30.0)}, ReplacesRollout: replaces,
+		}))(t).GetVersion()
+	}
+	publish("staged", "old")
+	canary := stage("1", 0)
+	succeeds(ns.Schedules.Put(ctx, flotilla.Schedule{Name: "s", Queue: "runs", Every: 24 * time.Hour, Overlap: flotilla.OverlapAllow}))(t)
+	succeeds(ns.Schedules.Run(ctx, "s"))(t)
+	etcdKept, etcdUnlocked := p.put("etcd/kept", "", lease), p.put("etcd/unlocked", "", lease)
+	p.put("of a revoked lease", "", revoked)
+	operate(t, dev, done, "backup create dev/default backups")
+
+	succeeds(locks.ReleaseLock(ctx, &flotillav1.ReleaseLockRequest{Name: "released", Token: released}))(t)
+	succeeds(groups.ReleasePartitions(ctx, &flotillav1.ReleasePartitionsRequest{Name: "g", Token: worker, PartitionTokens: []uint64{partitions[0].GetToken()}}))(t)
+	require.Nil(t, ack(messages[0].GetReceipt()).GetError())
+	require.NoError(t, ns.Queue("q").Set(ctx, flotilla.QueueSettings{MessagesMax: 100}))
+	issued := make(map[string]uint64)
+	for _, name := range []string{"changed", "changed", "deleted", "new", "new", "new", "new", "new", "new"} {
+		issued[name] = publish(name, "new")
+	}
+	canary = stage("2", canary)
+	succeeds(ns.Configs.Delete(ctx, "deleted"))(t)
+	succeeds(ns.Schedules.Run(ctx, "s"))(t)
+	succeeds(ns.KV.Delete(ctx, "etcd/unlocked", nil))(t)
+	succeeds(ns.Leases.Revoke(ctx, revoked))(t)
+	operate(t, dev, done, "backup rewind dev/default backups")
+
+	t.Run("locks", func(t *testing.T) {
+		require.ErrorIs(t, fenced("released", released), flotilla.ErrFencingTokenStale)
+		require.NoError(t, fenced("released", waiter))
+		require.NoError(t, fenced("kept", kept))
+	})
+	t.Run("partitions", func(t *testing.T) {
+		require.ErrorIs(t, fenced("g/0", partitions[0].GetToken()), flotilla.ErrFencingTokenStale)
+		require.NoError(t, fenced("g/1", partitions[1].GetToken()))
+	})
+	t.Run("receipts", func(t *testing.T) {
+		require.NotNil(t, ack(messages[0].GetReceipt()).GetError())
+		require.Nil(t, ack(messages[1].GetReceipt()).GetError())
+		require.Equal(t, "settled", string(succeeds(ns.Queue("q").TryReceive(ctx, nil))(t)[0].Body))
+	})
+	t.Run("queue versions", func(t *testing.T) {
+		_, err := queues.SetQueue(ctx, &flotillav1.SetQueueRequest{Queue: "q", IfVersion: &queueVersion})
+		require.Equal(t, connect.CodeFailedPrecondition, connect.CodeOf(err))
+	})
+	t.Run("configuration", func(t *testing.T) {
+		for stale := range issued["changed"] + 1 {
+			_, err := configs.PublishConfig(ctx, &flotillav1.PublishConfigRequest{Name: "changed", Body: []byte("1"), ExpectedVersion: &stale})
+			require.Equal(t, connect.CodeAborted, connect.CodeOf(err), stale)
+		}
+		for _, name := range []string{"changed", "deleted"} {
+			current, _, err := ns.Configs.Get(ctx, name, 0)
+			require.NoError(t, err)
+			require.JSONEq(t, `"old"`, string(current.Body))
+			require.Greater(t, current.Version, issued[name])
+			var history []uint64
+			for version, err := range ns.Configs.History(ctx, name) {
+				require.NoError(t, err)
+				history = append(history, version.Version)
+			}
+			require.Equal(t, []uint64{current.Version, 1}, []uint64{history[0], history[len(history)-1]})
+			require.Empty(t, succeeds(ns.Configs.Diff(ctx, name, 0, 0))(t))
+		}
+		require.Greater(t, publish("new", "again"), issued["new"])
+		require.EqualValues(t, 2, publish("same", "next"))
+	})
+	t.Run("rollouts", func(t *testing.T) {
+		restored, _, err := ns.Configs.Get(ctx, "staged", canary+2)
+		require.NoError(t, err)
+		require.Equal(t, "1", string(restored.Body))
+		stage("3", canary+2) // fails unless that version is being rolled out
+	})
+	t.Run("schedules", func(t *testing.T) {
+		succeeds(ns.Schedules.Run(ctx, "s"))(t)
+		schedules := flotillav1connect.NewScheduleServiceClient(http.DefaultClient, dev.Info.APIURL, as)
+		runs := succeeds(schedules.ListRuns(ctx, &flotillav1.ListRunsRequest{Name: "s"}))(t).GetRuns()
+		require.Len(t, runs, 2)
+		require.EqualValues(t, 3, runs[0].GetNumber())
+	})
+	t.Run("leases", func(t *testing.T) {
+		_, err := ns.Leases.Get(ctx, revoked, nil)
+		require.ErrorIs(t, err, flotilla.ErrLeaseNotFound)
+	})
+	t.Run("etcd locks", func(t *testing.T) {
+		require.Greater(t, created("etcd/unlocked"), uint64(etcdUnlocked))
+		require.EqualValues(t, etcdKept, created("etcd/kept"))
+	})
+	succeeds(ns.Leases.Revoke(ctx, lease))(t)
+	require.ErrorIs(t, fenced("kept", kept), flotilla.ErrFencingTokenStale)
+}
