@@ -17,7 +17,6 @@ import (
 type MovingCluster interface {
 	Cluster
 	ListAPIKeys(ctx context.Context, req *adminv1.ListAPIKeysRequest) (*adminv1.ListAPIKeysResponse, error)
-	SendNamespace(ctx context.Context, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error)
 	ReceiveNamespace(ctx context.Context, req *adminv1.ReceiveNamespaceRequest) (*adminv1.ReceiveNamespaceResponse, error)
 }
 
@@ -30,6 +29,10 @@ type Move struct {
 	Address string
 	// WithoutKeys accepts a tenant of the new cluster that lacks API keys of the old one.
 	WithoutKeys bool
+	// AllowWiderAccess accepts a tenant of the new cluster that grants access which the old one does not.
+	AllowWiderAccess bool
+	// Warn is called before anything is changed, if callers may lose access. An error cancels the move. It may be nil.
+	Warn func(warning string) error
 	// Carrier has the rate, and who is told of progress and trouble. Its cluster and its place are not used.
 	Carrier Carrier
 
@@ -95,11 +98,15 @@ func (m *Move) Prepare(ctx context.Context) error {
 	if here.GetOtherClusterId() != "" {
 		return fmt.Errorf("%s/%s has been handed over already, so there is nothing to prepare: without --prepare, this command finishes the move", m.Tenant, m.Namespace)
 	}
-	_, err = m.prepare(ctx, here.GetClusterId())
+	_, err = m.prepare(ctx, here)
 	return err
 }
 
-func (m *Move) prepare(ctx context.Context, from string) (ticket string, err error) {
+func (m *Move) prepare(ctx context.Context, here *adminv1.SendNamespaceResponse) (ticket string, err error) {
+	from := here.GetClusterId()
+	if err := m.warn(ctx, here); err != nil {
+		return "", err
+	}
 	if err := m.bringTenant(ctx, from); err != nil {
 		return "", err
 	}
@@ -122,7 +129,10 @@ func (m *Move) bringTenant(ctx context.Context, from string) error {
 	if !missing {
 		found, err := goOn(ctx, &m.to, m.To.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{Tenant: m.Tenant, State: begin.GetState(), DryRun: true})
 		if halfMade := err == nil && found.GetReplaces() && len(found.GetOtherBackup()) > 0; !halfMade { // an earlier run may have stopped there
-			return m.checkKeys(ctx, from)
+			if err := m.checkKeys(ctx, from); err != nil {
+				return err
+			}
+			return m.checkAccess(ctx)
 		}
 	}
 	if _, err := goOn(ctx, &m.to, m.To.BeginTenantRestore, begin); err != nil {
@@ -174,7 +184,7 @@ func (m *Move) Run(ctx context.Context) (moved Moved, err error) {
 		return moved, err
 	}
 	if ticket == "" {
-		if ticket, err = m.prepare(ctx, here.GetClusterId()); err != nil {
+		if ticket, err = m.prepare(ctx, here); err != nil {
 			return moved, err
 		}
 	}
@@ -214,6 +224,9 @@ func (m *Move) carry(ctx context.Context, ticket, to string) (moved Moved, err e
 	}
 	paused, err := m.copyRows(ctx, begun.GetMove(), r)
 	if err != nil {
+		return moved, err
+	}
+	if err := m.checkAccess(ctx); err != nil { // the copy may have taken hours
 		return moved, err
 	}
 	commit := &adminv1.SendNamespaceRequest{Move: begun.GetMove(), Ticket: ticket, ClusterId: to, Address: m.Address}

@@ -27,6 +27,9 @@ tenant that the other cluster does not have is made there, with its API keys.
 Run it with --prepare first, and give the callers the addresses of both
 clusters: etcd's Go client then follows the move by itself.
 
+The move stops if the other cluster still grants access that this cluster has
+revoked or suspended. AWS access keys for SQS do not work in the other cluster.
+
 If the command ends early, run it again, or with --undo. It takes an owner's
 credential of each cluster.`,
 		Example: `  $ flotilla namespace move acme/live --to-context west --prepare
@@ -42,10 +45,12 @@ credential of each cluster.`,
 	f.StringVar(&to.caFile, "to-ca-file", "", "authority in PEM that signed the other cluster's certificate (default: this machine's)")
 	f.StringVar(&move.Address, "address", "", "where this cluster tells callers that the namespace is (default: the id of the other cluster)")
 	f.BoolVar(&move.WithoutKeys, "without-keys", false, "go on although the other cluster has a tenant of this name that lacks API keys of this one")
+	f.BoolVar(&move.AllowWiderAccess, "allow-wider-access", false, "continue although the other cluster grants access to the tenant that this cluster does not")
+	yes := bindYes(cmd)
 	f.BoolVar(&prepare, "prepare", false, "only make the tenant there, and reserve the name")
 	f.BoolVar(&undo, "undo", false, "serve the namespace here again, after a move that has not finished")
 	f.BoolVar(&force, "force", false, "with --undo: do not ask the other cluster, which is lost for good; if it is not, both may serve the namespace")
-	for _, name := range []string{"address", "without-keys", "prepare", "undo", "force"} {
+	for _, name := range []string{"address", "without-keys", "allow-wider-access", "prepare", "undo", "force"} {
 		config.OnCommandLine(f, name)
 	}
 	cmd.MarkFlagsMutuallyExclusive("prepare", "undo")
@@ -67,6 +72,13 @@ credential of each cluster.`,
 			return err
 		}
 		move.From, move.Carrier = client, *carry(env, client, located{rate: places.rate})
+		move.Warn = func(warning string) error {
+			tell(env.Err, "flotilla: warning:", warning)
+			if !prepare && !*yes && isPerson(env) && !newQuestions(env).yes(cmd.Context(), "Move "+args[0]+" anyway? (--yes skips this question)", false) {
+				return errors.New("nothing was moved")
+			}
+			return nil
+		}
 		done := args[0] + " can move: give its callers the addresses of both clusters"
 		switch {
 		case prepare:
