@@ -2,10 +2,12 @@ package flotilla
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"math"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -117,12 +119,40 @@ func queueInfo(q *flotillav1.Queue) *QueueInfo {
 
 // Set sets all settings of the queue. It returns ErrInvalid, and changes nothing, if one is negative or too large.
 func (q *Queue) Set(ctx context.Context, settings QueueSettings) error {
+	return q.set(ctx, settings, nil)
+}
+
+func (q *Queue) set(ctx context.Context, settings QueueSettings, ifVersion *uint64) error {
 	if err := settings.check(); err != nil {
 		return err
 	}
-	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto()}
+	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto(), IfVersion: ifVersion}
 	_, err := tryAgain(ctx, q.client, req, q.client.queues.SetQueue)
 	return err
+}
+
+// updateAttemptsMax bounds how often Update reads the settings.
+const updateAttemptsMax = 100
+
+// Update changes some settings of the queue, and never undoes a concurrent change. It calls change with the current settings, and again
+// if they have changed meanwhile. It returns ErrVersionMismatch after 100 attempts. Below feature level 9 queues have no versions,
+// so the last write wins.
+func (q *Queue) Update(ctx context.Context, change func(*QueueSettings)) error {
+	for attempt := 1; ; attempt++ {
+		current, err := readAgain(ctx, q.client, &flotillav1.GetQueueRequest{Namespace: q.namespace, Queue: q.name}, q.client.queues.GetQueue)
+		if err != nil {
+			return err
+		}
+		settings := queueInfo(current.GetQueue()).Settings
+		change(&settings)
+		err = q.set(ctx, settings, new(current.GetVersion()))
+		if rejected, ok := errors.AsType[*Error](err); ok && rejected.Code == connect.CodeUnimplemented {
+			return q.Set(ctx, settings)
+		}
+		if !errors.Is(err, ErrVersionMismatch) || attempt == updateAttemptsMax {
+			return err
+		}
+	}
 }
 
 // Info tells what is in the queue.

@@ -1,0 +1,65 @@
+package cli
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+)
+
+// racedQueue is a queue whose settings change right after they are first read.
+type racedQueue struct {
+	flotillav1connect.UnimplementedQueueServiceHandler
+	settings *flotillav1.QueueSettings
+	version  uint64
+	// unversioned rejects if_version, as a cluster below feature level 9 does.
+	unversioned bool
+}
+
+func (q *racedQueue) GetQueue(context.Context, *flotillav1.GetQueueRequest) (*flotillav1.GetQueueResponse, error) {
+	response := &flotillav1.GetQueueResponse{Queue: &flotillav1.Queue{Settings: proto.CloneOf(q.settings)}, Version: q.version}
+	if q.version == 0 {
+		q.settings, q.version = &flotillav1.QueueSettings{InFlightMax: 9}, 1
+	}
+	return response, nil
+}
+
+func (q *racedQueue) SetQueue(_ context.Context, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueResponse, error) {
+	if req.IfVersion != nil && q.unversioned {
+		return nil, rejection(connect.CodeUnimplemented, flotillav1.Reason_REASON_UNIMPLEMENTED)
+	}
+	if req.IfVersion != nil && req.GetIfVersion() != q.version {
+		return nil, rejection(connect.CodeFailedPrecondition, flotillav1.Reason_REASON_VERSION_MISMATCH)
+	}
+	q.settings = req.GetSettings()
+	return &flotillav1.SetQueueResponse{}, nil
+}
+
+// setDeliveriesMax runs `queue set --deliveries-max 5` against a queue.
+func (q *racedQueue) setDeliveriesMax(t *testing.T) {
+	t.Helper()
+	_, handler := flotillav1connect.NewQueueServiceHandler(q)
+	variables := map[string]string{"FLOTILLA_API_URL": serveFake(t, handler), "FLOTILLA_API_KEY": "key"}
+	var out strings.Builder
+	env := &Env{Out: &out, Err: &out, LookupEnv: func(name string) (string, bool) { return variables[name], variables[name] != "" }}
+	require.Zero(t, Main(t.Context(), env, strings.Fields("queue set mails --deliveries-max 5")), &out)
+	require.EqualValues(t, 5, q.settings.GetDeliveriesMax())
+}
+
+func TestQueueSetKeepsAConcurrentChange(t *testing.T) {
+	t.Parallel()
+	queue := &racedQueue{}
+	queue.setDeliveriesMax(t)
+	require.EqualValues(t, 9, queue.settings.GetInFlightMax())
+}
+
+func TestQueueSetWorksWithoutVersions(t *testing.T) {
+	t.Parallel()
+	(&racedQueue{unversioned: true}).setDeliveriesMax(t)
+}
