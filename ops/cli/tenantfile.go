@@ -132,17 +132,24 @@ func writeTenantFile(path string, info tenantInfo) error {
 }
 
 // writeSecret writes a file for its owner's eyes only, whole or not at all, also if others write it too.
-func writeSecret(path string, data []byte) error {
+// The file survives a power failure.
+func writeSecret(path string, data []byte) error { return writeSecretWith(path, data, (*os.File).Sync) }
+
+func writeSecretWith(path string, data []byte, sync func(*os.File) error) error {
 	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.new")
 	if err != nil {
 		return err
 	}
 	_, err = file.Write(data)
-	if err = errors.Join(err, file.Close()); err == nil {
+	if err = errors.Join(err, sync(file), file.Close()); err == nil {
 		err = os.Rename(file.Name(), path)
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(file.Name()))
 	}
-	return nil
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(sync(dir), dir.Close())
 }
