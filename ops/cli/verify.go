@@ -37,7 +37,8 @@ of them promises. It works in scratch namespaces, which it deletes at the end,
 and touches nothing else. Nodes may be stopped or cut off while it runs.
 
 Exit codes: 0 passed; 6 VIOLATED, and the history is written to a file;
-5 inconclusive: too few calls succeeded, or the checker gave up.`,
+5 inconclusive: too few calls succeeded, or the checker gave up;
+1 the scratch namespaces could not be deleted, or another error.`,
 		Example: `  $ flotilla verify
   $ flotilla verify --duration 5m --api-url https://n1:7700,https://n2:7700,https://n3:7700
   $ flotilla verify --only locks,elections -o json`,
