@@ -11,6 +11,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -134,7 +135,9 @@ func (c *Catalog) alter(ctx context.Context, id tenancy.TenantID, how func(*inte
 type TenantLimits struct {
 	Plan *string
 	// Own are all limits that are not the plan's.
-	Own    *flotillav1.Limits
+	Own *flotillav1.Limits
+	// Only names the fields of Own to set; empty is all of them.
+	Only   []string
 	Weight *uint32
 }
 
@@ -150,8 +153,16 @@ func (c *Catalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set 
 		if set.Plan != nil {
 			r.Plan = *set.Plan
 		}
-		if set.Own != nil {
+		if len(set.Only) == 0 && set.Own != nil {
 			r.Limits = set.Own
+		}
+		for _, name := range set.Only {
+			r.Limits = cmp.Or(r.GetLimits(), &flotillav1.Limits{})
+			field := r.GetLimits().ProtoReflect().Descriptor().Fields().ByTextName(name)
+			if field == nil {
+				return "", &mvcc.InvalidError{Field: "limit_names", Message: "contains an unknown limit"}
+			}
+			r.GetLimits().ProtoReflect().Set(field, set.Own.ProtoReflect().Get(field))
 		}
 		if set.Weight != nil {
 			r.Weight = *set.Weight

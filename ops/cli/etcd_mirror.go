@@ -134,13 +134,19 @@ While it runs nobody else may write to the side that follows. With --back that i
 		Example: "  $ flotilla etcd mirror http://10.0.0.5:2379 --namespace live",
 		Args:    args(cobra.ExactArgs(1)),
 	}
+	yes := bindYes(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		from, to := opts.sides()
+		if overwrite {
+			if err := sure(cmd.Context(), env, *yes, fmt.Sprintf("the keys and values of %s that differ from %s", to, from)); err != nil {
+				return err
+			}
+		}
 		m, end, err := opts.connect(env, args[0])
 		if err != nil {
 			return err
 		}
 		defer end()
-		from, to := opts.sides()
 		said := ""
 		m.Overwrite = overwrite
 		m.Trouble = func(err error) {

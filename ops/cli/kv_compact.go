@@ -12,7 +12,7 @@ import (
 
 func newKVCompactCommand(env *Env) *cobra.Command {
 	var revision uint64
-	return namespaceCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "compact REVISION",
 		Short:   "Drop the revisions older than one",
 		Example: "  $ flotilla kv compact 1200",
@@ -23,7 +23,12 @@ func newKVCompactCommand(env *Env) *cobra.Command {
 			}
 			return nil
 		},
-	}, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+	}
+	yes := bindYes(cmd)
+	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		if err := sure(ctx, env, *yes, fmt.Sprint("the history before revision ", revision)); err != nil {
+			return err
+		}
 		if err := ns.KV.Compact(ctx, revision); err != nil {
 			return err
 		}

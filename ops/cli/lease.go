@@ -142,7 +142,7 @@ func resumeLease(ctx context.Context, leases *flotilla.Leases, lost *flotilla.Le
 
 func newLeaseRevokeCommand(env *Env) *cobra.Command {
 	var id int64
-	return namespaceCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "revoke ID",
 		Short:   "End a lease and delete its keys",
 		Example: "  $ flotilla lease revoke 5577006791947779410",
@@ -151,7 +151,12 @@ func newLeaseRevokeCommand(env *Env) *cobra.Command {
 			id, err = leaseID(args[0])
 			return err
 		},
-	}, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+	}
+	yes := bindYes(cmd)
+	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		if err := sure(ctx, env, *yes, fmt.Sprintf("the lease %d with all its keys, locks and registrations", id)); err != nil {
+			return err
+		}
 		result, err := ns.Leases.Revoke(ctx, id)
 		if err != nil {
 			return err

@@ -33,7 +33,16 @@ func (l *limitFlags) parse() (*flotillav1.Limits, error) {
 	return limits, l.set(limits)
 }
 
-// over is the tenant's own limits with those that were given over them.
+// names are the names of the given limits.
+func (l *limitFlags) names() (names []string) {
+	for _, text := range l.given {
+		name, _, _ := strings.Cut(text, "=")
+		names = append(names, name)
+	}
+	return names
+}
+
+// over is the tenant's own limits with those that were given over them. Servers up to 0.2.0 ignore limit_names, and need all of them.
 func (l *limitFlags) over(ctx context.Context, client adminClient, tenant string, clear bool) (*flotillav1.Limits, error) {
 	limits := &flotillav1.Limits{}
 	if !clear {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -48,6 +49,9 @@ func (q *questions) yes(ctx context.Context, question string, usual bool) bool {
 }
 
 var errNotDeleted = errors.New("nothing was deleted")
+
+// askWithin is the longest delay of a deletion that still requires confirmation.
+const askWithin = time.Hour
 
 // sure asks before something is deleted for good, unless --yes is given or a script does it.
 func sure(ctx context.Context, env *Env, yes bool, what string) error {

@@ -21,7 +21,7 @@ import (
 func newQueueCommand(env *Env) *cobra.Command {
 	return group("queue", "Send and receive messages, and look after queues",
 		newQueueSendCommand(env), newQueueReceiveCommand(env), newQueueConsumeCommand(env), newQueueAckCommand(), newQueueNackCommand(),
-		newQueuePeekCommand(env), newQueueGetCommand(env), newQueueCancelCommand(), newQueueRescheduleCommand(), newQueueListCommand(env), newQueueStatsCommand(env), newQueueSetCommand(),
+		newQueuePeekCommand(env), newQueueGetCommand(env), newQueueCancelCommand(env), newQueueRescheduleCommand(), newQueueListCommand(env), newQueueStatsCommand(env), newQueueSetCommand(),
 		newQueuePurgeCommand(env), newQueueDeleteCommand(env), newQueueRedriveCommand(env), newQueueResumeCommand(env))
 }
 

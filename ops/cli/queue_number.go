@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -52,13 +53,18 @@ func messageNumber(text string) (uint64, error) {
 	return id, nil
 }
 
-func newQueueCancelCommand() *cobra.Command {
-	return namespaceCommand(&cobra.Command{
+func newQueueCancelCommand(env *Env) *cobra.Command {
+	cmd := &cobra.Command{
 		Use:     "cancel QUEUE NUMBER...",
 		Short:   "Remove single messages that nobody has received",
 		Example: "  $ flotilla queue cancel mails 17",
 		Args:    args(cobra.MinimumNArgs(2)),
-	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) (err error) {
+	}
+	yes := bindYes(cmd)
+	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) (err error) {
+		if err := sure(ctx, env, *yes, fmt.Sprintf("message %s of the queue %q", strings.Join(args[1:], ", "), args[0])); err != nil {
+			return err
+		}
 		for _, text := range args[1:] {
 			id, one := messageNumber(text)
 			if one == nil {

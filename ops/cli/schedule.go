@@ -31,13 +31,23 @@ func newScheduleCommand(env *Env) *cobra.Command {
 		newScheduleActCommand(env, "resume", "Have a schedule go on that pauses", func(ctx context.Context, s *flotilla.Schedules, name string) error {
 			return s.Resume(ctx, name)
 		}),
-		newScheduleActCommand(env, "delete", "Remove a schedule with its ledger", func(ctx context.Context, s *flotilla.Schedules, name string) error {
-			deleted, err := s.Delete(ctx, name)
-			if err == nil && !deleted {
-				return notFound("there is no schedule %q", name)
-			}
+		newScheduleDeleteCommand(env))
+}
+
+func newScheduleDeleteCommand(env *Env) *cobra.Command {
+	var yes *bool
+	cmd := newScheduleActCommand(env, "delete", "Remove a schedule with its ledger", func(ctx context.Context, s *flotilla.Schedules, name string) error {
+		if err := sure(ctx, env, *yes, fmt.Sprintf("the schedule %q with its ledger", name)); err != nil {
 			return err
-		}))
+		}
+		deleted, err := s.Delete(ctx, name)
+		if err == nil && !deleted {
+			return notFound("there is no schedule %q", name)
+		}
+		return err
+	})
+	yes = bindYes(cmd)
+	return cmd
 }
 
 // newScheduleActCommand makes a command that does one thing to a schedule.

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 func newTenantCommand(env *Env) *cobra.Command {
@@ -179,7 +182,9 @@ func newTenantSetLimitsCommand(env *Env) *cobra.Command {
 		Short: "Set a tenant's plan, its own limits and its weight",
 		Long: `Sets what is given; the rest stays. Limits of its own take the place of the
 plan's, and 0 gives the plan's back. They hold within two seconds. A limit below
-what is stored already keeps the tenant from storing more; nothing is lost.`,
+what is stored already keeps the tenant from storing more; nothing is lost.
+The exception is a lower history_seconds, which deletes older history. On a
+terminal that requires confirmation, unless --yes is given.`,
 		Example: `  $ flotilla tenant set-limits acme --plan standard
   $ flotilla tenant set-limits acme --limit stored_bytes_max=1073741824 --limit keys_max=0`,
 		Args: args(cobra.ExactArgs(1)),
@@ -189,6 +194,7 @@ what is stored already keeps the tenant from storing more; nothing is lost.`,
 	f.Uint32Var(&weight, "weight", 0, "share of a busy shard, as a multiple of others': 1 to 100")
 	f.BoolVar(&clear, "clear", false, "take all limits of its own away first")
 	limits.bind(f)
+	yes := bindYes(cmd)
 	return adminCommand(env, opts, cmd, func(ctx context.Context, client adminClient, args []string) error {
 		req := &adminv1.SetTenantLimitsRequest{Tenant: args[0]}
 		if cmd.Flags().Changed("plan") {
@@ -206,8 +212,16 @@ what is stored already keeps the tenant from storing more; nothing is lost.`,
 				return err
 			}
 		}
+		if !clear {
+			req.LimitNames = limits.names()
+		}
 		if req.Plan == nil && req.Weight == nil && req.GetLimits() == nil {
 			return usageError{errors.New("nothing to set: give --plan, --limit, --weight or --clear")}
+		}
+		if !*yes && isPerson(env) {
+			if err := confirmShorterHistory(ctx, env, client, req); err != nil {
+				return err
+			}
 		}
 		response, err := client.SetTenantLimits(ctx, req)
 		if err != nil {
@@ -216,6 +230,21 @@ what is stored already keeps the tenant from storing more; nothing is lost.`,
 		limits.tellPlans(env, response.GetTenant())
 		return printTenant(env, opts, response.GetTenant())
 	})
+}
+
+// confirmShorterHistory asks before new limits delete a part of a tenant's history.
+func confirmShorterHistory(ctx context.Context, env *Env, client adminClient, req *adminv1.SetTenantLimitsRequest) error {
+	response, err := client.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: req.GetTenant()})
+	if err != nil {
+		return err
+	}
+	tenant := response.GetTenant()
+	plan, unknown := tenancy.PlanLimits(cmp.Or(req.GetPlan(), tenant.GetPlan()))
+	seconds := uint64(plan.Override(cmp.Or(req.GetLimits(), tenant.GetOwnLimits())).WithDefaults().HistorySeconds)
+	if unknown == nil && seconds < tenant.GetLimits().GetHistorySeconds() { // the cluster rejects an unknown plan
+		return sure(ctx, env, false, fmt.Sprintf("the history of %s that is older than %s", req.GetTenant(), time.Duration(seconds)*time.Second))
+	}
+	return nil
 }
 
 func newTenantSuspendCommand(env *Env) *cobra.Command {
@@ -239,16 +268,20 @@ func newTenantDeleteCommand(env *Env) *cobra.Command {
 	var yes bool
 	cmd := tenantAct(env, "delete NAME", "Delete a tenant: its data is removed after a grace period", "is deleted",
 		func(ctx context.Context, client adminClient, name string) (*adminv1.Tenant, error) {
-			if grace == 0 {
-				if err := sure(ctx, env, yes, "the tenant "+name+" with all its data"); err != nil {
+			if grace <= askWithin {
+				what := "the tenant " + name + " with all its data"
+				if grace > 0 {
+					what += " (after a grace period of only " + grace.String() + ")"
+				}
+				if err := sure(ctx, env, yes, what); err != nil {
 					return nil, err
 				}
 			}
 			response, err := client.DeleteTenant(ctx, &adminv1.DeleteTenantRequest{Tenant: name, Grace: durationpb.New(grace)})
 			return response.GetTenant(), err
 		})
-	cmd.Flags().DurationVar(&grace, "grace", 7*24*time.Hour, "for how long it can be resumed, up to 90 days; 0 is not at all, and on a terminal it asks first")
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete without asking, also with --grace 0")
+	cmd.Flags().DurationVar(&grace, "grace", 7*24*time.Hour, "how long it can be resumed, such as 7d, up to 90d; a plain number is seconds; for 1h or less a terminal asks first")
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete without asking, even with a short --grace")
 	return cmd
 }
 

@@ -134,11 +134,16 @@ func newWorkGroupSetCommand(_ *Env) *cobra.Command {
 	})
 }
 
-func newWorkGroupDeleteCommand(_ *Env) *cobra.Command {
-	return namespaceCommand(&cobra.Command{
+func newWorkGroupDeleteCommand(env *Env) *cobra.Command {
+	cmd := &cobra.Command{
 		Use: "delete NAME", Short: "Remove a work group; its workers lose their partitions", Args: args(cobra.ExactArgs(1)),
 		Example: "  $ flotilla workgroup delete indexers",
-	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	}
+	yes := bindYes(cmd)
+	return namespaceCommand(cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		if err := sure(ctx, env, *yes, fmt.Sprintf("the work group %q with its settings and assignments", args[0])); err != nil {
+			return err
+		}
 		deleted, err := ns.WorkGroups.Delete(ctx, args[0])
 		if err == nil && !deleted {
 			err = notFound("there is no work group %q", args[0])
