@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"unicode/utf8"
@@ -89,6 +90,9 @@ func history(rows procedure.Rows, req *flotillav1.ListConfigVersionsRequest) (*f
 	return response, nil
 }
 
+// Comparing costs one step of procedure.Rows.Spend for each line, and one for this many bytes.
+const diffStepBytes = 1 << 10
+
 func compare(rows procedure.Rows, req *flotillav1.DiffConfigRequest) (*flotillav1.DiffConfigResponse, error) {
 	state := readState(rows, req.GetName())
 	answer := &flotillav1.DiffConfigResponse{To: cmp.Or(req.GetTo(), state.GetNewest())}
@@ -106,6 +110,7 @@ func compare(rows procedure.Rows, req *flotillav1.DiffConfigRequest) (*flotillav
 			return nil, ErrNotFound
 		}
 		bodies[i] = found.GetBody()
+		rows.Spend(bytes.Count(bodies[i], []byte("\n")) + len(bodies[i])/diffStepBytes)
 	}
 	answer.Diff = document.Diff(fmt.Sprintf("%s version %d", req.GetName(), answer.GetFrom()), bodies[0], fmt.Sprintf("%s version %d", req.GetName(), answer.GetTo()), bodies[1])
 	if !utf8.ValidString(answer.GetDiff()) {

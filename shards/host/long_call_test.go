@@ -1,11 +1,14 @@
 package host_test
 
 import (
+	"bytes"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -38,6 +41,43 @@ func TestLongReadsOfProceduresWaitForASlot(t *testing.T) {
 	require.NoError(t, ask(callOf(t, &flotillav1.GetQueueRequest{Queue: "q0"})), "a look-up does not wait")
 	end()
 	require.NoError(t, <-listed)
+}
+
+// These reads visit few rows and return little, but need much CPU time.
+func TestExpensiveReadsOfFewRowsWaitForASlot(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, host.Config{LongReadsMax: 2})
+	_, err := n.host.Propose(t.Context(), dataShard, "tenant", &internalv1.Command{NamespaceId: 10, Epoch: 1, Operation: &internalv1.Command_GrantLease{
+		GrantLease: &internalv1.GrantLease{Request: &flotillav1.GrantLeaseRequest{Id: 1, Ttl: durationpb.New(time.Hour)}, LeasesMax: 1},
+	}})
+	require.NoError(t, err)
+	for name, lines := range map[string]int{"short": 100, "long": 5000} {
+		n.call(&flotillav1.PublishConfigRequest{Name: name, Body: bytes.Repeat([]byte("line\n"), lines)})
+	}
+	for i := range 50 {
+		n.call(&flotillav1.SetWorkGroupRequest{Name: fmt.Sprint("g", i), Settings: &flotillav1.WorkGroupSettings{Partitions: 4096}})
+		n.call(&flotillav1.RegisterInstanceRequest{Lease: 1, Instance: &flotillav1.Instance{
+			Service: "s", Id: fmt.Sprint("i", i), Address: "host", Port: 80, Metadata: map[string]string{"large": strings.Repeat("x", 3500)},
+		}})
+	}
+	ask := func(call *internalv1.Call) error {
+		_, err := shards.Ask(t.Context(), n.host, dataShard, "a", shards.Linearizable, shards.Query{Namespace: 10, Request: call})
+		return err
+	}
+	for _, long := range []proto.Message{
+		&flotillav1.DiffConfigRequest{Name: "long"}, &flotillav1.ListWorkGroupsRequest{}, &flotillav1.ResolveServiceRequest{Service: "s", Zone: "none"},
+	} {
+		end, ok := n.host.HoldTurn("a")
+		require.True(t, ok)
+		call, done := callOf(t, long), make(chan error, 1)
+		go func() { done <- ask(call) }()
+		require.Eventually(t, func() bool { return n.host.LongReadsWaiting()+len(done) == 1 }, waitMax, time.Millisecond)
+		require.Empty(t, done, "%T ran without a slot", long)
+		require.NoError(t, ask(callOf(t, &flotillav1.DiffConfigRequest{Name: "short"})), "a short diff does not wait")
+		require.NoError(t, ask(callOf(t, &flotillav1.ResolveServiceRequest{Service: "s"})), "a look-up does not wait")
+		end()
+		require.NoError(t, <-done)
+	}
 }
 
 // One goroutine serves the waits of all tenants on a shard, so it leaves a long read to the caller even if the result is small.

@@ -151,6 +151,9 @@ func (r callRows) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
+// Spend implements procedure.Rows.
+func (r callRows) Spend(steps int) { r.work.count(min(steps, spentStepsMax), nil, false) }
+
 // The work of a read is measured in steps. A step is comparable to one key of a range.
 const (
 	// lookupSteps is the cost of reading a row by its key.
@@ -159,6 +162,8 @@ const (
 	stepBytes = 16 << 10
 	// stepsBetweenChecks matches how often a range calls interrupted, so that both need a slot after about the same work.
 	stepsBetweenChecks = 128
+	// spentStepsMax is enough to make any read count as vast. More steps would only make it yield more often before it starts.
+	spentStepsMax = 20_000
 )
 
 // readWork counts the work of one read, over all its scans and look-ups.

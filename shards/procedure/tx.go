@@ -22,7 +22,13 @@ type Rows interface {
 	Caller
 	// Visit gives the rows whose keys are in [start, end), in byte order. An empty end is no upper bound.
 	Visit(start, end []byte) iter.Seq2[[]byte, []byte]
+	// Spend announces computation that the number of rows does not show, so that a long read gets a slot first. A step is
+	// comparable to one key of a range. It is not billed.
+	Spend(steps int)
 }
+
+// DecodeStepBytes is how many bytes of a row can be decoded in one step of Rows.Spend, if the row has many small fields.
+const DecodeStepBytes = 128
 
 // Tx is a command's transaction. Nothing that it does is stored before the operation has
 // succeeded, so one that refuses has nothing to undo; its reads see what it has written.

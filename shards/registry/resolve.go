@@ -24,6 +24,8 @@ func resolve(rows procedure.Rows, req *flotillav1.ResolveServiceRequest) (answer
 		i.Service, i.Id, i.Doubtful = req.GetService(), string(key[len(span.Start):]), kept.GetGoneMs() != 0
 		if matches(req, i) {
 			answer.Instances = append(answer.Instances, i)
+		} else { // the byte rate limits only what is returned
+			rows.Spend(len(row) / procedure.DecodeStepBytes)
 		}
 	}
 	return answer, true, nil

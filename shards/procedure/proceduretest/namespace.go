@@ -127,6 +127,9 @@ func (n *Namespace) MaySend(queue string) bool {
 	return n.first.Barred == "" || queue != n.first.Barred
 }
 
+// Spend implements procedure.Rows.
+func (n *Namespace) Spend(int) {}
+
 // PutOff implements procedure.Tx.
 func (*Namespace) PutOff() (untilMS uint64, off bool) { return 0, false }
 
