@@ -9,11 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
 // request sends a plain HTTP request in the background, and returns the status once the server responds.
@@ -57,6 +61,32 @@ func TestRevocationEndsPlainWaits(t *testing.T) {
 			require.Equal(t, http.StatusUnauthorized, <-status)
 		})
 	}
+}
+
+// A caller with a request ID keeps its position when it is cut off, so that it can retry. A revoked key would get the lock that way.
+func TestRevocationRemovesAWaiterWithARequestID(t *testing.T) {
+	t.Parallel()
+	s := serve(t, gateway.Config{})
+	require.Equal(t, http.StatusOK, <-s.request(t.Context(), s.key, http.MethodPost, "/v1/locks/deploy?ttl=1h", http.NoBody))
+	key := s.newKey()
+	leases := flotillav1connect.NewLeaseServiceClient(http2(), s.url, connect.WithInterceptors(bearer(key)))
+	_, err := leases.GrantLease(t.Context(), &flotillav1.GrantLeaseRequest{Id: 7, Ttl: durationpb.New(time.Hour)})
+	require.NoError(t, err)
+	acquired := make(chan error, 1)
+	go func() {
+		locks := flotillav1connect.NewLockServiceClient(http2(), s.url, connect.WithInterceptors(bearer(key)))
+		_, err := locks.AcquireLock(t.Context(), &flotillav1.AcquireLockRequest{Name: "deploy", Lease: 7, RequestId: "first", Wait: durationpb.New(time.Hour)})
+		acquired <- err
+	}()
+	locks := flotillav1connect.NewLockServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
+	hasWaiter := func() bool {
+		found, err := locks.GetLock(t.Context(), &flotillav1.GetLockRequest{Name: "deploy"})
+		return err != nil || found.GetLock().GetWaiterCount() > 0
+	}
+	require.Eventually(t, hasWaiter, waitMax, time.Millisecond)
+	s.revoke(key)
+	require.Equal(t, connect.CodeUnauthenticated, connect.CodeOf(<-acquired))
+	require.False(t, hasWaiter())
 }
 
 // TestRevocationRejectsASlowUpload revokes the key after the server has accepted the headers.

@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -231,13 +232,21 @@ func (kv *KV) standInLine(ctx context.Context, a *admitted, answer proto.Message
 		}
 		err = late
 	}
-	if named, ok := a.request.(interface{ GetRequestId() string }); ok && named.GetRequestId() != "" && ctx.Err() != nil {
+	if named, ok := a.request.(interface{ GetRequestId() string }); ok && named.GetRequestId() != "" && ctx.Err() != nil && !a.lostAccess(ctx) {
 		return nil, err
 	}
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
 	defer cancel()
 	_, _ = kv.ask(leaving, leave) // if that fails the end of the lease does it
 	return nil, err
+}
+
+// lostAccess reports whether a wait ended because its key was revoked or its tenant suspended. It is false if the caller can
+// retry with a fresh token.
+func (a *admitted) lostAccess(ctx context.Context) bool {
+	cause, p := context.Cause(ctx), a.principal
+	renewable := p.Issuer != "" || !p.Expire.IsZero() && !time.Now().Before(p.Expire)
+	return errors.Is(cause, tenancy.ErrTenantSuspended) || errors.Is(cause, tenancy.ErrUnauthenticated) && !renewable
 }
 
 // ask runs a request that an operation has made.
