@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
@@ -30,6 +29,9 @@ func issued(rows procedure.Reader, key []byte) (numbers []uint64, skipTo []byte)
 	return numbers, nil
 }
 
+// unissuedNumber is in no receipt of a message that waits for the end of a lease, because leaveBehind issues only 0.
+const unissuedNumber = 1
+
 // reconcile implements procedure.Rewind. A queue whose version is stale gets a new one. A message whose receipt is stale returns to
 // its queue, and that delivery does not count.
 func reconcile(tx procedure.Tx, key []byte, live []uint64) {
@@ -48,17 +50,17 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 	if d == nil || q.GetLife() != life {
 		return
 	}
-	var stale, canceled []string
+	var stale []string
 	for _, given := range d.GetMessages() {
 		switch {
 		case slices.Contains(live, uint64(given.GetNumber())):
-		case given.GetPlace() >= leftPlaces: // it waits for the end of a lease that is still alive, so it was canceled
-			canceled = append(canceled, receiptOf(d.number, given))
+		case given.GetPlace() >= leftPlaces: // it continues to wait for the end of its lease, under a receipt that nobody has
+			given.Number = unissuedNumber
+			procedure.WriteRow(tx, key, d.QueueDelivery)
 		default:
 			stale = append(stale, receiptOf(d.number, given))
 		}
 	}
-	// Neither call can fail: the receipts are valid in this copy.
-	_, _ = ack(tx, &flotillav1.AckMessagesRequest{Queue: name, Receipts: canceled})
+	// It cannot fail: the receipts are valid in this copy.
 	_, _ = settleEach(tx, name, stale, true, func(q *queue, given *internalv1.QueueDelivered) { q.giveBack(given, comeback{untried: true}) })
 }

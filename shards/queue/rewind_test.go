@@ -1,0 +1,34 @@
+package queue_test
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/queue"
+)
+
+// The live namespace has none of the rows, as if the queue had been deleted by mistake.
+func TestRewindKeepsMessagesWithStaleReceipts(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, nil)
+	n.send(text("received")...)
+	received := n.receive("q", 1)[0]
+	left := n.send(&flotillav1.NewMessage{Body: []byte("left"), AfterLease: 1})[0]
+
+	rewind := queue.Procedure().Rewind
+	for range 2 { // before and during the swap
+		for _, key := range slices.Sorted(maps.Keys(n.Rows)) {
+			if numbers, _ := rewind.Issued(n.Namespace, []byte(key)); len(numbers) > 0 {
+				rewind.Reconcile(n.Namespace, []byte(key), nil)
+			}
+		}
+	}
+	require.Equal(t, 2, n.ack(received, &flotillav1.Message{Receipt: left.GetReceipt()}), "both receipts are rejected")
+	require.Equal(t, "received", bodies(n.receive("q", 10)))
+	n.EndLease(t, 1)
+	require.Equal(t, "left", bodies(n.receive("q", 10)))
+}
