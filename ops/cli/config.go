@@ -119,12 +119,10 @@ and --label each change their part, and --promote serves the version to everybod
 				if publish.Rollout, err = rollout.replacing(cmd, ns.Configs, args[0], publish.ReplacesRollout); err != nil {
 					return err
 				}
-				version, err := ns.Configs.Publish(cmd.Context(), args[0], body, publish)
-				if err != nil {
-					return err
+				if err = (publication{env, ns.Configs, args[0], *publish}).publish(cmd.Context(), body); err == nil {
+					warnAbout(env, publish.ContentType, body)
 				}
-				warnAbout(env, publish.ContentType, body)
-				return printPublished(env, version, publish)
+				return err
 			})
 		},
 	}
@@ -147,15 +145,6 @@ func bindReplacing(f *pflag.FlagSet, publish *flotilla.PublishOptions) {
 	f.Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "the version that is being rolled out; the new one replaces it, for the same callers")
 	f.BoolVar(&publish.Promote, "promote", false, "with --replaces-rollout: serve the new version to everybody, and end the rollout")
 	config.OnCommandLine(f, "promote")
-}
-
-// printPublished prints the number of a new version, and notes if it has inherited a rollout.
-func printPublished(env *Env, version uint64, publish *flotilla.PublishOptions) error {
-	if publish.ReplacesRollout != 0 && publish.Rollout == nil && !publish.Promote {
-		tellf(env.Err, "flotilla: version %d is served only to the callers that had version %d; `flotilla config rollout --promote` serves it to everybody\n",
-			version, publish.ReplacesRollout)
-	}
-	return say(env.Out, version)
 }
 
 // warnAbout prints the warnings about a document.
@@ -407,11 +396,7 @@ func newConfigRollbackCommand(env *Env) *cobra.Command {
 		if cmd.Flags().Changed("expect") {
 			publish.Expected = &expect
 		}
-		version, err := ns.Configs.Rollback(ctx, args[0], versions[0], publish)
-		if err == nil {
-			err = printPublished(env, version, publish)
-		}
-		return err
+		return publication{env, ns.Configs, args[0], *publish}.rollback(ctx, versions[0])
 	})
 }
 
