@@ -78,8 +78,9 @@ func bare(value any) any {
 // String implements fmt.Stringer.
 func (s scalar) String() string { return s.text }
 
-// likeIdentifier matches numbers such as postal codes and phone numbers, whose first character JSON would lose.
-var likeIdentifier = regexp.MustCompile(`^[+0]\d+$`)
+// likeIdentifier matches numbers such as postal codes and phone numbers, whose first character JSON would lose. Shorter ones, such as
+// the file mode 0644 or the offset +2, are usually meant as numbers.
+var likeIdentifier = regexp.MustCompile(`^(0|\+\d)\d{4,}$`)
 
 // MarshalJSON implements json.Marshaler.
 func (s scalar) MarshalJSON() ([]byte, error) {

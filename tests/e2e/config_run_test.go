@@ -135,7 +135,7 @@ func TestValuesBecomeTheTextThatWasTyped(t *testing.T) {
 	home := process.NewHome(t)
 	home.Dev(t, t.TempDir())
 	const yaml = "zip: &zip 01234\nbase: &base {version: 1.10}\napp: {<<: *base, phone: +4930123456, zip: *zip}\n" +
-		"debug: False\nratio: 1.0\nlist: [01234, 1.10, 0x1F, True]\n"
+		"debug: False\nratio: 1.0\nlist: [01234, 1.10, 0x1F, True, 0644, +2]\n"
 	published := home.RunWithInput(t, yaml, "config", "publish", "a", "-", "--type", "yaml")
 	require.Equal(t, "1\n", published.Stdout)
 	require.Contains(t, published.Stderr, "warning: line 1: 01234 is octal in YAML 1.1 and decimal in YAML 1.2")
@@ -144,13 +144,13 @@ func TestValuesBecomeTheTextThatWasTyped(t *testing.T) {
 
 	got := home.Run(t, "config", "run", "a", "b", "--once", "--", "printenv", "ZIP", "APP_VERSION", "APP_PHONE", "APP_ZIP", "DEBUG", "LIST", "AT", "T", "DB_PHONE")
 	require.Equal(t, []string{
-		"01234", "1.10", "+4930123456", "01234", "False", `["01234",1.10,31,true]`, "1979-05-27 07:32:00Z", `[{"v":[1.10,{"n":1000}]}]`, "+49", "",
+		"01234", "1.10", "+4930123456", "01234", "False", `["01234",1.10,31,true,420,2]`, "1979-05-27 07:32:00Z", `[{"v":[1.10,{"n":1000}]}]`, "+49", "",
 	}, strings.Split(got.Stdout, "\n"), got.Stderr)
 
 	writeIn(t, home, "a.tmpl", `{{with config "a"}}{{.zip}} {{printf "%s %q %.2f %d" .zip .app.version .ratio .ratio}} {{join "," .list}} {{toJSON .app}}
 {{if .debug}}debug{{end}}{{eq .debug false}} {{gt .app.version 1}} {{add .ratio (index .list 2)}}{{end}}`)
 	got = home.Run(t, "template", "--dry-run", "a.tmpl")
-	require.Equal(t, `01234 01234 "1.10" 1.00 1 01234,1.10,0x1F,True {"phone":"+4930123456","version":1.10,"zip":"01234"}
+	require.Equal(t, `01234 01234 "1.10" 1.00 1 01234,1.10,0x1F,True,0644,+2 {"phone":"+4930123456","version":1.10,"zip":"01234"}
 true true 32`, got.Stdout, got.Stderr)
 }
 
