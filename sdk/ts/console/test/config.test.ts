@@ -66,7 +66,9 @@ it("keeps the audience of a rollout unless it is changed, and shows warnings", a
   await text(page).fill("zip: 01234");
   await button(page, "Review and publish").click();
   await page.getByRole("dialog", { name: "to 10 % of callers with ring=canary" }).waitFor();
+  const sent = page.waitForRequest(/\/PublishConfig$/);
   await button(page, "Publish").click();
+  assert.ok((await sent).postDataBuffer()?.includes("canary"), "a cluster that is being upgraded needs the audience");
   await page.getByText("Version 3 is published. Warning: line 1: 01234 is octal").waitFor();
   assert.deepEqual((await configs.info("staged"))?.rollout, { version: 3n, percent: 10, labels });
 

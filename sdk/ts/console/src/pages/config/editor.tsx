@@ -186,7 +186,8 @@ function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): vo
   const promote = changed && percent === 100 && Object.keys(labels).length === 0;
   const request = {
     ...{ namespace: namespace.value, name, body: encode(text), contentType, comment, expectedVersion: expected, promote },
-    ...(changed && !promote && { rollout: { percent, labels } }),
+    // An unchanged audience is sent too, because a cluster that is being upgraded does not keep it.
+    ...((changed || rollout) && !promote && { rollout: { percent, labels } }),
     replacesRollout: rollout?.version ?? 0n,
   };
   const flags = {
