@@ -135,11 +135,18 @@ func publishRequest(name string, body []byte, opts *PublishOptions) *flotillav1.
 
 // Publish publishes a new version of a document, and returns its number.
 func (c *Configs) Publish(ctx context.Context, name string, body []byte, opts *PublishOptions) (version uint64, err error) {
+	version, _, err = c.PublishWithWarnings(ctx, name, body, opts)
+	return version, err
+}
+
+// PublishWithWarnings is like Publish, and also returns the server's warnings about the document, such as numbers that YAML 1.1 and 1.2
+// read differently.
+func (c *Configs) PublishWithWarnings(ctx context.Context, name string, body []byte, opts *PublishOptions) (version uint64, warnings []string, err error) {
 	req := publishRequest(name, body, opts)
 	req.Namespace = c.namespace
 	req.RequestId = c.client.ids.or(req.GetRequestId())
 	response, err := tryAgain(ctx, c.client, req, c.client.configs.PublishConfig)
-	return response.GetVersion(), err
+	return response.GetVersion(), response.GetWarnings(), err
 }
 
 // ConfigInfo is what holds for a whole document.

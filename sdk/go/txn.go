@@ -278,6 +278,8 @@ type OpResult struct {
 	Sent *SendResult
 	// Published is the version that OpPublish has published.
 	Published uint64
+	// Warnings are the server's warnings about that version; see Configs.PublishWithWarnings.
+	Warnings []string
 }
 
 // Txn runs a transaction.
@@ -419,7 +421,7 @@ func txnResult(r *flotillav1.TxnResponse) *TxnResult {
 				one.Sent = &SendResult{ID: sent[0].GetId(), Duplicate: sent[0].GetDuplicate(), Receipt: sent[0].GetReceipt()}
 			}
 		case *flotillav1.TxnOperationResponse_PublishConfig:
-			one.Published = o.PublishConfig.GetVersion()
+			one.Published, one.Warnings = o.PublishConfig.GetVersion(), o.PublishConfig.GetWarnings()
 		}
 		result.Results = append(result.Results, one)
 	}

@@ -223,3 +223,18 @@ func TestReplacingARolloutChangesOnlyWhatIsNamed(t *testing.T) {
 	require.Zero(t, edited.Code, edited.Stderr)
 	require.Equal(t, "version 9 to 5 %\n", home.Run(t, "config", "rollout", "app").Stdout)
 }
+
+func TestPublishingReturnsWarnings(t *testing.T) {
+	t.Parallel()
+	ns := process.Dev(t).Client(t).Namespace("default")
+	body, yaml := []byte("zip: 01234"), &flotilla.PublishOptions{ContentType: "yaml"}
+	version, warnings, err := ns.Configs.PublishWithWarnings(t.Context(), "app", body, yaml)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, version)
+	require.Len(t, warnings, 1)
+	require.Contains(t, warnings[0], "01234 is octal")
+
+	result, err := ns.KV.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{flotilla.OpPublish("app", body, yaml)}})
+	require.NoError(t, err)
+	require.Equal(t, warnings, result.Results[0].Warnings)
+}

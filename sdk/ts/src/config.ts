@@ -37,7 +37,10 @@ export interface ConfigChangeOptions extends CallOptions {
   readonly requestId?: string;
 }
 
-export interface PublishOptions extends ConfigChangeOptions, DocumentOptions {}
+export interface PublishOptions extends ConfigChangeOptions, DocumentOptions {
+  /** Is called with each of the server's warnings about the document, such as a number that YAML 1.1 and 1.2 read differently. */
+  readonly onWarning?: (warning: string) => void;
+}
 
 export interface RollbackOptions
   extends ConfigChangeOptions,
@@ -65,7 +68,11 @@ export class Configs {
   /** Publishes a document, and tells its version. */
   async publish(name: string, body: Data, options: PublishOptions = {}): Promise<bigint> {
     const request = { ...documentRequest(name, body, options), ...this.#change(options) };
-    return (await this.#connection.unary(ConfigService.method.publishConfig, request, options)).version;
+    const { version, warnings } = await this.#connection.unary(ConfigService.method.publishConfig, request, options);
+    for (const warning of warnings) {
+      options.onWarning?.(warning);
+    }
+    return version;
   }
 
   /**

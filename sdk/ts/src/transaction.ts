@@ -90,6 +90,8 @@ export interface StepResult {
   readonly sent?: SendResult;
   /** The version that `publish` has published. */
   readonly version?: bigint;
+  /** The server's warnings about that version, if there are any. */
+  readonly warnings?: readonly string[];
   /** When `schedule` is due next. */
   readonly next?: Date;
   /** What the transaction inside did. */
@@ -246,8 +248,10 @@ function stepResult({ response }: TxnOperationResponse): StepResult {
       const [sent] = response.value.results;
       return sent === undefined ? {} : { sent: sendResult(sent) };
     }
-    case "publishConfig":
-      return { version: response.value.version };
+    case "publishConfig": {
+      const { version, warnings } = response.value;
+      return { version, ...(warnings.length > 0 && { warnings }) };
+    }
     case "putSchedule":
       return response.value.nextAt === undefined ? {} : { next: timestampDate(response.value.nextAt) };
     default:

@@ -52,6 +52,12 @@ describe("a document's history", () => {
     );
   });
 
+  it("reports the server's warnings", async () => {
+    const warnings: string[] = [];
+    await client.configs.publish("warned", "zip: 01234", { contentType: "yaml", onWarning: (warning) => warnings.push(warning) });
+    assert.match(warnings.join(), /01234 is octal/);
+  });
+
   it("takes a change only while a lock is held, and once for each request", async () => {
     const lock = await client.locks.acquire("publisher");
     const named = { fence: lock.fence, requestId: "release-7" };

@@ -202,6 +202,8 @@ class Configs(Facade, of=AsyncConfigs):
     ) -> int:
         """Publish a document, and return its version. A mapping is published as JSON.
 
+        The logger `flotilla` gets the server's warnings, such as for numbers that YAML 1.1 and 1.2 read differently.
+
         :param content_type: such as "json", "yaml", "toml" or "text/plain".
         :param if_version: raise ConflictError unless this is the newest version. 0 is a document that does not exist.
         :param schema: a JSON Schema that this and all later versions must satisfy.

@@ -278,6 +278,8 @@ class AsyncConfigs:
     ) -> int:
         """Publish a document, and return its version. A mapping is published as JSON.
 
+        The logger `flotilla` gets the server's warnings, such as for numbers that YAML 1.1 and 1.2 read differently.
+
         :param content_type: such as "json", "yaml", "toml" or "text/plain".
         :param if_version: raise ConflictError unless this is the newest version. 0 is a document that does not exist.
         :param schema: a JSON Schema that this and all later versions must satisfy.
@@ -295,7 +297,10 @@ class AsyncConfigs:
             "schema": schema,
             "fence": fence,
         }
-        return int_of(await self._caller.write("ConfigService/PublishConfig", request), "version")
+        response = await self._caller.write("ConfigService/PublishConfig", request)
+        for warning in response.get("warnings", ()):
+            log.warning("the configuration %r is published with a warning: %s", name, warning)
+        return int_of(response, "version")
 
     async def rollback(self, name: str, version: int, *, comment: str = "") -> int:
         """Publish an earlier version again, and return the new version."""
