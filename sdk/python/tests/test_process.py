@@ -115,6 +115,19 @@ class Programs(Case):
         """)
         self.assertEqual(program.communicate(timeout=PATIENCE), ("connected\n", ""))
 
+    def test_the_first_call_can_come_after_the_main_thread_has_returned(self) -> None:
+        for late in (
+            "atexit.register(work)",
+            "threading.Thread(target=lambda: (threading.main_thread().join(), work())).start()",
+        ):
+            program = self.start(f"""
+                import atexit, threading
+                def work():
+                    print(client.with_timeout({PATIENCE / 2}).kv.get("a"))
+                {late}
+            """)
+            self.assertEqual(program.communicate(timeout=PATIENCE), ("None\n", ""))
+
     def test_connections_from_before_a_freeze_are_not_reused(self) -> None:
         relay = self.relay()
         program = self.start(f"""

@@ -89,6 +89,8 @@ class _Loop(asyncio.SelectorEventLoop):
 
     def serve(self) -> None:
         self.thread_id = _host.thread_id()
+        with contextlib.suppress(Exception):  # the first call then reports it
+            _host.import_executor()
         while True:
             with contextlib.suppress(SystemExit, KeyboardInterrupt):  # these have reached their task's caller too
                 self.run_forever()
