@@ -52,6 +52,8 @@ type Rewind struct {
 	Reconcile func(tx Tx, key []byte, live []uint64)
 	// First is the key of a row to reconcile before the others, if there is one.
 	First []byte
+	// CoversHeld says that Reconcile also handles all that hangs on leases. Otherwise LeaseEnded is called for each stale name.
+	CoversHeld bool
 }
 
 // Table is all operations of some procedures, and what else can be asked. It is not changed once it is made.

@@ -57,7 +57,7 @@ func Procedure() *procedure.Procedure {
 		},
 		OnLease:    receives,
 		LeaseEnded: leaseEnded,
-		Rewind:     &procedure.Rewind{Issued: issued, Reconcile: reconcile},
+		Rewind:     &procedure.Rewind{Issued: issued, Reconcile: reconcile, CoversHeld: true},
 		Wake:       wake,
 	}
 }

@@ -124,6 +124,11 @@ func TestRewindRevivesNothingStale(t *testing.T) {
 		succeeds(ns.Queue("q").Send(ctx, []byte(body), nil))(t)
 	}
 	messages := succeeds(queues.ReceiveMessages(ctx, &flotillav1.ReceiveMessagesRequest{Queue: "q", Limit: 2, Visibility: durationpb.New(time.Hour)}))(t).GetMessages()
+	will := succeeds(queues.SendMessages(ctx, &flotillav1.SendMessagesRequest{Queue: "wills", Messages: []*flotillav1.NewMessage{{AfterLease: lease}}}))(t)
+	cancelWill := func() *flotillav1.ReceiptResult {
+		cancel := &flotillav1.AckMessagesRequest{Queue: "wills", Receipts: []string{will.GetResults()[0].GetReceipt()}}
+		return succeeds(queues.AckMessages(ctx, cancel))(t).GetResults()[0]
+	}
 	queueVersion := succeeds(queues.GetQueue(ctx, &flotillav1.GetQueueRequest{Queue: "q"}))(t).GetVersion()
 	for _, name := range []string{"changed", "deleted", "same"} {
 		publish(name, "old")
@@ -145,6 +150,7 @@ func TestRewindRevivesNothingStale(t *testing.T) {
 	succeeds(locks.ReleaseLock(ctx, &flotillav1.ReleaseLockRequest{Name: "released", Token: released}))(t)
 	succeeds(groups.ReleasePartitions(ctx, &flotillav1.ReleasePartitionsRequest{Name: "g", Token: worker, PartitionTokens: []uint64{partitions[0].GetToken()}}))(t)
 	require.Nil(t, ack(messages[0].GetReceipt()).GetError())
+	require.Nil(t, cancelWill().GetError())
 	require.NoError(t, ns.Queue("q").Set(ctx, flotilla.QueueSettings{MessagesMax: 100}))
 	issued := make(map[string]uint64)
 	for _, name := range []string{"changed", "changed", "deleted", "new", "new", "new", "new", "new", "new"} {
@@ -170,6 +176,10 @@ func TestRewindRevivesNothingStale(t *testing.T) {
 		require.NotNil(t, ack(messages[0].GetReceipt()).GetError())
 		require.Nil(t, ack(messages[1].GetReceipt()).GetError())
 		require.Equal(t, "settled", string(succeeds(ns.Queue("q").TryReceive(ctx, nil))(t)[0].Body))
+	})
+	t.Run("messages that wait for a lease", func(t *testing.T) {
+		require.NotNil(t, cancelWill().GetError())
+		require.Equal(t, 1, succeeds(ns.Queue("wills").Info(ctx))(t).Delayed)
 	})
 	t.Run("queue versions", func(t *testing.T) {
 		_, err := queues.SetQueue(ctx, &flotillav1.SetQueueRequest{Queue: "q", IfVersion: &queueVersion})
