@@ -1,15 +1,19 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/config"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 func newBackupRewindCommand(env *Env) *cobra.Command {
@@ -60,6 +64,9 @@ either nothing or everything has changed: run it again. A repeated --at or
 		w.Confirm = func(plan backup.Rewound) error {
 			for _, line := range describeRewind(&w, &plan) {
 				tell(env.Err, line)
+			}
+			if revivesStaleTokens(cmd.Context(), client) {
+				tell(env.Err, "  warning: until the cluster's upgrade is final, a rewind can make stale fencing tokens, receipts and versions valid again")
 			}
 			return sure(cmd.Context(), env, *yes, "the later changes and the history of "+args[0])
 		}
@@ -114,6 +121,17 @@ func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
 		lines = append(lines, "  skipped: "+note)
 	}
 	return append(lines, "  lost:    "+lost+", and the history")
+}
+
+// revivesStaleTokens reports whether the cluster is known to be too old to compare a rewound copy with the live namespace.
+func revivesStaleTokens(ctx context.Context, client adminClient) bool {
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	response, err := client.GetUpgrade(ctx, &adminv1.GetUpgradeRequest{})
+	if err != nil {
+		return connect.CodeOf(err) == connect.CodeUnimplemented
+	}
+	return response.GetStatus().GetLevel() < machine.LevelReconcile
 }
 
 // backupsOf finds the backups at an address of the namespace to rewind.
