@@ -205,7 +205,7 @@ test-chart: ## Render the Helm chart, show it to a kube-apiserver, and run what 
 	cd tests/kubernetes && $(GO) test -vet=off -timeout 40m -count 1 -v ./...
 
 .PHONY: test-control-plane
-test-control-plane: ## Run kubeadm, kube-apiserver and k3s, from the PATH, on a node as docs/kubernetes.md says
+test-control-plane: ## Run kubeadm, kube-apiserver and k3s, from the PATH, on a node as docs/migrate/kubernetes.md says
 	cd tests/conformance && FLOTILLA_CONTROL_PLANE_TESTS=1 $(GO) test -vet=off -count 1 -v -run TestControlPlane .
 
 .PHONY: soak

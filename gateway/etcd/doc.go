@@ -11,7 +11,7 @@
 // choose the namespace (namespaces.go).
 //
 // What comes in is checked by etcd's rules, in etcd's order and with etcd's
-// errors, before it is translated. docs/etcd.md lists what cannot be
+// errors, before it is translated. docs/migrate/etcd.md lists what cannot be
 // as in etcd.
 //
 // # The life of a call

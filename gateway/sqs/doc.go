@@ -1,5 +1,5 @@
 // Package sqs serves the protocol of Amazon's Simple Queue Service, in both wire forms, as a translation onto QueueService.
-// It keeps no messages, and every node serves every queue. docs/sqs.md says what differs from Amazon's service.
+// It keeps no messages, and every node serves every queue. docs/migrate/sqs.md says what differs from Amazon's service.
 //
 // # The life of a call
 //

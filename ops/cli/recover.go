@@ -43,7 +43,7 @@ func newRecoverCommand(env *Env) *cobra.Command {
 		Short: "Make a cluster anew from what is left of it, after most disks were lost for good",
 		Long: `Makes the data directory of a stopped node the first one of a new cluster, with all
 that it has: tenants, keys, leases, queues. It is for when so many disks are lost
-that the rest refuses writes, and will never be back. docs/troubleshooting.md
+that the rest refuses writes, and will never be back. docs/operate/troubleshooting.md
 leads through it.
 
 What the lost nodes acknowledged without this one is lost. If several nodes are

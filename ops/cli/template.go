@@ -47,7 +47,7 @@ func newTemplateCommand(env *Env) *cobra.Command {
 
 A new file is checked, takes the place of the old one at once, and is followed by one reload. The old
 file stays if data is missing, or if the template, the check or the reload fails. SIGHUP has the
-templates read again. docs/templates.md lists the functions.`,
+templates read again. docs/use/templates.md lists the functions.`,
 		Example: `  $ flotilla template --dry-run haproxy.cfg.tmpl
   $ flotilla template haproxy.cfg.tmpl:haproxy.cfg --check 'haproxy -c -f {}' --signal USR2 --pid-file haproxy.pid
   $ flotilla template orders.tmpl:/etc/nginx/conf.d/orders.conf --reload 'nginx -t && nginx -s reload'

@@ -1,7 +1,7 @@
-# Three nodes on one machine: `docker compose up --wait`. See docs/install.md.
+# Three nodes on one machine: `docker compose up --wait`. See docs/start/install.md.
 #
 # The nodes talk without TLS, on a network of their own, and only this machine reaches their ports. For nodes on several
-# machines, see docs/cluster.md.
+# machines, see docs/operate/cluster.md.
 name: flotilla
 
 x-node: &node

@@ -97,7 +97,7 @@ func TestComposeFileRunsTheImage(t *testing.T) {
 	for name := range compose.Services {
 		healthy(name)
 	}
-	// As docs/install.md has it.
+	// As docs/start/install.md has it.
 	created := must(t, within["n1"]("flotilla", "tenant", "create", "acme", "--operator-token-file", "operator.token")...)
 	kv := []string{"flotilla", "kv", "--api-url", "http://127.0.0.1:7700", "--api-key", regexp.MustCompile(`flk_\w+`).FindString(created)}
 	must(t, within["n2"](append(kv, "put", "greeting", "hello")...)...)

@@ -125,7 +125,7 @@ func TestArchiveHasProgramsAndManual(t *testing.T) {
 	for _, name := range []string{"flotilla", "flotilla-buckets"} {
 		require.EqualValues(t, 0o755, entries[dir+name].Mode)
 	}
-	for _, name := range []string{"LICENSE", "THIRD-PARTY-LICENSES", "docs/install.md", "man/flotilla.1", "completion/flotilla.zsh", "monitoring/alerts.yaml"} {
+	for _, name := range []string{"LICENSE", "THIRD-PARTY-LICENSES", "docs/start/install.md", "man/flotilla.1", "completion/flotilla.zsh", "monitoring/alerts.yaml"} {
 		require.NotEmpty(t, entries[dir+name].data, name)
 	}
 }
@@ -185,7 +185,7 @@ func TestAllHaveOneVersion(t *testing.T) {
 	for name, lines := range map[string][]string{
 		"CHANGELOG.md":                        {"\n## [" + version + "]"},
 		"README.md":                           {"flotilla-client-" + version + ".tgz", "flotilla_" + version + "_"},
-		"docs/install.md":                     {"flotilla_" + version + "_"},
+		"docs/start/install.md":               {"flotilla_" + version + "_"},
 		"sdk/ts/package.json":                 {`"version": "` + version + `"`},
 		"sdk/python/pyproject.toml":           {"\nversion = " + version + "\n"},
 		"sdk/python/src/flotilla/__init__.py": {"\n__version__ = " + version + "\n"},

@@ -11,7 +11,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// versionsKept is how many of the newest versions of a document its history has at least, as docs/config.md says.
+// versionsKept is how many of the newest versions of a document its history has at least, as docs/use/config.md says.
 const versionsKept = 1000
 
 // publishedDocuments are always published together, with the same body.

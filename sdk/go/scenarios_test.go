@@ -594,7 +594,7 @@ func TestTheManualShowsWhatRuns(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("scenarios_test.go")
 	require.NoError(t, err)
-	pages, err := filepath.Glob("../../docs/*.md")
+	pages, err := filepath.Glob("../../docs/*/*.md")
 	require.NoError(t, err)
 	for _, path := range append(pages, "../../README.md") {
 		page, err := os.ReadFile(path)

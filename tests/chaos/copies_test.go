@@ -227,7 +227,7 @@ func TestDevClusterComesBackWithAnOlderCopy(t *testing.T) {
 	dev.Start(t, flags...)
 	_, err := dev.Client(t).Namespace(dev.Info.Namespace).KV.Put(t.Context(), "kept", nil, nil)
 	require.NoError(t, err)
-	// A node that has missed this whole run would not know the copy for an older one: docs/troubleshooting.md names that limit.
+	// A node that has missed this whole run would not know the copy for an older one: docs/operate/troubleshooting.md names that limit.
 	require.Len(t, dev.Info.APIURLs, 3)
 	for _, url := range dev.Info.APIURLs {
 		client, err := flotilla.New(flotilla.Config{URL: url, APIKey: dev.Info.APIKey})

@@ -40,7 +40,7 @@ func look(t *testing.T, c *process.Cluster, node int) (found looked) {
 }
 
 // TestClusterIsRecoveredFromItsLastNode does step by step what "Losing the quorum" in
-// docs/troubleshooting.md says, and has the lost nodes come back with their old disks.
+// docs/operate/troubleshooting.md says, and has the lost nodes come back with their old disks.
 func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)

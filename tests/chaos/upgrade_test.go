@@ -212,7 +212,7 @@ func releasedProgram(t *testing.T) string {
 	return before
 }
 
-// stopReleased stops a node of a released version. As docs/upgrades.md says, the first release can panic while it stops.
+// stopReleased stops a node of a released version. As docs/operate/upgrades.md says, the first release can panic while it stops.
 func stopReleased(t *testing.T, node *process.Process) {
 	t.Helper()
 	if code, _ := node.End(t, false); code != 0 {

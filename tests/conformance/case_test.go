@@ -19,7 +19,7 @@ type testCase struct {
 	name string
 	run  func(t *testing.T, w *world)
 	// differs is why the sides do not answer alike; empty for those that must.
-	// It is a line of docs/etcd.md.
+	// It is a line of docs/migrate/etcd.md.
 	differs string
 }
 

@@ -70,7 +70,7 @@ func TestControlPlane(t *testing.T) {
 // It changes nothing outside of dir, and finds neither a container runtime nor other programs to ask.
 func (s *secured) kubeadm(t *testing.T, dir, client string) (flags []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/kubernetes.md")
+	page, err := os.ReadFile("../../docs/migrate/kubernetes.md")
 	require.NoError(t, err)
 	ca, cert, key := s.files(client)
 	version, err := exec.Command("kubeadm", "version", "-o", "short").Output()

@@ -26,7 +26,7 @@ func TestControlPlaneOfK3s(t *testing.T) {
 	s := startSecured(t)
 	id := strings.Split(s.run(t, "tenant", "create", "blue"), "_")[1]
 	s.run(t, "cert", "client", id)
-	page, err := os.ReadFile("../../docs/kubernetes.md")
+	page, err := os.ReadFile("../../docs/migrate/kubernetes.md")
 	require.NoError(t, err)
 	ca, cert, key := s.files(id)
 	config := strings.NewReplacer(

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// secured is a node with the settings of docs/kubernetes.md. Its main address is an IP address, the server name "localhost"
+// secured is a node with the settings of docs/migrate/kubernetes.md. Its main address is an IP address, the server name "localhost"
 // chooses the namespace "events", and a further port "leases". The certificate "root" stands for its first operator.
 type secured struct {
 	*process.Process

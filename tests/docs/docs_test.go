@@ -29,7 +29,7 @@ func TestTheManual(t *testing.T) {
 	for _, room := range []string{"catalog", "gateway", "ops", "placement", "proto", "sdk", "shards", "tenancy"} {
 		require.NoError(t, filepath.WalkDir(filepath.Join(root, room), func(_ string, _ fs.DirEntry, err error) error { return err }))
 	}
-	written, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
+	written, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
 	for _, path := range append(written, filepath.Join(root, "README.md")) {
 		name := filepath.Base(path)

@@ -45,7 +45,7 @@ func program(name, does string) string {
 
 const (
 	limits = "printf 'orders_max: 1000\\n' > limits.yaml\n"
-	// plain is what docs/http.md sets, which other pages take for granted.
+	// plain is what docs/use/http.md sets, which other pages take for granted.
 	plain = "FLOTILLA=$API; alias fl='curl -H @flotilla-data/auth.header'\n"
 	// ofNode is what two nodes on one machine need besides.
 	ofNode = " --cert-dir certs --listen-etcd localhost:0 "

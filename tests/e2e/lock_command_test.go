@@ -245,14 +245,14 @@ func TestCampaignsGoOnOverAnOutage(t *testing.T) {
 	require.Contains(t, got.Stderr, "standing again")
 }
 
-// TestLocksByHand does what docs/locks.md tells who speaks to the services with curl, on a node
+// TestLocksByHand does what docs/use/locks.md tells who speaks to the services with curl, on a node
 // that has given tokens out before.
 func TestLocksByHand(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	_, err := node.Client(t).Namespace("default").Locks.Acquire(t.Context(), "other", nil)
 	require.NoError(t, err)
-	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "locks.md"))
+	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "use", "locks.md"))
 	require.NoError(t, err)
 	_, script, _ := strings.Cut(string(page), "## By hand\n")
 	_, script, _ = strings.Cut(script, "```sh\n")

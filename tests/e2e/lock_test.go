@@ -74,7 +74,7 @@ func TestLockJSON(t *testing.T) {
 	put(first).refusedRPC(t, "failed_precondition", stale)
 }
 
-// TestLockJSONWaits speaks to the services as docs/locks.md does.
+// TestLockJSONWaits speaks to the services as docs/use/locks.md does.
 func TestLockJSONWaits(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Dev(t))

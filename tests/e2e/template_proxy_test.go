@@ -47,7 +47,7 @@ func sbin(t *testing.T, name string) string {
 
 func manualTemplate(t *testing.T, name string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/templates.md")
+	page, err := os.ReadFile("../../docs/use/templates.md")
 	require.NoError(t, err)
 	_, rest, found := strings.Cut(string(page), "```gotmpl\n# "+name+"\n")
 	require.True(t, found, name)

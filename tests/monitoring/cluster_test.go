@@ -90,7 +90,7 @@ func TestQueriesAgainstACluster(t *testing.T) {
 	for _, a := range alerts(t) {
 		checks = append(checks, checksOfAlert(t, p, a)...)
 	}
-	for _, query := range regexp.MustCompile(`(?m)^\s*query: (.*)$`).FindAllStringSubmatch(read(t, root+"/docs/monitoring.md"), -1) {
+	for _, query := range regexp.MustCompile(`(?m)^\s*query: (.*)$`).FindAllStringSubmatch(read(t, root+"/docs/operate/monitoring.md"), -1) {
 		checks = append(checks, p.has(strings.ReplaceAll(query[1], "acme", c.Info.Tenant)+" == 4"))
 	}
 	await(t, checks...)

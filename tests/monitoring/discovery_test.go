@@ -31,7 +31,7 @@ func TestPrometheusScrapesWhatIsRegistered(t *testing.T) {
 	_, err = registry.Register(t.Context(), flotilla.Instance{Service: "portless", Address: "127.0.0.1"}, nil)
 	require.NoError(t, err)
 
-	shown := regexp.MustCompile("(?s)```yaml\n(scrape_configs:.*?)```").FindStringSubmatch(read(t, "../../docs/services.md"))
+	shown := regexp.MustCompile("(?s)```yaml\n(scrape_configs:.*?)```").FindStringSubmatch(read(t, "../../docs/use/services.md"))
 	write(t, dir, "flotilla.key", node.Info.APIKey)
 	p := runPrometheus(t, write(t, dir, "prometheus.yaml",
 		"global: {scrape_interval: 1s}\n"+strings.NewReplacer("http://127.0.0.1:7700", node.Info.APIURL, "15s", "1s").Replace(shown[1])))

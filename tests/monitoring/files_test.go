@@ -128,9 +128,9 @@ func TestEachAlertHasARunbookAndTheReverse(t *testing.T) {
 	var names, sections []string
 	for _, a := range alerts(t) {
 		names = append(names, a.Alert)
-		require.Equal(t, "https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#"+strings.ToLower(a.Alert), a.Annotations["runbook_url"])
+		require.Equal(t, "https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#"+strings.ToLower(a.Alert), a.Annotations["runbook_url"])
 	}
-	for _, heading := range regexp.MustCompile(`(?m)^### (.*)$`).FindAllStringSubmatch(read(t, root+"/docs/runbooks.md"), -1) {
+	for _, heading := range regexp.MustCompile(`(?m)^### (.*)$`).FindAllStringSubmatch(read(t, root+"/docs/operate/runbooks.md"), -1) {
 		sections = append(sections, heading[1])
 	}
 	require.ElementsMatch(t, names, sections)
@@ -144,7 +144,7 @@ func TestRunbooksNameRealCommands(t *testing.T) {
 		command, text, _ := strings.Cut(part, " --help\n")
 		help[command] = text
 	}
-	commands := regexp.MustCompile("`(flotilla [a-z-]+ [a-z][a-z-]*)([^`]*)`").FindAllStringSubmatch(read(t, root+"/docs/runbooks.md"), -1)
+	commands := regexp.MustCompile("`(flotilla [a-z-]+ [a-z][a-z-]*)([^`]*)`").FindAllStringSubmatch(read(t, root+"/docs/operate/runbooks.md"), -1)
 	require.NotEmpty(t, commands)
 	for _, command := range commands {
 		require.NotEmpty(t, help[command[1]], "there is no command %s", command[0])

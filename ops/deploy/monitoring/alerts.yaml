@@ -1,4 +1,4 @@
-# Alerts for Prometheus. Each has a section in docs/runbooks.md, and a case in tests/monitoring.
+# Alerts for Prometheus. Each has a section in docs/operate/runbooks.md, and a case in tests/monitoring.
 #
 # The rules need no particular job name. If one Prometheus watches several clusters, give the targets of each a
 # label "cluster", as prometheus.yaml does.
@@ -16,7 +16,7 @@ groups:
         annotations:
           summary: No node of the cluster answers Prometheus.
           description: The cluster is down, or cannot be reached. No other alert about it can fire meanwhile.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaclusterdown
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaclusterdown
 
       # The second line also finds a node that service discovery has dropped.
       - alert: FlotillaNodeDown
@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: Node {{ $labels.node_name }} is down.
           description: It does not answer Prometheus, or the other nodes list it as dead. The loss of another node may cost shards their quorum.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanodedown
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanodedown
 
       - alert: FlotillaNodeNotReady
         expr: flotilla_node_ready == 0
@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} runs, but is not ready.
           description: Its /readyz gives the reason.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanodenotready
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanodenotready
 
       - alert: FlotillaNodeRestarting
         expr: |
@@ -51,7 +51,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} keeps restarting.
           description: It has started {{ $value }} times in 30 minutes.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanoderestarting
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanoderestarting
 
       # Every node lists all shards, so this also fires if all replicas of a shard are down.
       - alert: FlotillaShardHasNoLeader
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: Shard {{ $labels.shard }} has no leader.
           description: Its namespaces refuse writes and linearizable reads.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillashardhasnoleader
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardhasnoleader
 
       - alert: FlotillaShardsUnderReplicated
         expr: max by (cluster) (flotilla_placement_under_replicated_shards) > 0
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: Shards have fewer voters than they should.
           description: The number of such shards is {{ $value }}, and placement has not repaired them.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillashardsunderreplicated
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardsunderreplicated
 
       # One change of leader counts twice, on the former leader and on the new one.
       - alert: FlotillaLeaderChangesOften
@@ -85,7 +85,7 @@ groups:
         annotations:
           summary: The leader of shard {{ $labels.shard }} keeps changing.
           description: Writes wait during each election.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaleaderchangesoften
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaleaderchangesoften
 
       - alert: FlotillaReplicaBehind
         expr: |
@@ -97,7 +97,7 @@ groups:
         annotations:
           summary: The replica of shard {{ $labels.shard }} on {{ $labels.instance }} is more than five minutes behind.
           description: Its serializable reads and watches are stale, and it cannot take over quickly.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicabehind
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicabehind
 
       - alert: FlotillaReplicasDiffer
         expr: group by (cluster, shard) (flotilla_shard_history_differs == 1)
@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: The replicas of shard {{ $labels.shard }} have different histories.
           description: If no quorum agrees, the shard refuses writes and linearizable reads.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicasdiffer
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicasdiffer
 
       - alert: FlotillaReplicaDamaged
         expr: flotilla_damaged_replicas > 0
@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has damaged replicas that have not been replaced.
           description: The number of such replicas is {{ $value }}. They do not vote, and wait for a healthy quorum of other nodes.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicadamaged
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicadamaged
 
       - alert: FlotillaReplicaSetAside
         expr: flotilla_set_aside_replicas > 0
@@ -126,7 +126,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has set aside a replica with writes that its shard lost.
           description: Acknowledged writes may be missing from the cluster. Export the replica to get them back.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillareplicasetaside
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicasetaside
 
       - alert: FlotillaPlacementStalled
         expr: time() - max by (cluster) (flotilla_placement_last_loop_timestamp_seconds) > 300
@@ -136,7 +136,7 @@ groups:
         annotations:
           summary: Placement has not looked at the cluster for ten minutes.
           description: Replicas of dead nodes are not replaced, and the count of under-replicated shards is stale.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaplacementstalled
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaplacementstalled
 
       - alert: FlotillaVersionsDiffer
         expr: count by (cluster) (group by (cluster, version) (flotilla_node_info)) > 1
@@ -146,7 +146,7 @@ groups:
         annotations:
           summary: Nodes have run different versions for six hours.
           description: There are {{ $value }} versions. The cluster keeps the feature level of the oldest.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaversionsdiffer
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaversionsdiffer
 
       - alert: FlotillaClockSkew
         expr: max by (cluster) (flotilla_node_clock_skew_seconds) > 0.5
@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: The clocks of the nodes differ.
           description: Two of them are {{ $value | humanizeDuration }} apart. Schedules and delayed messages may come early or late.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaclockskew
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaclockskew
 
       - alert: FlotillaDiskNearlyFull
         expr: (flotilla_disk_free_bytes - flotilla_disk_reserve_bytes) / flotilla_disk_size_bytes < 0.1
@@ -166,7 +166,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full.
           description: Beyond the reserve, {{ $value | humanizePercentage }} of it is free.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotilladisknearlyfull
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotilladisknearlyfull
 
       - alert: FlotillaDiskFillingUp
         expr: |
@@ -178,7 +178,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} will be full within a day.
           description: It has {{ $value | humanizePercentage }} free, and the trend of the last six hours reaches the reserve.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotilladiskfillingup
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotilladiskfillingup
 
       - alert: FlotillaNodeReadOnly
         expr: flotilla_node_read_only == 1
@@ -188,7 +188,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} refuses writes because its disk is full.
           description: Other nodes lead its shards while they have space, but they store the same data.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanodereadonly
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanodereadonly
 
       - alert: FlotillaFileDescriptorsLow
         expr: |
@@ -200,7 +200,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} is running out of file descriptors.
           description: It uses {{ $value | humanizePercentage }} of its limit.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillafiledescriptorslow
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillafiledescriptorslow
 
       # Three weeks, so that a tool that renews certificates 30 days ahead has had its turn.
       - alert: FlotillaCertificateExpiresSoon
@@ -211,7 +211,7 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.instance }} expires within three weeks.
           description: The certificate, or its authority, has {{ $value | humanizeDuration }} left.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillacertificateexpiressoon
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillacertificateexpiressoon
 
       - alert: FlotillaCertificateExpiresNow
         expr: min without (port) (flotilla_node_certificate_end_timestamp_seconds) - time() < 3 * 86400
@@ -221,7 +221,7 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.instance }} expires within three days, or has expired.
           description: Nodes and callers refuse a node whose certificate has expired.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillacertificateexpiresnow
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillacertificateexpiresnow
 
       - alert: FlotillaBackupTooOld
         expr: |
@@ -233,7 +233,7 @@ groups:
         annotations:
           summary: The cluster has no recent backup.
           description: The newest one is older than twice --backup-every, or there is none.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillabackuptooold
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillabackuptooold
 
       - alert: FlotillaBackupsAbsent
         expr: |
@@ -245,7 +245,7 @@ groups:
         annotations:
           summary: No node backs the cluster up.
           description: The node that leads the system shard runs without --backup-to.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillabackupsabsent
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillabackupsabsent
 
       # The window spans two hourly backups. The wait is longer than the window, so a brief failure does not fire.
       - alert: FlotillaBackupsFailing
@@ -256,7 +256,7 @@ groups:
         annotations:
           summary: Backups keep failing, or are incomplete.
           description: The log of the node that leads the system shard has the reasons.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillabackupsfailing
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillabackupsfailing
 
       # Refusals and deadlines do not count: a tenant can cause those at will. Nor do a few errors in an idle cluster.
       - alert: FlotillaErrorRateHigh
@@ -277,7 +277,7 @@ groups:
         annotations:
           summary: Many calls fail through the platform's fault.
           description: The share of such calls is {{ $value | humanizePercentage }}.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaerrorratehigh
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaerrorratehigh
 
       - alert: FlotillaRaftLogSlow
         expr: histogram_quantile(0.99, sum without (shard) (rate(flotilla_shard_log_seconds_bucket[5m]))) > 0.5
@@ -287,7 +287,7 @@ groups:
         annotations:
           summary: Writes that {{ $labels.instance }} leads are slow to commit.
           description: One log entry in a hundred takes {{ $value | humanizeDuration }} or longer. A disk or the network between nodes is slow.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaraftlogslow
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaraftlogslow
 
       - alert: FlotillaShardOverloaded
         expr: max by (cluster, shard) (rate(flotilla_shard_apply_seconds_sum[5m])) > 0.8
@@ -297,7 +297,7 @@ groups:
         annotations:
           summary: Shard {{ $labels.shard }} is close to the most writes that it can apply.
           description: A replica is busy {{ $value | humanizePercentage }} of the time.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillashardoverloaded
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardoverloaded
 
       - alert: FlotillaStoreStalls
         expr: |
@@ -309,7 +309,7 @@ groups:
         annotations:
           summary: The store of {{ $labels.instance }} cannot write to its disk fast enough.
           description: Writes wait for flushes or LSM compactions, or flushes fail.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillastorestalls
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillastorestalls
 
       - alert: FlotillaLeasesEndLate
         expr: histogram_quantile(0.9, rate(flotilla_lease_end_delay_seconds_bucket[5m])) > 2
@@ -319,7 +319,7 @@ groups:
         annotations:
           summary: Leases end late on the shards that {{ $labels.instance }} leads.
           description: One in ten is {{ $value | humanizeDuration }} late or more, so locks and leaderships of dead programs are freed late.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaleasesendlate
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaleasesendlate
 
   # For tenants: these need /v1/metrics. They take the maximum over targets, because every node gives the same answer.
   - name: flotilla-tenant
@@ -339,7 +339,7 @@ groups:
         annotations:
           summary: Messages wait too long in queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }}.
           description: The oldest one that is ready was sent {{ $value | humanizeDuration }} ago.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuemessagesold
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuemessagesold
 
       # An empty queue without settings is forgotten, while its dead letters stay in NAME/dead.
       - alert: FlotillaQueueHasDeadLetters
@@ -354,7 +354,7 @@ groups:
         annotations:
           summary: Queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} has dead letters.
           description: Their number is {{ $value }}.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuehasdeadletters
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuehasdeadletters
 
       - alert: FlotillaQueueStopped
         expr: max by (cluster, tenant, ns, queue) (flotilla_queue_stopped_groups) > 0
@@ -364,7 +364,7 @@ groups:
         annotations:
           summary: Groups of queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} have stopped.
           description: Their number is {{ $value }}. They deliver nothing until they are resumed.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuestopped
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuestopped
 
       - alert: FlotillaQueueNearlyFull
         expr: max by (cluster, tenant, ns, queue) (sum without (state) (flotilla_queue_messages) / flotilla_queue_messages_max) > 0.8
@@ -374,7 +374,7 @@ groups:
         annotations:
           summary: Queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} is nearly full.
           description: It holds {{ $value | humanizePercentage }} of messages_max. A full queue refuses new messages.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillaqueuenearlyfull
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuenearlyfull
 
       - alert: FlotillaNamespaceNearLimit
         expr: |
@@ -388,7 +388,7 @@ groups:
         annotations:
           summary: Namespace {{ $labels.tenant }}/{{ $labels.ns }} is near its limit {{ $labels.limit }}.
           description: It uses {{ $value | humanizePercentage }}. At the limit, writes that need more are refused.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillanamespacenearlimit
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanamespacenearlimit
 
       - alert: FlotillaTenantNearLimit
         expr: |
@@ -406,7 +406,7 @@ groups:
         annotations:
           summary: Tenant {{ $labels.tenant }} is near its limit {{ $labels.limit }}.
           description: It uses {{ $value | humanizePercentage }}. Requests beyond the limit are refused.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillatenantnearlimit
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillatenantnearlimit
 
       - alert: FlotillaTenantMetricsIncomplete
         expr: max by (cluster, tenant, reason) (flotilla_tenant_metrics_incomplete) == 1
@@ -416,7 +416,7 @@ groups:
         annotations:
           summary: The metrics of tenant {{ $labels.tenant }} are incomplete ({{ $labels.reason }}).
           description: No alert can fire for the namespaces and queues that are left out.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillatenantmetricsincomplete
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillatenantmetricsincomplete
 
       - alert: FlotillaTenantMetricsDown
         expr: |
@@ -428,4 +428,4 @@ groups:
         annotations:
           summary: Prometheus gets no metrics of tenant {{ $labels.tenant }}.
           description: No other alert about the tenant can fire, and autoscalers that ask Prometheus see no queues.
-          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/runbooks.md#flotillatenantmetricsdown
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillatenantmetricsdown

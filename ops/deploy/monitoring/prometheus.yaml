@@ -1,4 +1,4 @@
-# An example for Prometheus: docs/monitoring.md explains it. Operators need the first job, tenants the second.
+# An example for Prometheus: docs/operate/monitoring.md explains it. Operators need the first job, tenants the second.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

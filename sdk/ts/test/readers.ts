@@ -30,7 +30,7 @@ export const readers: Readonly<Record<string, Reader>> = {
       const { ready, inFlight } = await client.queue("mails").get();
       assert.deepEqual([ready, inFlight], [0n, 0n]);`,
   },
-  "docs/keys.md": {
+  "docs/use/keys.md": {
     has: `
       const address = "10.0.0.7:80";
       const used: Record<string, string>[] = [];
@@ -50,7 +50,7 @@ export const readers: Readonly<Record<string, Reader>> = {
         Object.fromEntries(Object.entries(all).map(([name, value]) => ["config/" + name, value]))));
       assert.equal(await client.kv.get("workers/7"), undefined, "it goes with its lease");`,
   },
-  "docs/locks.md": {
+  "docs/use/locks.md": {
     has: `
       import type { Fence } from "@flotilla/client";
       const address = "10.0.0.7:80";
@@ -78,7 +78,7 @@ export const readers: Readonly<Record<string, Reader>> = {
       assert.deepEqual(followed, [undefined, address]);
       await cleanup.release();`,
   },
-  "docs/queues.md": {
+  "docs/use/queues.md": {
     has: `
       const done: string[] = [];
       const [firstHalf, secondHalf] = [async (job: string) => { done.push(job); }, async (job: string) => { done.push(job); }];
@@ -97,7 +97,7 @@ export const readers: Readonly<Record<string, Reader>> = {
         assert.deepEqual([ready, inFlight, delayed], [0n, 0n, 0n], name);
       }`,
   },
-  "docs/schedules.md": {
+  "docs/use/schedules.md": {
     finds: `
       const { next: [due], when, zone } = await client.schedules.get("nightly");
       assert.ok(due && due > new Date());
@@ -105,7 +105,7 @@ export const readers: Readonly<Record<string, Reader>> = {
       await client.schedules.run("nightly");
       assert.equal((await client.queue("reports").receive())[0]?.text(), "all");`,
   },
-  "docs/services.md": {
+  "docs/use/services.md": {
     has: `
       import { createServer } from "node:http";
       const server = createServer((request, response) => response.end(request.url === "/v1/orders/7" ? "order 7" : "?")).listen(0, "127.0.0.1");
@@ -122,12 +122,12 @@ export const readers: Readonly<Record<string, Reader>> = {
       await another.release();
       server.close();`,
   },
-  "docs/config.md": {
+  "docs/use/config.md": {
     has: `
       await client.configs.publish("limits", "orders_max: 1000", { contentType: "yaml" });`,
     finds: 'assert.equal((await client.configs.get("limits"))?.version, 1n);',
   },
-  "docs/workgroups.md": {
+  "docs/use/workgroups.md": {
     has: `
       const begun = new Set<number>();
       const next = async (partition: number, ends: AbortSignal) => {
@@ -141,7 +141,7 @@ export const readers: Readonly<Record<string, Reader>> = {
       assert.equal(await client.kv.count({ prefix: "done/" }), 32n);
       assert.deepEqual(await client.workGroups.get("indexers"), [], "the worker has left");`,
   },
-  "docs/tenancy.md": {
+  "docs/operate/tenancy.md": {
     namespace: "default", // which the page names
     has: `
       import { createServer } from "node:http";

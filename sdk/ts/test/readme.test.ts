@@ -41,7 +41,7 @@ function shownBy(snippets: readonly Snippet[], page: string): string {
     .join("");
 }
 
-const pages = readdirSync(join(root, "docs"))
+const pages = readdirSync(join(root, "docs"), { recursive: true, encoding: "utf8" })
   .filter((name) => name.endsWith(".md"))
   .map((name) => `docs/${name}`)
   .concat("sdk/ts/README.md")
@@ -155,8 +155,8 @@ it("links to pages that are there, from wherever its manual is read", async () =
   }
 });
 
-it("shows changes to a page by plain HTTP, as docs/http.md does", { timeout: 120_000 }, async () => {
-  const [script] = snippetsOf("docs/http.md", "js");
+it("shows changes to a page by plain HTTP, as docs/use/http.md does", { timeout: 120_000 }, async () => {
+  const [script] = snippetsOf("docs/use/http.md", "js");
   const site = createServer((_, response) => response.setHeader("Content-Type", "text/html").end("<!doctype html>"));
   await new Promise<void>((resolve) => site.listen(0, "127.0.0.1", resolve));
   const origin = `http://127.0.0.1:${(site.address() as AddressInfo).port}`;

@@ -1,4 +1,4 @@
-# The manual is docs/helm.md.
+# The manual is docs/operate/helm.md.
 
 image:
   # The image is not published: push it to a registry of yours, and name it here.
@@ -66,7 +66,7 @@ operator:
   # A Secret whose key "token" holds the first operator's credential. Default: one is made at install.
   existingSecret: ""
 
-# The etcd port. Kubernetes control planes log in with client certificates: see docs/kubernetes.md.
+# The etcd port. Kubernetes control planes log in with client certificates: see docs/migrate/kubernetes.md.
 etcd:
   # The host name that etcd clients use. The port's certificate must be valid for it. Default: each pod's own name.
   host: ""
@@ -75,7 +75,7 @@ etcd:
   # A Secret whose ca.crt signs the certificates of etcd clients. Do not use the nodes' CA. Default: no client certificates.
   clientCASecret: ""
 
-# The SQS protocol, on port 9324: see docs/sqs.md.
+# The SQS protocol, on port 9324: see docs/migrate/sqs.md.
 sqs:
   enabled: false
   # The region that clients sign requests for. Default: us-east-1.

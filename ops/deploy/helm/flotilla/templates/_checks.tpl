@@ -74,7 +74,7 @@
 
 {{/* A list of Secrets is an object even if it has no items, and Helm needs the permission for it anyway. */}}
 {{- if and (or (eq $tls.source "helm") (not $v.operator.existingSecret)) (not (lookup "v1" "Secret" .Release.Namespace "")) -}}
-  {{- $faults = append $faults "the chart is rendered without access to a cluster, as by helm template and Argo CD, so each rendering would generate new secrets and overwrite the only owner credential or the certificate authority. Set operator.existingSecret, and set tls.source to certManager or secret: see docs/helm.md. To preview an install, use helm install --dry-run=server." -}}
+  {{- $faults = append $faults "the chart is rendered without access to a cluster, as by helm template and Argo CD, so each rendering would generate new secrets and overwrite the only owner credential or the certificate authority. Set operator.existingSecret, and set tls.source to certManager or secret: see docs/operate/helm.md. To preview an install, use helm install --dry-run=server." -}}
 {{- end -}}
 
 {{/* Kubernetes restarts pods from the highest ordinal down, and waits only for the pods that it has reached. */}}
