@@ -27,13 +27,13 @@ import (
 	"github.com/flotillakv/flotilla/sdk/go/flotillagrpc"
 )
 
-// The six scenarios of the README, which shows what stands between the first and the last line of these functions. Each
-// returns what has come of it.
+// Six common scenarios. The documentation quotes the bodies of these functions. Each
+// returns its result.
 
 type Limits struct{ OrdersMax int }
 
 func configuration(ctx context.Context, ns *flotilla.Namespace) (string, error) {
-	// The newest good version, also of YAML or TOML, which changes while the program runs.
+	// Value returns the latest valid version of a JSON, YAML or TOML document.
 	limits, err := flotilla.Watch[Limits](ctx, ns.Configs, "limits", nil)
 	if err != nil {
 		return "", err
@@ -43,7 +43,7 @@ func configuration(ctx context.Context, ns *flotilla.Namespace) (string, error) 
 }
 
 func discovery(ctx context.Context, ns *flotilla.Namespace, port int) (string, error) {
-	// An instance is listed for as long as its program lives, and found by the name of its service.
+	// The instance stays registered while this process runs. Clients find it by service name.
 	instance, err := ns.Registry.Register(ctx, flotilla.Instance{Service: "orders", Address: "127.0.0.1", Port: port}, nil)
 	if err != nil {
 		return "", err
@@ -61,19 +61,19 @@ func discovery(ctx context.Context, ns *flotilla.Namespace, port int) (string, e
 }
 
 func election(ctx context.Context, ns *flotilla.Namespace, schedule func(context.Context, *flotilla.Fence) error) error {
-	// One of many does it. When that one dies, or is cut off, another one takes over.
+	// Only the leader runs this function. If it dies or is disconnected, another candidate takes over.
 	return ns.Elections.Lead(ctx, "scheduler", []byte("host-7"), nil, func(ctx context.Context, l *flotilla.Leadership) error {
 		return schedule(ctx, l.Fence())
 	})
 }
 
 func scheduling(ctx context.Context, ns *flotilla.Namespace) (time.Time, error) {
-	// Each due time sends one message, on whichever machine, and also when clocks change.
+	// A schedule enqueues at most one message per scheduled time, across failovers and daylight saving changes.
 	return ns.Schedules.Put(ctx, flotilla.Schedule{Name: "nightly", Cron: "30 2 * * *", Zone: "Europe/Berlin", Queue: "reports", Body: []byte("all")})
 }
 
 func queue(ctx context.Context, ns *flotilla.Namespace, mail func(context.Context, []byte) error) error {
-	// A message comes again until somebody has dealt with it.
+	// A message is redelivered until it is acknowledged.
 	if _, err := ns.Queue("mails").Send(ctx, []byte("welcome"), nil); err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func queue(ctx context.Context, ns *flotilla.Namespace, mail func(context.Contex
 }
 
 func lock(ctx context.Context, ns *flotilla.Namespace, report []byte) error {
-	// One at a time. A write with the fence is refused once the lock is lost, also of who does not know.
+	// A fenced write is rejected once the lock is lost, even if the holder has not noticed.
 	lock, err := ns.Locks.Acquire(ctx, "reports", nil)
 	if err != nil {
 		return err
@@ -133,19 +133,19 @@ func TestScenarios(t *testing.T) {
 	require.Equal(t, "all is well", string(kv.Value))
 }
 
-// The pages in docs show what stands in the following functions.
+// The pages in docs quote the following functions.
 
 var errTooMany = errors.New("too many orders")
 
 func limited(ctx context.Context, ns *flotilla.Namespace, dir string, orders int) error {
 	type Limits struct {
-		OrdersMax int `json:"orders_max"` // its name in JSON, YAML and TOML
+		OrdersMax int `json:"orders_max"` // also applies to YAML and TOML
 	}
 
 	limits, err := flotilla.Watch(ctx, ns.Configs, "limits", &flotilla.WatchConfigOptions[Limits]{
-		Check: func(l Limits) error { // a version that it refuses changes nothing
+		Check: func(l Limits) error { // invalid versions are ignored
 			if l.OrdersMax < 1 {
-				return errors.New("orders_max is to be positive")
+				return errors.New("orders_max must be positive")
 			}
 			return nil
 		},
@@ -193,7 +193,7 @@ func takingStock(ctx context.Context, ns *flotilla.Namespace, oneLess func([]byt
 		_, err = ns.KV.Put(ctx, "stock/7", oneLess(read.Value), &flotilla.PutOptions{IfRevision: read.ModRevision})
 		if !errors.Is(err, flotilla.ErrRevisionMismatch) {
 			return err
-		} // somebody else was faster: again, with what there is now
+		} // another writer won, so retry
 	}
 }
 
@@ -207,15 +207,15 @@ func keepingUp(ctx context.Context, ns *flotilla.Namespace, set func(*flotilla.K
 	}
 	for event, err := range ns.KV.Watch(ctx, flotilla.Prefix("config/"), &flotilla.WatchOptions{From: all.Revision + 1}) {
 		if err != nil {
-			return err // a *CompactedError if the program was away for longer than the history: read all again
+			return err // on *CompactedError, read all keys again
 		}
-		set(event.KV) // event.Deleted tells that it is gone
+		set(event.KV) // event.Deleted marks a deletion
 	}
 	return nil
 }
 
 func leasing(ctx context.Context, ns *flotilla.Namespace, address string) error {
-	lease, err := ns.Leases.Hold(ctx, 15*time.Second, nil) // kept alive until it is revoked, or the program ends
+	lease, err := ns.Leases.Hold(ctx, 15*time.Second, nil) // renewed until revoked or the process exits
 	if err != nil {
 		return err
 	}
@@ -264,12 +264,12 @@ func TestKeysAsInTheManual(t *testing.T) {
 
 func locked(ctx context.Context, client *flotilla.Client, report []byte) error {
 	ns := client.Namespace("default")
-	lock, err := ns.Locks.Acquire(ctx, "reports", nil) // waits for as long as ctx lasts
+	lock, err := ns.Locks.Acquire(ctx, "reports", nil) // blocks until acquired or cancelled
 	if err != nil {
 		return err
 	}
 	defer lock.Release(context.WithoutCancel(ctx))
-	ctx, cancel := lock.Context(ctx) // ends when the lock is lost
+	ctx, cancel := lock.Context(ctx) // cancelled if the lock is lost
 	defer cancel()
 
 	_, err = ns.KV.Put(ctx, "reports/today", report, &flotilla.PutOptions{Fence: lock.Fence()})
@@ -278,13 +278,13 @@ func locked(ctx context.Context, client *flotilla.Client, report []byte) error {
 
 func leading(ctx context.Context, ns *flotilla.Namespace, address string, schedule func(context.Context, *flotilla.Fence) error) error {
 	err := ns.Elections.Lead(ctx, "scheduler", []byte(address), nil, func(ctx context.Context, l *flotilla.Leadership) error {
-		return schedule(ctx, l.Fence()) // ctx ends when the leadership is lost; Lead then campaigns again
+		return schedule(ctx, l.Fence()) // if leadership is lost, ctx is cancelled and Lead campaigns again
 	})
 	return err
 }
 
 func observing(ctx context.Context, ns *flotilla.Namespace, follow func(leader string)) error {
-	for leader, err := range ns.Elections.Observe(ctx, "scheduler") { // the newest state, each once
+	for leader, err := range ns.Elections.Observe(ctx, "scheduler") { // yields the latest leader after each change
 		if err != nil {
 			return err
 		}
@@ -313,12 +313,12 @@ func TestLocksAsInTheManual(t *testing.T) {
 	}), errDone)
 }
 
-func transacted(ctx context.Context, ns *flotilla.Namespace, received []*flotilla.Message) error {
+func transacted(ctx context.Context, ns *flotilla.Namespace, lock *flotilla.Lock, received []*flotilla.Message) error {
 	order := received[0]
-	_, err := ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{
+	_, err := ns.KV.Txn(ctx, flotilla.Txn{Fence: lock.Fence(), Then: []flotilla.Op{
 		flotilla.OpPut("orders/"+string(order.Body), []byte("shipped"), nil),
 		flotilla.OpSend("mails", []byte("order 7 is on its way"), nil),
-		flotilla.OpAck(order), // refuses all of it if others may have the message by now
+		flotilla.OpAck(order), // fails the transaction if the receipt is stale
 	}})
 	return err
 }
@@ -328,7 +328,7 @@ func leftBehind(ctx context.Context, ns *flotilla.Namespace, work func(context.C
 	if err != nil {
 		return err
 	}
-	defer lease.Revoke(context.WithoutCancel(ctx)) // it ends by itself when this worker dies
+	defer lease.Revoke(context.WithoutCancel(ctx)) // expires if this worker dies
 	machine, err := ns.Locks.Acquire(ctx, "machine/7", &flotilla.AcquireOptions{Lease: lease})
 	if err != nil {
 		return err
@@ -344,7 +344,7 @@ func leftBehind(ctx context.Context, ns *flotilla.Namespace, work func(context.C
 	if err := work(ctx, jobs[0]); err != nil {
 		return err
 	}
-	_, err = ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{ // all went well: nobody has to inspect it
+	_, err = ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{ // success: cancel the inspection
 		flotilla.OpAck(jobs[0]), flotilla.OpReleaseLock(machine), flotilla.OpAckReceipts("inspect", left.Receipt),
 	}})
 	return err
@@ -364,7 +364,10 @@ func TestQueuesAsInTheManual(t *testing.T) {
 	require.NoError(t, err)
 	received, err := ns.Queue("to-ship").Receive(t.Context(), nil)
 	require.NoError(t, err)
-	require.NoError(t, transacted(t.Context(), ns, received))
+	shipping, err := ns.Locks.Acquire(t.Context(), "shipping", nil)
+	require.NoError(t, err)
+	require.NoError(t, transacted(t.Context(), ns, shipping, received))
+	require.NoError(t, shipping.Release(t.Context()))
 	ctx, stop := context.WithCancel(t.Context())
 	require.NoError(t, mailing(ctx, ns, func(_ context.Context, body []byte) error {
 		require.Equal(t, "order 7 is on its way", string(body))
@@ -469,12 +472,12 @@ func observed(url, key string) (*flotilla.Client, error) {
 }
 
 func ready(w http.ResponseWriter, client *flotilla.Client) {
-	if state := client.State(); !state.Connected { // for a second or longer
+	if state := client.State(); !state.Connected { // disconnected for at least a second
 		http.Error(w, fmt.Sprintf("since %v: %v", state.Since, state.Err), http.StatusServiceUnavailable)
 	}
 }
 
-// TestReadinessAsInTheManual of a client that nobody answers.
+// TestReadinessAsInTheManual uses a client whose server is unreachable.
 func TestReadinessAsInTheManual(t *testing.T) {
 	t.Parallel()
 	client, err := observed("http://127.0.0.1:1", "flk_test")
@@ -493,19 +496,19 @@ func TestReadinessAsInTheManual(t *testing.T) {
 	require.Eventually(t, func() bool { return answer() == http.StatusServiceUnavailable }, time.Minute, time.Millisecond)
 }
 
-// Resize is a kind of jobs.
+// Resize is a job kind.
 type Resize struct{ Image string }
 
 func (Resize) Kind() string { return "resize" }
 
 func resizing(ctx context.Context, ns *flotilla.Namespace, shrink func(context.Context, string) ([]byte, error)) error {
-	var jobs flotilla.Jobs // Resize is a struct with a method Kind, which returns "resize"
+	var jobs flotilla.Jobs // Resize is a struct whose Kind method returns "resize"
 	flotilla.HandleJob(&jobs, func(ctx context.Context, job *flotilla.Job[Resize]) error {
 		small, err := shrink(ctx, job.Args.Image)
 		if err != nil {
-			return err // it comes again
+			return err // the job is retried
 		}
-		_, err = ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{ // the result is there once the job is done, and never twice
+		_, err = ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{ // stores the result exactly once
 			flotilla.OpPut("small/"+job.Args.Image, small, nil), flotilla.OpAck(job.Message),
 		}})
 		return err
@@ -588,7 +591,7 @@ func TestWorkGroupsAsInTheManual(t *testing.T) {
 	require.NotZero(t, written)
 }
 
-// TestTheManualShowsWhatRuns: each piece of Go in the README and the pages of docs stands in one of the functions above, but
+// TestTheManualShowsWhatRuns: every Go snippet in the README and docs must appear in a function above, except
 // for whole programs, which tests/docs runs.
 func TestTheManualShowsWhatRuns(t *testing.T) {
 	t.Parallel()

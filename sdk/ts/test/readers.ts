@@ -54,8 +54,6 @@ export const readers: Readonly<Record<string, Reader>> = {
     has: `
       import type { Fence } from "@flotilla/client";
       const address = "10.0.0.7:80";
-      const cleanup = await client.locks.acquire("cleanup");
-      const cleanUp = async (_: AbortSignal) => assert.fail("somebody else has the lock");
       const makeReport = async (signal: AbortSignal) => {
         assert.equal(signal.aborted, false);
         assert.equal((await client.locks.get("reports")).holders.length, 1);
@@ -65,18 +63,11 @@ export const readers: Readonly<Record<string, Reader>> = {
         await client.kv.put("scheduled", "yes", { fence });
         stop();
         assert.ok(signal.aborted);
-      };
-      const followed: (string | undefined)[] = [];
-      const follow = (leader: string | undefined) => {
-        followed.push(leader);
-        void (leader === undefined ? client.elections.campaign("scheduler", address) : stop());
       };`,
     finds: `
       assert.equal((await client.kv.get("reports/today"))?.text(), "all is well");
       assert.deepEqual((await client.locks.get("reports")).holders, [], "the lock is given back");
-      assert.equal((await client.kv.get("scheduled"))?.text(), "yes");
-      assert.deepEqual(followed, [undefined, address]);
-      await cleanup.release();`,
+      assert.equal((await client.kv.get("scheduled"))?.text(), "yes");`,
   },
   "docs/use/queues.md": {
     has: `
@@ -87,15 +78,23 @@ export const readers: Readonly<Record<string, Reader>> = {
         done.push(text);
         stop();
       };
-      await client.queue("to-ship").send("7");
+      await client.queue("mails").send("welcome");
       await client.queue("jobs").send("count");`,
     finds: `
-      assert.equal((await client.kv.get("orders/7"))?.text(), "shipped");
-      assert.deepEqual(done, ["order 7 is on its way", "count", "count"]);
-      for (const name of ["to-ship", "mails", "jobs"]) {
+      assert.deepEqual(done, ["welcome", "count", "count"]);
+      for (const name of ["mails", "jobs"]) {
         const { ready, inFlight, delayed } = await client.queue(name).get();
         assert.deepEqual([ready, inFlight, delayed], [0n, 0n, 0n], name);
       }`,
+  },
+  "docs/use/transactions.md": {
+    has: `
+      await client.queue("to-ship").send("7");`,
+    finds: `
+      assert.equal((await client.kv.get("orders/7"))?.text(), "shipped");
+      assert.equal((await client.queue("mails").receive())[0]?.text(), "order 7 is on its way");
+      const { ready, inFlight } = await client.queue("to-ship").get();
+      assert.deepEqual([ready, inFlight], [0n, 0n]);`,
   },
   "docs/use/schedules.md": {
     finds: `
