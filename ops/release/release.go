@@ -103,7 +103,7 @@ func clearOut(dir string) error {
 // documents are what each form of the release has to read.
 func (r *release) documents(b build, dir string) ([]file, error) {
 	files, err := gather(r.tree, dir, map[string]string{
-		"README.md": "README.md", "CHANGELOG.md": "CHANGELOG.md", "LICENSE": "LICENSE", "docs": "docs", "ops/deploy/monitoring": "monitoring",
+		"README.md": "README.md", "CHANGELOG.md": "CHANGELOG.md", "SECURITY.md": "SECURITY.md", "LICENSE": "LICENSE", "docs": "docs", "ops/deploy/monitoring": "monitoring",
 	})
 	return append(files, file{dir + "/THIRD-PARTY-LICENSES", modeText, b.licenses}), err
 }

@@ -184,7 +184,7 @@ func TestAllHaveOneVersion(t *testing.T) {
 	require.NoError(t, err)
 	for name, lines := range map[string][]string{
 		"CHANGELOG.md":                        {"\n## [" + version + "]"},
-		"README.md":                           {"flotilla-client-" + version + ".tgz", "flotilla_" + version + "_"},
+		"docs/use/sdks.md":                    {"flotilla-client-" + version + ".tgz"},
 		"docs/start/install.md":               {"flotilla_" + version + "_"},
 		"sdk/ts/package.json":                 {`"version": "` + version + `"`},
 		"sdk/python/pyproject.toml":           {"\nversion = " + version + "\n"},

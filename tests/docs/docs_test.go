@@ -222,12 +222,12 @@ func (r reader) check(t *testing.T, c command, output string, code int) {
 		require.Equal(t, status[1], strconv.Itoa(code), told)
 	case reason != "":
 		require.Contains(t, output, reason, told)
-	case strings.HasPrefix(comment, "refused"):
+	case strings.HasPrefix(comment, "refused"), strings.HasPrefix(comment, "rejected"):
 		require.NotZero(t, code, told)
 	default:
 		require.Zero(t, code, told)
 	}
-	if _, says, ok := strings.Cut(comment, "refused: /"); ok {
+	if _, says, ok := strings.Cut(strings.Replace(comment, "refused", "rejected", 1), "rejected: /"); ok {
 		require.Contains(t, output, says, told)
 	}
 }

@@ -66,18 +66,23 @@ serve n2 --zone b --listen-ops localhost:0 --listen-peer localhost:0 --join loca
 
 var readers = map[string]reader{
 	"README.md": {
-		etcdctl: true, installs: true,
-		// The page goes into a folder of its own, and comes back with a terminal that is new.
-		names: []string{"flk_...", "$KEY", "@flotilla-data", "@$HOME/flotilla-data"},
+		etcdctl: true,
+		shows:   map[string]string{"etcdctl get": "hello", "queue receive": "hello", "kv txn": `(?s)put.*send`},
+		leaves:  map[string]string{"go install ./ops": "the tests have built it like this", "flotilla dev": "it runs already", "make test": "it runs this"},
+	},
+	"quickstart.md": {
+		etcdctl: true,
 		goOn: map[string]goesOn{
 			"kv watch":   {then: "flotilla kv put great again", shows: "great"},
-			"go run .":   {shows: `greeting is "hello from Go"`},
 			"watch=true": {then: "flotilla kv put great again", shows: "great"},
 		},
-		shows: map[string]string{"--version": `^flotilla v0\.0\.0-\d{14}-[0-9a-f]{12} go`},
-		leaves: map[string]string{
-			"go install ./ops": "the tests have built it like this", "flotilla dev": "it runs already", "make test": "it runs this",
-		},
+		leaves: map[string]string{"go install ./ops": "the tests have built it like this", "flotilla dev": "it runs already"},
+	},
+	"sdks.md": {
+		installs: true,
+		names:    []string{"flk_...", "$KEY"},
+		goOn:     map[string]goesOn{"go run .": {shows: `greeting is "hello from Go"`}},
+		shows:    map[string]string{"--version": `^flotilla v0\.0\.0-\d{14}-[0-9a-f]{12} go`},
 		// With -n Go finds the module and all that it needs, and compiles nothing.
 		takesLong: map[string]string{"flotilla@latest": "go install -n " + published + "/ops/cmd/flotilla@latest 2>built", "--version": ""},
 	},
@@ -234,6 +239,7 @@ until flotilla service resolve orders | grep -q 8080; do kill -0 $!; sleep 0.05;
 			"--number 17", "--number $(flotilla tenant list --removed | awk '/gone/ {print $1}')", "kvu2hbl4ykk5xtsq", "$(flotilla key list | awk '/billing/ {print $1; exit}')",
 		},
 	},
+	"transactions.md": {},
 	"troubleshooting.md": {
 		alone: true, has: twoNodes + "kill $nodes; wait $nodes\n",
 		names:  []string{"/var/lib/flotilla", "n1"},

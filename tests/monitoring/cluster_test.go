@@ -94,6 +94,7 @@ func TestQueriesAgainstACluster(t *testing.T) {
 		checks = append(checks, p.has(strings.ReplaceAll(query[1], "acme", c.Info.Tenant)+" == 4"))
 	}
 	await(t, checks...)
+	await(t, func() error { return c.matchesReference(t) })
 	// Alerts about disks and speed depend on the machine. Of the others, only the one about dead letters has a reason.
 	await(t, p.has(`ALERTS{alertname="FlotillaQueueHasDeadLetters",queue="mails"} unless on ()
 		ALERTS{alertname!~"Flotilla(QueueHasDeadLetters|Disk.*|RaftLogSlow|ShardOverloaded|StoreStalls|LeasesEndLate|LeaderChangesOften|ErrorRateHigh|BackupsFailing)"}`))

@@ -9,6 +9,13 @@ import { stock, work } from "./shop.js";
 /** The same type on whichever machine they are taken. */
 const font = await readFile("node_modules/@fontsource-variable/inter/files/inter-latin-wght-normal.woff2");
 const workMs = 60_000;
+const settleMaxMs = 600_000;
+
+/** leaders counts the shards that each node leads. */
+async function leaders(cluster: Cluster): Promise<number[]> {
+  const metrics = await Promise.all(cluster.nodes.map(async (node) => (await fetch(`http://${node.addresses.ops}/metrics`)).text()));
+  return metrics.map((text) => text.match(/^flotilla_shard_is_leader\S* 1$/gm)?.length ?? 0);
+}
 
 console.log("starting six nodes");
 const [cluster, browser] = await Promise.all([Cluster.start({ nodes: 6, flags: ["--data-shards", "11"] }), launch()]);
@@ -27,7 +34,8 @@ try {
     );
     return page;
   };
-  const others = ["billing", "search", "staging"];
+  // Leaders are balanced by load, so every shard gets a namespace to serve.
+  const others = ["billing", "search", "staging", "mail", "shipping", "reports", "accounts", "catalog", "support", "web"];
   await cluster.client.tenant.createNamespaces(others);
   await stock(cluster.client);
   const pages = { map: await show("flotilla operator console", "#/map", 720), queues: await show("flotilla console", "#/queues", 560) };
@@ -35,6 +43,17 @@ try {
   const working = Promise.all(["default", ...others].map((name) => work(cluster.client.namespace(name), ending.signal)));
   console.log(`working for ${workMs / 1000} s`);
   await sleep(workMs);
+  for (const deadline = Date.now() + settleMaxMs; ; await sleep(5000)) {
+    const counts = await leaders(cluster);
+    console.log(`leaders on each node: ${counts.join(" ")}`);
+    if (counts.every((count) => count >= 1 && count <= 3)) {
+      break;
+    }
+    if (Date.now() > deadline) {
+      throw new Error("the leaders did not spread over all nodes");
+    }
+  }
+  await sleep(5000); // the page polls
   await mkdir(folder, { recursive: true });
   for (const [name, page] of Object.entries(pages)) {
     await page.screenshot({ path: `${folder}/${name}.png` });
