@@ -29,126 +29,124 @@ type Reason int32
 const (
 	// Not set.
 	Reason_REASON_UNSPECIFIED Reason = 0
-	// The server failed in a way that is its own fault; the message carries a
-	// request id to report.
+	// The server failed because of an internal error. The message contains a request ID to report.
 	Reason_REASON_INTERNAL Reason = 1
 	// A field is missing, malformed or out of range. Metadata: field.
 	Reason_REASON_INVALID_FIELD Reason = 2
-	// A key, value or request is larger than the limit. Metadata: limit (its
-	// name), value (the size), max.
+	// A key, value or request exceeds a size limit. Metadata: limit (its name), value (the size),
+	// max.
 	Reason_REASON_TOO_LARGE Reason = 3
-	// A transaction writes a key twice.
+	// A transaction writes the same key twice.
 	Reason_REASON_DUPLICATE_KEY Reason = 4
 	// No credential was sent, or it is malformed, unknown, expired or revoked.
 	Reason_REASON_UNAUTHENTICATED Reason = 5
-	// The credential does not allow this.
+	// The credential lacks the permission for this request.
 	Reason_REASON_PERMISSION_DENIED Reason = 6
 	// The tenant does not exist.
 	Reason_REASON_TENANT_NOT_FOUND Reason = 7
 	// The namespace does not exist for this tenant.
 	Reason_REASON_NAMESPACE_NOT_FOUND Reason = 8
-	// The namespace, key id or other record exists already.
+	// The namespace, API key or other record already exists.
 	Reason_REASON_ALREADY_EXISTS Reason = 9
-	// The key does not exist and had to.
+	// The request requires the key to exist, but it does not.
 	Reason_REASON_KEY_NOT_FOUND Reason = 10
-	// The key exists and had not to.
+	// The request requires the key to be absent, but it exists.
 	Reason_REASON_KEY_EXISTS Reason = 11
 	// The key's mod_revision is not the expected one. Metadata: mod_revision.
 	Reason_REASON_REVISION_MISMATCH Reason = 12
-	// The revision was dropped by compaction. Metadata: compact_revision.
+	// The revision has been compacted. Metadata: compact_revision.
 	Reason_REASON_REVISION_COMPACTED Reason = 13
 	// The revision does not exist yet. Metadata: revision.
 	Reason_REASON_REVISION_IN_FUTURE Reason = 14
 	// The lease does not exist or has expired.
 	Reason_REASON_LEASE_NOT_FOUND Reason = 15
-	// Nobody holds the lock or partition under the fencing token: not any more, not yet, or never.
+	// The fencing token does not belong to a current holder of the lock or partition.
 	Reason_REASON_FENCING_TOKEN_STALE Reason = 16
-	// The shard has no leader now; nothing was applied. Metadata: leader.
+	// The shard currently has no leader. Nothing was applied. Metadata: leader.
 	Reason_REASON_NOT_LEADER Reason = 17
-	// The namespace is moving or the route was old; nothing was applied.
+	// The namespace is moving, or the request used an outdated route. Nothing was applied.
 	Reason_REASON_SHARD_MOVING Reason = 18
-	// The node is stopping; nothing was applied.
+	// The node is shutting down. Nothing was applied.
 	Reason_REASON_SHUTTING_DOWN Reason = 19
-	// Too much is waiting already; nothing was applied. Try again later.
+	// The shard is overloaded. Nothing was applied. Retry later.
 	Reason_REASON_SHARD_BUSY Reason = 20
-	// A limit of the tenant is reached. Metadata: limit (its name), value (what
-	// it allows).
+	// The tenant has reached a rate limit or quota. Metadata: limit (its name), value (the allowed
+	// amount).
 	Reason_REASON_QUOTA_EXCEEDED Reason = 21
-	// The node's disk is nearly full: it serves reads only until there is room.
+	// The node's disk is nearly full, so the node rejects writes until space is freed.
 	Reason_REASON_DISK_FULL Reason = 22
-	// The write may or may not have been applied. Retry it only with the same
-	// request id.
+	// The write may or may not have been applied. Retry it only with the same request ID.
 	Reason_REASON_OUTCOME_UNKNOWN Reason = 23
-	// The write with this request id was applied before, and its answer was too
-	// large to be kept. Metadata: revision.
+	// A write with this request ID was already applied, but its response was too large to store.
+	// Metadata: revision.
 	Reason_REASON_ALREADY_APPLIED Reason = 24
-	// The deadline passed before anything was done; nothing was applied.
+	// The deadline passed before the request was executed. Nothing was applied.
 	Reason_REASON_DEADLINE_EXCEEDED Reason = 25
-	// The caller went away; nothing was applied.
+	// The caller canceled the request. Nothing was applied.
 	Reason_REASON_CANCELED Reason = 26
-	// The RPC or option does not exist here.
+	// The node or the cluster's feature level does not support this RPC or option.
 	Reason_REASON_UNIMPLEMENTED Reason = 27
-	// The tenant has no API key of this id.
+	// The tenant has no API key with this ID.
 	Reason_REASON_API_KEY_NOT_FOUND Reason = 28
-	// It is the tenant's last API key: without it nobody could make another.
+	// The tenant's last administrative API key cannot be revoked, because nobody could create a new
+	// key.
 	Reason_REASON_LAST_API_KEY Reason = 29
-	// A lease of this id exists.
+	// A lease with this ID already exists.
 	Reason_REASON_LEASE_EXISTS Reason = 30
-	// The stream has no watch of this id.
+	// The stream has no watch with this ID.
 	Reason_REASON_WATCH_NOT_FOUND Reason = 31
-	// The stream was ended because its caller took no answers for too long.
+	// The server closed the stream because the client stopped reading responses.
 	Reason_REASON_STREAM_STALLED Reason = 32
-	// The tenant is suspended or is being deleted; its data is as it was.
+	// The tenant is suspended or is being deleted. Its data is unchanged.
 	Reason_REASON_TENANT_SUSPENDED Reason = 33
-	// There is no plan of this name.
+	// There is no plan with this name.
 	Reason_REASON_PLAN_NOT_FOUND Reason = 34
-	// There is no operator of this name.
+	// There is no operator with this name.
 	Reason_REASON_OPERATOR_NOT_FOUND Reason = 35
-	// It is the last credential of an owner: without it nobody could make another.
+	// The last owner credential cannot be deleted, because nobody could create a new one.
 	Reason_REASON_LAST_OWNER Reason = 36
-	// The tenant has no issuer of this name.
+	// The tenant has no issuer with this name.
 	Reason_REASON_ISSUER_NOT_FOUND Reason = 37
-	// The tenant or record is not in a state that allows this. Metadata: state.
+	// The current state of the tenant or record does not allow this request. Metadata: state.
 	Reason_REASON_WRONG_STATE Reason = 38
 	// The cluster has no such node.
 	Reason_REASON_NODE_NOT_FOUND Reason = 39
-	// The request id came with another request before, or from a caller with other
-	// permissions; nothing was applied.
+	// The request ID was already used for a different request, or by a caller with different
+	// permissions. Nothing was applied.
 	Reason_REASON_REQUEST_ID_REUSED Reason = 41
-	// The lock is held, or somebody else leads; nothing was changed.
+	// Another client holds the lock or leads the election. Nothing was changed.
 	Reason_REASON_LOCK_HELD Reason = 42
-	// Who holds the lock has taken it as one of another kind; nothing was changed.
-	// Metadata: kind ("lock", "counted" or "election"), permits.
+	// The name is in use as a different kind of lock. Nothing was changed. Metadata: kind ("lock",
+	// "counted" or "election"), permits.
 	Reason_REASON_LOCK_DIFFERS Reason = 43
-	// The receipt names no delivery that is under way: the message was acknowledged, given back, or
-	// delivered again after its time was over.
+	// The receipt is no longer valid. The message was acknowledged, nacked, or redelivered after its
+	// visibility timeout.
 	Reason_REASON_RECEIPT_STALE Reason = 44
-	// There is no schedule of this name.
+	// There is no schedule with this name.
 	Reason_REASON_SCHEDULE_NOT_FOUND Reason = 45
-	// The service has no such instance, or another process has registered under its id.
+	// The service has no such instance, or another process has registered with the same instance ID.
 	Reason_REASON_INSTANCE_NOT_FOUND Reason = 46
-	// Another process has taken the name that this one had; nothing was changed.
+	// Another process has taken over the caller's name. Nothing was changed.
 	Reason_REASON_NAME_TAKEN Reason = 47
-	// There is no configuration document of this name, or it has no such version.
+	// The configuration document, or the requested version of it, does not exist.
 	Reason_REASON_CONFIG_NOT_FOUND Reason = 48
 	// The document's newest version, or the queue's version, is not the expected one. Metadata: version.
 	Reason_REASON_VERSION_MISMATCH Reason = 49
-	// Another version of the document is being rolled out than the request names, or none. Metadata:
-	// version.
+	// The request does not name the version that is currently being rolled out. Metadata: version.
 	Reason_REASON_ROLLOUT_DIFFERS Reason = 50
-	// There is no work group of this name.
+	// There is no work group with this name.
 	Reason_REASON_WORK_GROUP_NOT_FOUND Reason = 51
-	// The work group has another number of partitions. Metadata: partitions.
+	// The work group has a different number of partitions. Metadata: partitions.
 	Reason_REASON_WORK_GROUP_DIFFERS Reason = 52
 	// The cluster has no such shard.
 	Reason_REASON_SHARD_NOT_FOUND Reason = 53
-	// The key's value is not a decimal number of 64 bits, so nothing can be added to it.
+	// The key's value is not a 64-bit decimal integer, so it cannot be incremented.
 	Reason_REASON_NOT_A_NUMBER Reason = 54
-	// The sum would not fit into 64 bits; nothing was changed.
+	// The sum would overflow a 64-bit integer. Nothing was changed.
 	Reason_REASON_NUMBER_OVERFLOW Reason = 55
-	// The queue has no message of this number, or none any more.
+	// The queue does not contain a message with this number.
 	Reason_REASON_MESSAGE_NOT_FOUND Reason = 56
-	// Somebody has received the message, so only the receipt can change it; nothing was changed.
+	// The message is in flight, so it can only be changed with its receipt. Nothing was changed.
 	Reason_REASON_MESSAGE_IN_FLIGHT Reason = 57
 )
 

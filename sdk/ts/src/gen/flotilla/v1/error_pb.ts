@@ -109,8 +109,7 @@ export enum Reason {
   UNSPECIFIED = 0,
 
   /**
-   * The server failed in a way that is its own fault; the message carries a
-   * request id to report.
+   * The server failed because of an internal error. The message contains a request ID to report.
    *
    * @generated from enum value: REASON_INTERNAL = 1;
    */
@@ -124,15 +123,15 @@ export enum Reason {
   INVALID_FIELD = 2,
 
   /**
-   * A key, value or request is larger than the limit. Metadata: limit (its
-   * name), value (the size), max.
+   * A key, value or request exceeds a size limit. Metadata: limit (its name), value (the size),
+   * max.
    *
    * @generated from enum value: REASON_TOO_LARGE = 3;
    */
   TOO_LARGE = 3,
 
   /**
-   * A transaction writes a key twice.
+   * A transaction writes the same key twice.
    *
    * @generated from enum value: REASON_DUPLICATE_KEY = 4;
    */
@@ -146,7 +145,7 @@ export enum Reason {
   UNAUTHENTICATED = 5,
 
   /**
-   * The credential does not allow this.
+   * The credential lacks the permission for this request.
    *
    * @generated from enum value: REASON_PERMISSION_DENIED = 6;
    */
@@ -167,21 +166,21 @@ export enum Reason {
   NAMESPACE_NOT_FOUND = 8,
 
   /**
-   * The namespace, key id or other record exists already.
+   * The namespace, API key or other record already exists.
    *
    * @generated from enum value: REASON_ALREADY_EXISTS = 9;
    */
   ALREADY_EXISTS = 9,
 
   /**
-   * The key does not exist and had to.
+   * The request requires the key to exist, but it does not.
    *
    * @generated from enum value: REASON_KEY_NOT_FOUND = 10;
    */
   KEY_NOT_FOUND = 10,
 
   /**
-   * The key exists and had not to.
+   * The request requires the key to be absent, but it exists.
    *
    * @generated from enum value: REASON_KEY_EXISTS = 11;
    */
@@ -195,7 +194,7 @@ export enum Reason {
   REVISION_MISMATCH = 12,
 
   /**
-   * The revision was dropped by compaction. Metadata: compact_revision.
+   * The revision has been compacted. Metadata: compact_revision.
    *
    * @generated from enum value: REASON_REVISION_COMPACTED = 13;
    */
@@ -216,164 +215,164 @@ export enum Reason {
   LEASE_NOT_FOUND = 15,
 
   /**
-   * Nobody holds the lock or partition under the fencing token: not any more, not yet, or never.
+   * The fencing token does not belong to a current holder of the lock or partition.
    *
    * @generated from enum value: REASON_FENCING_TOKEN_STALE = 16;
    */
   FENCING_TOKEN_STALE = 16,
 
   /**
-   * The shard has no leader now; nothing was applied. Metadata: leader.
+   * The shard currently has no leader. Nothing was applied. Metadata: leader.
    *
    * @generated from enum value: REASON_NOT_LEADER = 17;
    */
   NOT_LEADER = 17,
 
   /**
-   * The namespace is moving or the route was old; nothing was applied.
+   * The namespace is moving, or the request used an outdated route. Nothing was applied.
    *
    * @generated from enum value: REASON_SHARD_MOVING = 18;
    */
   SHARD_MOVING = 18,
 
   /**
-   * The node is stopping; nothing was applied.
+   * The node is shutting down. Nothing was applied.
    *
    * @generated from enum value: REASON_SHUTTING_DOWN = 19;
    */
   SHUTTING_DOWN = 19,
 
   /**
-   * Too much is waiting already; nothing was applied. Try again later.
+   * The shard is overloaded. Nothing was applied. Retry later.
    *
    * @generated from enum value: REASON_SHARD_BUSY = 20;
    */
   SHARD_BUSY = 20,
 
   /**
-   * A limit of the tenant is reached. Metadata: limit (its name), value (what
-   * it allows).
+   * The tenant has reached a rate limit or quota. Metadata: limit (its name), value (the allowed
+   * amount).
    *
    * @generated from enum value: REASON_QUOTA_EXCEEDED = 21;
    */
   QUOTA_EXCEEDED = 21,
 
   /**
-   * The node's disk is nearly full: it serves reads only until there is room.
+   * The node's disk is nearly full, so the node rejects writes until space is freed.
    *
    * @generated from enum value: REASON_DISK_FULL = 22;
    */
   DISK_FULL = 22,
 
   /**
-   * The write may or may not have been applied. Retry it only with the same
-   * request id.
+   * The write may or may not have been applied. Retry it only with the same request ID.
    *
    * @generated from enum value: REASON_OUTCOME_UNKNOWN = 23;
    */
   OUTCOME_UNKNOWN = 23,
 
   /**
-   * The write with this request id was applied before, and its answer was too
-   * large to be kept. Metadata: revision.
+   * A write with this request ID was already applied, but its response was too large to store.
+   * Metadata: revision.
    *
    * @generated from enum value: REASON_ALREADY_APPLIED = 24;
    */
   ALREADY_APPLIED = 24,
 
   /**
-   * The deadline passed before anything was done; nothing was applied.
+   * The deadline passed before the request was executed. Nothing was applied.
    *
    * @generated from enum value: REASON_DEADLINE_EXCEEDED = 25;
    */
   DEADLINE_EXCEEDED = 25,
 
   /**
-   * The caller went away; nothing was applied.
+   * The caller canceled the request. Nothing was applied.
    *
    * @generated from enum value: REASON_CANCELED = 26;
    */
   CANCELED = 26,
 
   /**
-   * The RPC or option does not exist here.
+   * The node or the cluster's feature level does not support this RPC or option.
    *
    * @generated from enum value: REASON_UNIMPLEMENTED = 27;
    */
   UNIMPLEMENTED = 27,
 
   /**
-   * The tenant has no API key of this id.
+   * The tenant has no API key with this ID.
    *
    * @generated from enum value: REASON_API_KEY_NOT_FOUND = 28;
    */
   API_KEY_NOT_FOUND = 28,
 
   /**
-   * It is the tenant's last API key: without it nobody could make another.
+   * The tenant's last administrative API key cannot be revoked, because nobody could create a new
+   * key.
    *
    * @generated from enum value: REASON_LAST_API_KEY = 29;
    */
   LAST_API_KEY = 29,
 
   /**
-   * A lease of this id exists.
+   * A lease with this ID already exists.
    *
    * @generated from enum value: REASON_LEASE_EXISTS = 30;
    */
   LEASE_EXISTS = 30,
 
   /**
-   * The stream has no watch of this id.
+   * The stream has no watch with this ID.
    *
    * @generated from enum value: REASON_WATCH_NOT_FOUND = 31;
    */
   WATCH_NOT_FOUND = 31,
 
   /**
-   * The stream was ended because its caller took no answers for too long.
+   * The server closed the stream because the client stopped reading responses.
    *
    * @generated from enum value: REASON_STREAM_STALLED = 32;
    */
   STREAM_STALLED = 32,
 
   /**
-   * The tenant is suspended or is being deleted; its data is as it was.
+   * The tenant is suspended or is being deleted. Its data is unchanged.
    *
    * @generated from enum value: REASON_TENANT_SUSPENDED = 33;
    */
   TENANT_SUSPENDED = 33,
 
   /**
-   * There is no plan of this name.
+   * There is no plan with this name.
    *
    * @generated from enum value: REASON_PLAN_NOT_FOUND = 34;
    */
   PLAN_NOT_FOUND = 34,
 
   /**
-   * There is no operator of this name.
+   * There is no operator with this name.
    *
    * @generated from enum value: REASON_OPERATOR_NOT_FOUND = 35;
    */
   OPERATOR_NOT_FOUND = 35,
 
   /**
-   * It is the last credential of an owner: without it nobody could make another.
+   * The last owner credential cannot be deleted, because nobody could create a new one.
    *
    * @generated from enum value: REASON_LAST_OWNER = 36;
    */
   LAST_OWNER = 36,
 
   /**
-   * The tenant has no issuer of this name.
+   * The tenant has no issuer with this name.
    *
    * @generated from enum value: REASON_ISSUER_NOT_FOUND = 37;
    */
   ISSUER_NOT_FOUND = 37,
 
   /**
-   * The tenant or record is not in a state that allows this. Metadata: state.
+   * The current state of the tenant or record does not allow this request. Metadata: state.
    *
    * @generated from enum value: REASON_WRONG_STATE = 38;
    */
@@ -387,59 +386,59 @@ export enum Reason {
   NODE_NOT_FOUND = 39,
 
   /**
-   * The request id came with another request before, or from a caller with other
-   * permissions; nothing was applied.
+   * The request ID was already used for a different request, or by a caller with different
+   * permissions. Nothing was applied.
    *
    * @generated from enum value: REASON_REQUEST_ID_REUSED = 41;
    */
   REQUEST_ID_REUSED = 41,
 
   /**
-   * The lock is held, or somebody else leads; nothing was changed.
+   * Another client holds the lock or leads the election. Nothing was changed.
    *
    * @generated from enum value: REASON_LOCK_HELD = 42;
    */
   LOCK_HELD = 42,
 
   /**
-   * Who holds the lock has taken it as one of another kind; nothing was changed.
-   * Metadata: kind ("lock", "counted" or "election"), permits.
+   * The name is in use as a different kind of lock. Nothing was changed. Metadata: kind ("lock",
+   * "counted" or "election"), permits.
    *
    * @generated from enum value: REASON_LOCK_DIFFERS = 43;
    */
   LOCK_DIFFERS = 43,
 
   /**
-   * The receipt names no delivery that is under way: the message was acknowledged, given back, or
-   * delivered again after its time was over.
+   * The receipt is no longer valid. The message was acknowledged, nacked, or redelivered after its
+   * visibility timeout.
    *
    * @generated from enum value: REASON_RECEIPT_STALE = 44;
    */
   RECEIPT_STALE = 44,
 
   /**
-   * There is no schedule of this name.
+   * There is no schedule with this name.
    *
    * @generated from enum value: REASON_SCHEDULE_NOT_FOUND = 45;
    */
   SCHEDULE_NOT_FOUND = 45,
 
   /**
-   * The service has no such instance, or another process has registered under its id.
+   * The service has no such instance, or another process has registered with the same instance ID.
    *
    * @generated from enum value: REASON_INSTANCE_NOT_FOUND = 46;
    */
   INSTANCE_NOT_FOUND = 46,
 
   /**
-   * Another process has taken the name that this one had; nothing was changed.
+   * Another process has taken over the caller's name. Nothing was changed.
    *
    * @generated from enum value: REASON_NAME_TAKEN = 47;
    */
   NAME_TAKEN = 47,
 
   /**
-   * There is no configuration document of this name, or it has no such version.
+   * The configuration document, or the requested version of it, does not exist.
    *
    * @generated from enum value: REASON_CONFIG_NOT_FOUND = 48;
    */
@@ -453,22 +452,21 @@ export enum Reason {
   VERSION_MISMATCH = 49,
 
   /**
-   * Another version of the document is being rolled out than the request names, or none. Metadata:
-   * version.
+   * The request does not name the version that is currently being rolled out. Metadata: version.
    *
    * @generated from enum value: REASON_ROLLOUT_DIFFERS = 50;
    */
   ROLLOUT_DIFFERS = 50,
 
   /**
-   * There is no work group of this name.
+   * There is no work group with this name.
    *
    * @generated from enum value: REASON_WORK_GROUP_NOT_FOUND = 51;
    */
   WORK_GROUP_NOT_FOUND = 51,
 
   /**
-   * The work group has another number of partitions. Metadata: partitions.
+   * The work group has a different number of partitions. Metadata: partitions.
    *
    * @generated from enum value: REASON_WORK_GROUP_DIFFERS = 52;
    */
@@ -482,28 +480,28 @@ export enum Reason {
   SHARD_NOT_FOUND = 53,
 
   /**
-   * The key's value is not a decimal number of 64 bits, so nothing can be added to it.
+   * The key's value is not a 64-bit decimal integer, so it cannot be incremented.
    *
    * @generated from enum value: REASON_NOT_A_NUMBER = 54;
    */
   NOT_A_NUMBER = 54,
 
   /**
-   * The sum would not fit into 64 bits; nothing was changed.
+   * The sum would overflow a 64-bit integer. Nothing was changed.
    *
    * @generated from enum value: REASON_NUMBER_OVERFLOW = 55;
    */
   NUMBER_OVERFLOW = 55,
 
   /**
-   * The queue has no message of this number, or none any more.
+   * The queue does not contain a message with this number.
    *
    * @generated from enum value: REASON_MESSAGE_NOT_FOUND = 56;
    */
   MESSAGE_NOT_FOUND = 56,
 
   /**
-   * Somebody has received the message, so only the receipt can change it; nothing was changed.
+   * The message is in flight, so it can only be changed with its receipt. Nothing was changed.
    *
    * @generated from enum value: REASON_MESSAGE_IN_FLIGHT = 57;
    */
