@@ -244,7 +244,7 @@ until flotilla service resolve orders | grep -q 8080; do kill -0 $!; sleep 0.05;
 		alone: true, has: twoNodes + "kill $nodes; wait $nodes\n",
 		names:  []string{"/var/lib/flotilla", "n1"},
 		shows:  map[string]string{"--dry-run": `1 \(system\) +\d+ +\d+`},
-		leaves: map[string]string{"asks, and recovers it": "one node of two has a quorum; tests/chaos does it with three"},
+		leaves: map[string]string{"prompts, then recovers": "one node of two has a quorum; tests/chaos does it with three"},
 	},
 	"workgroups.md": {has: plain + `fl --json '{"id": "7", "ttl": "600s"}' $API/flotilla.v1.LeaseService/GrantLease
 fl --json '{"name": "indexers", "worker": "host-1", "lease": "7", "partitions": 32}' $API/flotilla.v1.WorkGroupService/JoinWorkGroup` + "\n"},
