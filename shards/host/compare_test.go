@@ -2,12 +2,14 @@ package host_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -119,11 +121,18 @@ func TestReplicaOfAnotherHistoryServesNothing(t *testing.T) {
 				require.ErrorAs(t, err, new(*shards.NotLeaderError))
 			}
 			for _, h := range []*host.Host{n1, n2} {
-				require.Eventually(t, func() bool { // one that has heard only from the third one is split, until it compares again
-					status, _ := h.ShardStatus(dataShard)
-					return status.Verdict == shards.VerdictAgrees
+				// A replica that hears only from the third one rejects reads until it compares again. That can begin at any
+				// moment, so a verdict from before the read proves nothing.
+				var response proto.Message
+				var err error
+				require.Eventually(t, func() bool {
+					response, err = h.Query(g.ctx(), dataShard, 10, shards.Linearizable, &flotillav1.GetRequest{Key: []byte("invoice/0")})
+					return !errors.As(err, new(*shards.DifferError))
 				}, waitMax, 10*time.Millisecond)
-				require.Equal(t, "new", g.get(h, "invoice/0"))
+				require.NoError(t, err)
+				got, ok := response.(*flotillav1.GetResponse)
+				require.True(t, ok)
+				require.Equal(t, "new", string(got.GetKv().GetValue()))
 			}
 		})
 	}
