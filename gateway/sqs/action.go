@@ -15,12 +15,14 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+const urlAction = "GetQueueUrl"
+
 // actions are all that SQS has, by their names.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var actions = map[string]func(*call, context.Context, *request) (result, error){
 	"CreateQueue":                  (*call).createQueue,
-	"GetQueueUrl":                  (*call).getQueueURL,
+	urlAction:                      (*call).getQueueURL,
 	"ListQueues":                   (*call).listQueues,
 	"ListMessageMoveTasks":         (*call).listMoves,
 	"StartMessageMoveTask":         (*call).startMove,
@@ -73,6 +75,7 @@ type call struct {
 	principal *tenancy.Principal
 	namespace string
 	action    string
+	params    request
 }
 
 func (c *call) run(ctx context.Context, req *request) (result, error) {

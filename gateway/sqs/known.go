@@ -52,19 +52,31 @@ func (k *knownQueues) add(ref queueRef, q known) {
 	k.queues.Add(ref, q)
 }
 
+func (k *knownQueues) remove(ref queueRef) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.queues.Remove(ref)
+}
+
+func (c *call) ref(name string) queueRef { return queueRef{c.principal.Ref(), c.namespace, name} }
+
 // learn reads a queue for a caller who was found to be allowed something there, and remembers it.
 func (c *call) learn(ctx context.Context, name string) (known, error) {
 	q, err := c.existing(c.unrestricted(ctx), name)
 	if err != nil {
 		return known{}, err
 	}
+	return c.remember(q), nil
+}
+
+func (c *call) remember(q *queue) known {
 	k := known{
 		version: q.version, fifo: q.settings.GetFifo(),
 		dedupByContent: q.attribute(contentDedup) == "true", dedupByGroup: q.attribute(dedupScope) == "messageGroup", dedupScopeChanged: q.attribute(scopeChanged) != "",
 		messageBytesMax: q.number(maximumSize), wait: seconds(q.number(receiveWait)), visibility: q.visibility(),
 	}
-	c.known.add(queueRef{c.principal.Ref(), c.namespace, name}, k)
-	return k, nil
+	c.known.add(c.ref(q.name), k)
+	return k
 }
 
 // errUnconfirmed says that a result rests on what was remembered of a queue, and that the shard was not asked.
@@ -76,7 +88,7 @@ func (c *call) withQueue(ctx context.Context, name string, action tenancy.Action
 	if err := c.principal.Check(action, c.namespace, tenancy.OneKey([]byte(name))); err != nil {
 		return err
 	}
-	if q, ok := c.known.get(queueRef{c.principal.Ref(), c.namespace, name}); ok {
+	if q, ok := c.known.get(c.ref(name)); ok {
 		err := do(q, false)
 		if !refusedFor(err, flotillav1.Reason_REASON_VERSION_MISMATCH) && !errors.As(err, new(*faultError)) && !errors.Is(err, errUnconfirmed) {
 			return err

@@ -184,17 +184,28 @@ func (c *call) getQueueURL(ctx context.Context, req *request) (result, error) {
 	if req.QueueName == "" {
 		return nil, missing("QueueName")
 	}
-	q, err := c.readForAnyUse(ctx, req.QueueName)
-	if err == nil && q.version == 0 {
-		err = c.noSuchQueue()
+	if c.may(tenancy.ActionQueueReceive, req.QueueName) {
+		if err := c.admitWithin(ctx, throttledWaitMin); err != nil {
+			return nil, err
+		}
 	}
-	return urlResult{c.urlOf(req.QueueName)}, err
+	q, err := c.readForAnyUse(ctx, req.QueueName)
+	if err != nil {
+		return nil, err
+	}
+	if q.version == 0 {
+		c.known.remove(c.ref(q.name))
+		return nil, c.noSuchQueue()
+	}
+	c.remember(q)
+	return urlResult{c.urlOf(q.name)}, nil
 }
 
 func (c *call) deleteQueue(ctx context.Context, name string, _ *request) (result, error) {
 	if _, err := c.existing(ctx, name); err != nil {
 		return nil, err
 	}
+	defer c.known.remove(c.ref(name))
 	return nil, c.purge(ctx, name, true)
 }
 

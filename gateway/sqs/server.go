@@ -17,7 +17,6 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 const (
@@ -122,8 +121,8 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := c.serve(ctx, w); err != nil {
 		f := c.faultOf(err)
 		code = f.outcome.String()
-		if c.action == receiveAction && refusedFor(err, flotillav1.Reason_REASON_QUOTA_EXCEEDED) {
-			c.respondEmpty(ctx, w)
+		if result, ok := c.throttledResult(err); ok {
+			c.respondThrottled(ctx, w, result)
 		} else {
 			c.form.writeFault(w, f, id)
 		}
@@ -154,16 +153,15 @@ func (c *call) serve(ctx context.Context, w http.ResponseWriter) (err error) {
 		return err
 	}
 	c.principal, c.namespace = principal, namespaceOf(principal)
-	var req request
 	var malformed error
-	c.action, malformed = c.form.read(c.request, body, &req) // the response to a connection over the limit depends on the action
+	c.action, malformed = c.form.read(c.request, body, &c.params) // the response to a connection over the limit depends on the action
 	if ctx, err = c.auth.Enter(ctx, principal, c.kv.Meter(), meter.ConnectionFrom(ctx)); err != nil {
 		return err
 	}
 	if malformed != nil {
 		return malformed
 	}
-	result, err := c.run(ctx, &req)
+	result, err := c.run(ctx, &c.params)
 	if err != nil {
 		return err
 	}

@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A receive is never rejected for one of the tenant's limits, because Celery workers exit when a poll returns 403.
-// It waits for the rate instead. If that does not help, the response is empty, and the call is counted as throttled.
+// The calls of a poll are not rejected for the tenant's limits, because Celery workers exit when one of them returns 403.
+// They are ReceiveMessage and GetQueueUrl, which some versions call before every receive. Both wait for the rate instead.
+// If that does not help, they get a response that needs no shard, and are counted as throttled.
 
-// throttledWaitMin is the minimum time that a throttled receive waits. It keeps a client that uses short polls from spinning.
+// throttledWaitMin is the minimum time that a throttled poll waits. It keeps a client that uses short polls from spinning.
 const throttledWaitMin = time.Second
 
 // beginWait reserves the memory for a waiting call. The returned context ends when the key is revoked or the node stops.
@@ -30,6 +32,12 @@ func (c *call) admitReceive(ctx context.Context, name string, req *request) erro
 	if err := c.principal.Check(tenancy.ActionQueueReceive, c.namespace, tenancy.OneKey([]byte(name))); err != nil {
 		return err
 	}
+	q, _ := c.known.get(c.ref(name)) // reading an unknown queue would itself need admission
+	return c.admitWithin(ctx, max(secondsOr(req.WaitTimeSeconds, q.wait), throttledWaitMin))
+}
+
+// admitWithin admits the call, waiting up to wait for the tenant's rates.
+func (c *call) admitWithin(ctx context.Context, wait time.Duration) error {
 	_, err := c.kv.Meter().Admit(ctx, c.principal, 1, 0)
 	throttled, ok := errors.AsType[*tenancy.QuotaError](err)
 	if !ok {
@@ -40,12 +48,27 @@ func (c *call) admitReceive(ctx context.Context, name string, req *request) erro
 		return err
 	}
 	defer cancel()
-	q, _ := c.known.get(queueRef{c.principal.Ref(), c.namespace, name}) // reading an unknown queue would itself need admission
-	return c.kv.Meter().Readmit(ctx, c.principal, throttled, max(secondsOr(req.WaitTimeSeconds, q.wait), throttledWaitMin))
+	return c.kv.Meter().Readmit(ctx, c.principal, throttled, wait)
 }
 
-// respondEmpty responds to a receive that was rejected for a limit. It does so at once if the tenant has no memory left for waits.
-func (c *call) respondEmpty(ctx context.Context, w http.ResponseWriter) {
+// throttledResult returns the result of a poll that was rejected for a limit, or false if the call must fail.
+func (c *call) throttledResult(err error) (result, bool) {
+	if !refusedFor(err, flotillav1.Reason_REASON_QUOTA_EXCEEDED) {
+		return nil, false
+	}
+	switch name := c.params.QueueName; {
+	case c.action == receiveAction:
+		return receiveResult{}, true
+	case c.action == urlAction && c.may(tenancy.ActionQueueReceive, name):
+		// The queue may have been deleted through another node. The next admitted call reports that.
+		q, _ := c.known.get(c.ref(name))
+		return urlResult{c.urlOf(name)}, q.version != 0
+	}
+	return nil, false
+}
+
+// respondThrottled sends the result of a throttled poll after throttledWaitMin, or at once if the tenant has no memory left for waits.
+func (c *call) respondThrottled(ctx context.Context, w http.ResponseWriter, result result) {
 	if waiting, cancel, err := c.beginWait(tenancy.NewContext(ctx, c.principal)); err == nil {
 		select {
 		case <-time.After(throttledWaitMin - time.Since(c.began)):
@@ -53,6 +76,6 @@ func (c *call) respondEmpty(ctx context.Context, w http.ResponseWriter) {
 		}
 		cancel()
 	}
-	answer, _ := c.form.encode(c.action, receiveResult{}, c.id) // an empty result always encodes
+	answer, _ := c.form.encode(c.action, result, c.id) // these results always encode
 	c.form.write(w, http.StatusOK, answer)
 }

@@ -93,6 +93,25 @@ func TestLimits(t *testing.T) {
 			q.until(throttled, "ListQueueTags")
 			require.Equal(t, []string{"work"}, bodies(q.poll(obj{"WaitTimeSeconds": 20})))
 		},
+		"a URL is returned while the tenant stays throttled": func(t *testing.T) {
+			q := tenant(t, "looks-up")
+			sender := endpoint{e.url, pairOf(t, node.Home, "key", "create", "--aws", "--tenant", "looks-up", "--allow", "queue-send:default:")}
+			lookedUp, deleted := q.create(long()), q.create(long())
+			lookedUp.until("", "GetQueueUrl", obj{"QueueName": lookedUp.name})
+			deleted.send("work")
+			deleted.do("DeleteQueue")
+			mustRun(t, node.Home, "tenant", "set-limits", "looks-up", "--limit", "bytes_per_second=1", "--limit", "bytes_burst=1")
+			q.until(throttled, "SendMessage", body(strings.Repeat("x", 1000)))
+			lookUp := func(u user, name string) string {
+				_, response := u.call(t, "GetQueueUrl", obj{"QueueName": name})
+				return text(response, "QueueUrl") + text(response, "Error", "Code")
+			}
+			require.Equal(t, q.url, lookUp(q.user, q.name))
+			require.Equal(t, lookedUp.url, lookUp(q.user, lookedUp.name))
+			require.Equal(t, throttled, lookUp(q.user, deleted.name))
+			require.Equal(t, throttled, lookUp(q.user, "unknown"))
+			require.Equal(t, throttled, lookUp(user{t, sender.viaJSON()}, q.name), "only consumers poll")
+		},
 		"a receive that stays throttled is empty": func(t *testing.T) {
 			q := tenant(t, "owes", "bytes_per_second=1", "bytes_burst=1")
 			q.until(throttled, "SendMessage", body(strings.Repeat("x", 1000)))
