@@ -41,6 +41,7 @@ import (
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -98,7 +99,7 @@ type Catalog struct {
 	// placing is held while namespaces are placed, so that this node's own
 	// placements do not conflict with each other. It guards numbering, and indexed, the last key that
 	// Index has looked at.
-	placing   sync.Mutex
+	placing   waitlock.Mutex
 	numbering numbering
 	indexed   string
 }

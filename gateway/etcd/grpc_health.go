@@ -2,11 +2,12 @@ package etcd
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/flotillakv/flotilla/internal/waitlock"
 )
 
 // healthEvery is how often it is looked whether the node still serves, for those who watch that.
@@ -18,7 +19,7 @@ type healthServer struct {
 	*health.Server
 	ready func() error
 	// looking keeps what was found earlier from being told later.
-	looking sync.Mutex
+	looking waitlock.Mutex
 }
 
 func newHealthServer(ready func() error) *healthServer {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -45,7 +46,7 @@ type ledger struct {
 
 	// noting guards what follows: tenants that have used something since they were
 	// collected, and those with watches.
-	noting   sync.Mutex
+	noting   waitlock.Mutex
 	used     []*Tenant
 	watching map[*Tenant]struct{}
 

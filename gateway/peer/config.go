@@ -2,6 +2,7 @@ package peer
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"log/slog"
 	"net"
@@ -23,6 +24,8 @@ type PoolConfig struct {
 	TLS *tls.Config
 	// Source is the local address that connections leave from; nil is any.
 	Source net.IP
+	// Dial replaces the dialer's own DialContext, for tests.
+	Dial func(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error)
 	// Queue bounds what waits for one node.
 	Queue fair.Config
 	// InFlightMax and InFlightBytesMax bound what one node was asked and has not

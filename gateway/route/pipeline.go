@@ -18,6 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/traces"
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -45,7 +46,7 @@ type Pipeline struct {
 	led   ledElsewhere
 
 	// rerouting is held while a route is found anew: one look-up serves all that need it.
-	rerouting sync.Mutex
+	rerouting waitlock.Mutex
 	running   sync.WaitGroup
 }
 

@@ -95,7 +95,7 @@ func (o *clientOptions) config() (cfg flotilla.Config, err error) {
 			o.tokenFile = ""
 		}
 	}
-	cfg = flotilla.Config{URLs: o.apiURLs, APIKey: strings.TrimSpace(o.apiKey), OnStateChange: o.onStateChange}
+	cfg = flotilla.Config{URLs: o.apiURLs, APIKey: strings.TrimSpace(o.apiKey), OnStateChange: o.onStateChange, DialContext: o.context.dial}
 	if o.tokenFile != "" {
 		text, err := textfile.Read(o.tokenFile)
 		if err != nil {

@@ -97,7 +97,7 @@ func (o *operatorOptions) status(ctx context.Context, f *pflag.FlagSet) (*node.S
 	if err != nil {
 		return nil, err
 	}
-	base, transport, err := reachAny(o.opsURL, &http.Transport{TLSClientConfig: tls, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true})
+	base, transport, err := reachAny(o.opsURL, &http.Transport{TLSClientConfig: tls, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, DialContext: o.context.dial})
 	if err != nil {
 		return nil, err
 	}

@@ -44,6 +44,8 @@ type contextFlag struct {
 	tell func(target)
 	// changes is that the command changes something, at a node that it names no URL of.
 	changes bool
+	// dial connects to the target. It is nil for the real network.
+	dial dialFunc
 }
 
 // String implements pflag.Value.
@@ -298,6 +300,7 @@ func tellWhere(env *Env, verb string, flags *pflag.FlagSet) {
 	if !ok {
 		return
 	}
+	choice.dial = env.dialer()
 	reads := changesNothing(verb)
 	choice.changes = !reads && !namesURL(flags)
 	choice.tell = func(to target) {

@@ -149,7 +149,7 @@ func (o *bundleOptions) source(cmd *cobra.Command, env *Env, b *bundle.Bundle) (
 		return s, err
 	}
 	var telling sync.Mutex
-	client := newPortClient(trusted)
+	client := newPortClient(trusted, env.dialer())
 	s = bundle.Source{HTTP: client, ProfileSeconds: uint32((o.profile + time.Second - 1) / time.Second), Progress: func(step string) {
 		telling.Lock()
 		defer telling.Unlock()

@@ -21,6 +21,10 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == guardCommand {
 		os.Exit(Main(context.Background(), System(), os.Args[1:]))
 	}
+	// Commands would warn of these variables of the test run.
+	for _, name := range []string{"FLOTILLA_PROGRAM", "FLOTILLA_SEED"} {
+		_ = os.Unsetenv(name)
+	}
 	os.Exit(m.Run())
 }
 

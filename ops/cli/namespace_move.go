@@ -63,7 +63,7 @@ credential of each cluster.`,
 			return usageError{errors.New("--force goes with --undo")}
 		}
 		if !force {
-			if move.To, err = to.connect(); err != nil {
+			if move.To, err = to.connect(env); err != nil {
 				return err
 			}
 		}
@@ -115,7 +115,7 @@ func runMove(cmd *cobra.Command, env *Env, asJSON bool, move *backup.Move) error
 // otherCluster is the flags that name a second cluster. Nothing of it is taken from the context in use, or from the credential of the first.
 type otherCluster struct{ context, opsURL, tokenFile, caFile string }
 
-func (o otherCluster) connect() (adminClient, error) {
+func (o otherCluster) connect(env *Env) (adminClient, error) {
 	if o.context != "" {
 		named, err := (&nodeChoice{context: contextFlag{name: o.context}}).find()
 		if err != nil {
@@ -130,5 +130,5 @@ func (o otherCluster) connect() (adminClient, error) {
 	if err != nil {
 		return nil, usageError{fmt.Errorf("read the credential of the other cluster: %w", err)}
 	}
-	return newAdminClient(o.opsURL, o.caFile, strings.TrimSpace(string(token)))
+	return newAdminClient(o.opsURL, o.caFile, strings.TrimSpace(string(token)), env.dialer())
 }

@@ -41,7 +41,7 @@ checks of containers, and for waiting between the restarts of two nodes.`,
 			if err != nil {
 				return usageError{fmt.Errorf("--ops-url: %w", err)}
 			}
-			if err := awaitReady(env, newPortClient(trusted), request, wait); err != nil {
+			if err := awaitReady(env, newPortClient(trusted, env.dialer()), request, wait); err != nil {
 				return err
 			}
 			return printDone(env, opts.output.json(), "the node is ready")

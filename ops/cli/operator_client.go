@@ -50,16 +50,16 @@ func (o *adminOptions) connect(cmd *cobra.Command, env *Env) (adminClient, error
 	if err != nil {
 		return nil, err
 	}
-	return newAdminClient(o.opsURL, o.caFile, token)
+	return newAdminClient(o.opsURL, o.caFile, token, o.context.dial)
 }
 
 // newAdminClient makes a client of the operators' ports of a cluster.
-func newAdminClient(urls, caFile, token string) (adminClient, error) {
+func newAdminClient(urls, caFile, token string, dial dialFunc) (adminClient, error) {
 	trusted, err := tlsOf(caFile)
 	if err != nil {
 		return nil, err
 	}
-	client := newPortClient(trusted)
+	client := newPortClient(trusted, dial)
 	url, transport, err := reachAny(urls, client.http.Transport)
 	if err != nil {
 		return nil, err
@@ -105,9 +105,12 @@ type portClient struct{ http http.Client }
 // dialMax is how long it may take to reach a node: a machine that is off refuses nobody, and another node may be there.
 const dialMax = 5 * time.Second
 
-func newPortClient(config *tls.Config) *portClient {
+func newPortClient(config *tls.Config, dial dialFunc) *portClient {
+	if dial == nil {
+		dial = (&net.Dialer{Timeout: dialMax}).DialContext
+	}
 	return &portClient{http.Client{Transport: &http.Transport{
-		TLSClientConfig: config, Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DialContext: (&net.Dialer{Timeout: dialMax}).DialContext,
+		TLSClientConfig: config, Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DialContext: dial,
 	}}}
 }
 

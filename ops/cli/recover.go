@@ -101,7 +101,7 @@ the replica with --delete-set-aside.`,
 var errNotRecovered = errors.New("nothing was changed: --yes goes on without asking")
 
 func runRecover(ctx context.Context, env *Env, opts *recoverOptions) (err error) {
-	cfg := recovery.Config{DataDir: opts.dataDir, Lost: opts.lost, Empty: opts.empty, Log: slog.New(logFormat("").handler(env.Err, slog.LevelError))}
+	cfg := recovery.Config{DataDir: opts.dataDir, Lost: opts.lost, Empty: opts.empty, Dial: env.dialer(), Log: slog.New(logFormat("").handler(env.Err, slog.LevelError))}
 	for _, file := range opts.with {
 		report, err := readReport(file)
 		if err != nil {

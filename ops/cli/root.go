@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"os"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/buckets"
 	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/node"
 )
 
 // Env is what a command sees of the world, so that a test can show it another.
@@ -26,11 +28,27 @@ type Env struct {
 	Environ func() []string
 	// Terminal is whether Out is one, on which a table is wanted.
 	Terminal bool
+	// Embedded is set if the command shares its process with others, as in tests. The command then uses
+	// this system, and does not change the process's signals, loggers or garbage collector.
+	Embedded *node.System
 }
 
 // System is the process's own environment.
 func System() *Env {
 	return &Env{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ, Terminal: hasScreen(os.Stdout)}
+}
+
+// A dialFunc has the signature of net.Dialer.DialContext.
+type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
+
+// dialer returns the function that connects to nodes, or nil for the real network.
+func (e *Env) dialer() dialFunc {
+	if e.Embedded == nil || e.Embedded.Dial == nil {
+		return nil
+	}
+	return func(ctx context.Context, _, address string) (net.Conn, error) {
+		return e.Embedded.Dial(ctx, new(net.Dialer), address)
+	}
 }
 
 // Main runs a command line and returns the exit code: see exitCode.

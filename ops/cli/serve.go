@@ -248,6 +248,10 @@ const ballastBytes = 96 << 20
 //
 // It is so until the function that it returns is called.
 func tuneRuntime(env *Env, cfg *node.Config, nodes int) (end func()) {
+	if env.Embedded != nil {
+		cfg.System = *env.Embedded
+		return func() {}
+	}
 	var ballast []byte
 	if _, chosen := env.LookupEnv("GOGC"); !chosen {
 		debug.SetGCPercent(50)

@@ -22,15 +22,17 @@ const lastLinesMax = 500 * time.Millisecond
 // the process by SIGPIPE, or leaves it full, and the log of a full disk cannot be written.
 // The access log goes the same way; it is nil if there is to be none.
 func serving(env *Env, o *nodeOptions, run func(env *Env, access io.Writer) error) error {
-	signal.Ignore(syscall.SIGPIPE)
 	out, errs := lossy.New(env.Out, o.logFormat.lostLines), lossy.New(env.Err, o.logFormat.lostLines)
 	defer closeAll(out, errs)
-	// What libraries print by themselves goes the same way.
-	log.SetOutput(o.logFormat.library(errs))
-	if o.logFormat == formatJSON {
-		log.SetFlags(0)
+	if env.Embedded == nil {
+		signal.Ignore(syscall.SIGPIPE)
+		// What libraries print by themselves goes the same way.
+		log.SetOutput(o.logFormat.library(errs))
+		if o.logFormat == formatJSON {
+			log.SetFlags(0)
+		}
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, o.logFormat.library(errs)))
 	}
-	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, o.logFormat.library(errs)))
 	unhindered := *env
 	unhindered.Out, unhindered.Err = out, errs
 	switch o.accessLog {

@@ -48,7 +48,7 @@ func (o *tenantOptions) connect(cmd *cobra.Command, env *Env) (flotillav1connect
 		url = cfg.URLs[0]
 	}
 	return flotillav1connect.NewTenantServiceClient(
-		newPortClient(cfg.TLS), strings.TrimRight(url, "/"), connect.WithInterceptors(bearerCredential(cfg.APIKey)),
+		newPortClient(cfg.TLS, cfg.DialContext), strings.TrimRight(url, "/"), connect.WithInterceptors(bearerCredential(cfg.APIKey)),
 	), nil
 }
 

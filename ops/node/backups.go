@@ -10,7 +10,6 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 	"github.com/flotillakv/flotilla/ops/buckets"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/fault"
 )
 
 // Backups has the whole cluster be backed up by itself.
@@ -57,7 +56,7 @@ func (n *Node) backUp() (run func(context.Context) error, err error) {
 	n.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "flotilla_backup_interval_seconds", Help: "Time between two backups of the whole cluster: --backup-every.",
 	}, cfg.Every.Seconds))
-	keeper := backup.NewKeeper(carrier, policy, leads, fault.Now, n.metrics, n.cfg.Log)
+	keeper := backup.NewKeeper(carrier, policy, leads, n.cfg.System.Now, n.metrics, n.cfg.Log)
 	return func(ctx context.Context) error {
 		ctx = buckets.WithProgress(ctx, func(line string) { n.cfg.Log.Info("backups wait for a build", "progress", line) })
 		if address.InBucket() { // a node that lacks the program says so now, and not only once its turn has come

@@ -13,7 +13,6 @@ import (
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
@@ -26,7 +25,7 @@ func (n *Node) servePeers(ctx context.Context) (func() error, error) {
 	hello := func(ctx context.Context, address string, _ *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
 		return n.hello(ctx, address)
 	}
-	n.membership = placement.NewMembership(n.self(), n.catalog, n.directory, hello, fault.Now, n.cfg.Log)
+	n.membership = placement.NewMembership(n.self(), n.catalog, n.directory, hello, n.cfg.System.Now, n.cfg.Log)
 	if n.alone() {
 		return nothing, nil
 	}
@@ -225,7 +224,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		}
 		parts = append(parts, agent.Run,
 			placement.NewReaper(id, n.host, n.catalog, n.cfg.Log).Run,
-			placement.NewMover(id, n.host, n.catalog, n.loads, fault.Now, n.cfg.Log).Run)
+			placement.NewMover(id, n.host, n.catalog, n.loads, n.cfg.System.Now, n.cfg.Log).Run)
 	}
 	if n.host != nil && n.cfg.Backups.To != "" {
 		keep, err := n.backUp()
@@ -235,7 +234,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		parts = append(parts, keep)
 	}
 	if n.host != nil && !n.alone() {
-		parts = append(parts, n.yield, placement.NewLoop(id, n.host, n.catalog, n.directory, n.loads, n.policy(), n.metrics, fault.Now, n.cfg.Log).Run)
+		parts = append(parts, n.yield, placement.NewLoop(id, n.host, n.catalog, n.directory, n.loads, n.policy(), n.metrics, n.cfg.System.Now, n.cfg.Log).Run)
 	}
 	if !n.alone() {
 		parts = append(parts, n.live, n.watchClocks)

@@ -104,6 +104,9 @@ type Config struct {
 	// went; 0 tells of none.
 	SlowOperation time.Duration
 
+	// System is the network, file system and clock that the node uses.
+	System System
+
 	Log *slog.Logger
 	// AccessLog takes a line in JSON for each call of the node's ports: see access.Line. It
 	// must not hold up who writes. Nil takes none.
@@ -159,6 +162,7 @@ func (c Config) WithDefaults() Config {
 	c.ReplaceAfter = cmp.Or(c.ReplaceAfter, 5*time.Minute)
 	c.Backups.Every = cmp.Or(c.Backups.Every, time.Hour)
 	c.SnapshotBytesPerSecond = cmp.Or(c.SnapshotBytesPerSecond, 64<<20)
+	c.System = c.System.withDefaults()
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}

@@ -74,7 +74,7 @@ func (n *Node) dialPeer(address string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(security),
 		grpc.WithContextDialer(func(ctx context.Context, target string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "tcp", target)
+			return n.cfg.System.Dial(ctx, &dialer, target)
 		}),
 	)
 }

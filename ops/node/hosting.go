@@ -26,8 +26,8 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 		cfg.Transport = transport.New(transport.Config{
 			NodeID: identity.NodeID, ClusterID: identity.ClusterID,
 			Listener: n.ports.raft, ServerTLS: n.tls.clusterServer, ClientTLS: n.tls.clusterClient,
-			Resolve: n.raftAddress,
-			Source:  source(n.cfg.ListenRaft), SnapshotBytesPerSecond: n.cfg.SnapshotBytesPerSecond, Log: n.cfg.Log,
+			Resolve: n.raftAddress, Dial: n.cfg.System.Dial,
+			Source: source(n.cfg.ListenRaft), SnapshotBytesPerSecond: n.cfg.SnapshotBytesPerSecond, Log: n.cfg.Log,
 		}, n.metrics)
 	}
 	cfg.Slow = n.slow
@@ -56,6 +56,7 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 func (n *Node) hostConfig() host.Config {
 	cfg := n.cfg.Shards
 	cfg.NodeID, cfg.Dir, cfg.LogStores = n.dir.Identity().NodeID, n.dir.Raft(), n.dir.Identity().LogStoreShards
+	cfg.FS, cfg.Now = n.cfg.System.FS, n.cfg.System.Now
 	return cfg
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/datadir"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/fault"
 )
 
 // openDirectory takes the data directory, which says who the node is, and finds
@@ -74,7 +73,7 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	}
 	n.tellOfRenaming()
 	// Later than the last start, also if the clock has been set back since.
-	n.bootTimeMs = max(uint64(fault.Now().UnixMilli()), n.directory.Node(dir.Identity().NodeID).GetBootTimeMs()+1)
+	n.bootTimeMs = max(uint64(n.cfg.System.Now().UnixMilli()), n.directory.Node(dir.Identity().NodeID).GetBootTimeMs()+1)
 	n.introduces = true
 	// A bootstrap that was cut short is gone on with. Not so if the node knows of
 	// a cluster: then its replicas were moved away.
@@ -252,7 +251,7 @@ func (n *Node) refuseClone(ctx context.Context) error {
 		}
 	}
 	note(n.directory.Records())
-	asked := fault.Now()
+	asked := n.cfg.System.Now()
 	found, _ := n.meet(ctx, n.others())
 	n.met = found
 	for _, other := range found {

@@ -62,8 +62,7 @@ func (n *Node) listen(ctx context.Context) (func() error, error) {
 
 // bind takes one port, or another one if it may.
 func (n *Node) bind(ctx context.Context, p port) (net.Listener, error) {
-	var lc net.ListenConfig
-	listener, err := lc.Listen(ctx, "tcp", p.listen)
+	listener, err := n.cfg.System.Listen(ctx, p.listen)
 	if err == nil || p.name != "etcd" || !n.cfg.EtcdPortOptional {
 		return listener, err
 	}
@@ -71,7 +70,7 @@ func (n *Node) bind(ctx context.Context, p port) (net.Listener, error) {
 	if splitErr != nil {
 		return nil, splitErr
 	}
-	return lc.Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
+	return n.cfg.System.Listen(ctx, net.JoinHostPort(host, "0"))
 }
 
 // close gives the ports back. The servers have closed theirs, unless they never

@@ -122,7 +122,7 @@ func (l *lentListener) Close() error {
 }
 
 func (l *lentListener) setDeadline(at time.Time) {
-	if port, ok := l.Listener.(*net.TCPListener); ok {
+	if port, ok := l.Listener.(interface{ SetDeadline(at time.Time) error }); ok {
 		_ = port.SetDeadline(at) // it fails on a closed port, where nobody waits
 	}
 }

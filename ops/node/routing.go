@@ -13,7 +13,6 @@ import (
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/ops/version"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
@@ -21,7 +20,7 @@ import (
 // over it.
 func (n *Node) startRouting(ctx context.Context) (func() error, error) {
 	stop := nothing
-	metering := meter.Config{NodeID: n.dir.Identity().NodeID, Now: fault.Now, Log: n.cfg.Log}
+	metering := meter.Config{NodeID: n.dir.Identity().NodeID, Now: n.cfg.System.Now, Log: n.cfg.Log}
 	cfg := route.RouterConfig{NodeID: n.dir.Identity().NodeID, Level: n.directory.Level, Tracing: n.tracing, Slow: n.slow, Metrics: route.NewMetrics(n.metrics), Logged: n.access != nil}
 	if n.host != nil {
 		cfg.Local = n.host
@@ -38,7 +37,7 @@ func (n *Node) startRouting(ctx context.Context) (func() error, error) {
 	}
 	n.router = route.NewRouter(cfg)
 	var err error
-	if n.catalog, err = catalog.New(n.router, n.directory, catalog.Config{}, fault.Now, n.cfg.Log); err != nil {
+	if n.catalog, err = catalog.New(n.router, n.directory, catalog.Config{}, n.cfg.System.Now, n.cfg.Log); err != nil {
 		return nil, err
 	}
 	metering.Ledger, metering.BootID = n.catalog, n.bootID
@@ -47,12 +46,12 @@ func (n *Node) startRouting(ctx context.Context) (func() error, error) {
 		n.host.SetTerms(n.termsOf)
 	}
 	n.kv = route.NewKV(n.router, n.catalog, n.meter)
-	n.guard, n.requests = intercept.NewGuard(fault.Now, n.metrics), intercept.NewMetrics(n.metrics)
+	n.guard, n.requests = intercept.NewGuard(n.cfg.System.Now, n.metrics), intercept.NewMetrics(n.metrics)
 	n.unread = unread.New(unread.BytesMax)
-	n.keyUses = intercept.NewKeyUses(n.catalog, fault.Now, n.cfg.Log)
+	n.keyUses = intercept.NewKeyUses(n.catalog, n.cfg.System.Now, n.cfg.Log)
 	n.authenticator = intercept.NewAuthenticator(intercept.AuthConfig{
-		Records: n.catalog, ClusterID: n.dir.Identity().ClusterID, Uses: n.keyUses, Guard: n.guard, Now: fault.Now,
-		Issuers: oidc.New(oidc.Config{AllowPrivate: n.cfg.PrivateIssuers, Now: fault.Now, Log: n.cfg.Log}),
+		Records: n.catalog, ClusterID: n.dir.Identity().ClusterID, Uses: n.keyUses, Guard: n.guard, Now: n.cfg.System.Now,
+		Issuers: oidc.New(oidc.Config{AllowPrivate: n.cfg.PrivateIssuers, Now: n.cfg.System.Now, Log: n.cfg.Log}),
 	})
 	return stop, nil
 }
@@ -60,7 +59,8 @@ func (n *Node) startRouting(ctx context.Context) (func() error, error) {
 // newPool makes the connections to other nodes. They last until the pool is closed.
 func (n *Node) newPool(ctx context.Context) *peer.Pool {
 	return peer.NewPool(context.WithoutCancel(ctx), peer.PoolConfig{
-		ClusterID: n.dir.Identity().ClusterID, Address: n.peerAddress, TLS: n.tls.clusterClient, Source: source(n.cfg.ListenPeer), Log: n.cfg.Log,
+		ClusterID: n.dir.Identity().ClusterID, Address: n.peerAddress, TLS: n.tls.clusterClient, Log: n.cfg.Log,
+		Source: source(n.cfg.ListenPeer), Dial: n.cfg.System.Dial,
 	})
 }
 

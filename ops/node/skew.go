@@ -10,7 +10,6 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/clock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/fault"
 )
 
 const (
@@ -49,7 +48,7 @@ func (n *Node) watchClocks(ctx context.Context) error {
 
 // compareClocks asks a node how late it is.
 func (n *Node) compareClocks(ctx context.Context, address string) time.Duration {
-	sent := fault.Now()
+	sent := n.cfg.System.Now()
 	there, err := n.hello(ctx, address)
 	if err != nil {
 		return 0

@@ -40,6 +40,8 @@ type Config struct {
 	After *Report
 	// Log gets what goes wrong.
 	Log *slog.Logger
+	// Dial checks whether another node runs. Default: that of net.Dialer.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 const (
@@ -313,12 +315,17 @@ func (r *Recovery) lookAround(ctx context.Context, nodes map[string]*internalv1.
 		}
 	}
 	slices.SortFunc(r.report.Others, func(a, b Other) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.NodeID, b.NodeID)) })
+	dial := r.cfg.Dial
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
 	var asking sync.WaitGroup
 	for i := range r.report.Others {
 		asking.Go(func() {
 			other := &r.report.Others[i]
-			dialer := net.Dialer{Timeout: dialTimeout}
-			if conn, err := dialer.DialContext(ctx, "tcp", other.Address); err == nil {
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+			defer cancel()
+			if conn, err := dial(ctx, "tcp", other.Address); err == nil {
 				other.Answers = true
 				_ = conn.Close() // nothing was said
 			}

@@ -22,7 +22,7 @@ type Contention struct {
 func StartContention(ctx context.Context, s Stage, name string, callers int, kinds ...LineKind) *Contention {
 	r := &contention{crew: s.crew(), kinds: kinds, waits: make(map[int]string), hurried: make(map[string]int)}
 	client := &http.Client{
-		Transport:     &http.Transport{TLSClientConfig: s.Target.cfg.TLS.Clone(), Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 16},
+		Transport:     &http.Transport{TLSClientConfig: s.Target.cfg.TLS.Clone(), Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 16, DialContext: s.Target.cfg.DialContext},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	context.AfterFunc(ctx, client.CloseIdleConnections)

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"strings"
 	"time"
@@ -37,6 +38,9 @@ type Config struct {
 	AttemptsMax int
 	// TLS configures https URLs. Default: the system's roots.
 	TLS *tls.Config
+	// DialContext opens the client's connections, for example through a tunnel. It has no effect
+	// with HTTPClient. Default: that of net.Dialer.
+	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 	// HTTPClient replaces the client's own, for tests and proxies. It must
 	// speak HTTP/2, and give redirects back instead of following them.
 	HTTPClient connect.HTTPClient
@@ -69,7 +73,11 @@ type Tracing struct {
 func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	if c.HTTPClient == nil {
-		c.HTTPClient = newHTTPClient(c.TLS, len(c.endpoints()) > 1)
+		client := newHTTPClient(c.TLS, len(c.endpoints()) > 1)
+		if c.DialContext != nil {
+			client.connections.dial = c.DialContext
+		}
+		c.HTTPClient = client
 	}
 	return c
 }

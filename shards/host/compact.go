@@ -9,7 +9,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
@@ -67,11 +66,11 @@ func (p *slicePace) next(most uint32, now applied, aging bool) uint32 {
 }
 
 // behind is for how long a shard has had revisions to purge.
-func behind(backlog machine.Backlog) time.Duration {
+func behind(backlog machine.Backlog, now time.Time) time.Duration {
 	if backlog.Purges == 0 {
 		return 0
 	}
-	return max(0, fault.Now().Sub(time.UnixMilli(int64(backlog.SinceMS))))
+	return max(0, now.Sub(time.UnixMilli(int64(backlog.SinceMS))))
 }
 
 // compactor is where a leader has come to with the compaction of its shard.
@@ -102,7 +101,7 @@ func (h *Host) compactSoon(ctx context.Context, s *shard) {
 
 // agedBefore is the moment before which history is too old now, or 0 if the shard has none that old.
 func (h *Host) agedBefore(backlog machine.Backlog) uint64 {
-	before := uint64(max(0, fault.Now().Add(-h.cfg.CompactionAge).UnixMilli()))
+	before := uint64(max(0, h.cfg.Now().Add(-h.cfg.CompactionAge).UnixMilli()))
 	if h.cfg.CompactionAge <= 0 || backlog.AgedMS == 0 || before < backlog.AgedMS {
 		return 0
 	}
@@ -122,7 +121,7 @@ func (h *Host) compactSlice(ctx context.Context, s *shard) bool {
 		return false
 	}
 	backlog := s.replica.Backlog()
-	events, before := sliceEvents(behind(backlog)), h.agedBefore(backlog)
+	events, before := sliceEvents(behind(backlog, h.cfg.Now())), h.agedBefore(backlog)
 	if room != shards.RoomForAll {
 		events = max(events, sliceEventsUsual)
 	} else {

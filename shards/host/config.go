@@ -11,6 +11,8 @@ import (
 
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
+	"github.com/flotillakv/flotilla/shards/fault"
+	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -22,6 +24,10 @@ type Config struct {
 	NodeID string
 	// Dir is the directory of the Raft logs.
 	Dir string
+	// FS accesses the Raft logs in Dir. Default: the real file system.
+	FS store.FS
+	// Now reads the wall clock. Default: the real one.
+	Now func() time.Time
 	// Transport carries what replicas say to those of other nodes, which it finds
 	// by their ids. Default: this node has no peers.
 	Transport config.TransportFactory
@@ -92,6 +98,12 @@ func (c Config) WithDefaults() Config {
 	c.CompactionAge = cmp.Or(c.CompactionAge, tenancy.HistorySecondsMin*time.Second)
 	c.MaintenanceInterval = cmp.Or(c.MaintenanceInterval, time.Second)
 	c.Queue = c.Queue.WithDefaults()
+	if c.FS == nil {
+		c.FS = store.DefaultFS()
+	}
+	if c.Now == nil {
+		c.Now = fault.Now
+	}
 	if c.Transport == nil {
 		c.Transport = loneTransport{}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -68,7 +69,7 @@ type Host struct {
 	lost       chan *shard // replicas that have lost entries
 
 	// changing is held while a replica starts or is dropped, before mu.
-	changing sync.Mutex
+	changing waitlock.Mutex
 	mu       sync.RWMutex
 	shards   map[shards.ShardID]*shard
 	retired  map[replicaKey]bool // see retireLost
@@ -108,7 +109,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 		refuses: h.refuses, admitsSnapshot: h.admitsSnapshot, awaitSaved: h.awaitSaved,
 	}
 	h.entrance.takeovers.lasts = electionTicks * h.cfg.RTT / 2
-	logs, err := findLogs(cfg.Dir, log)
+	logs, err := findLogs(cfg.FS, cfg.Dir, log)
 	if err != nil {
 		return nil, fmt.Errorf("look at the Raft logs: %w", err)
 	}
@@ -136,7 +137,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 }
 
 // findLogs returns what opens the Raft logs in a directory, wherever they were written.
-func findLogs(dir string, log *slog.Logger) (config.LogDBFactory, error) {
+func findLogs(files store.FS, dir string, log *slog.Logger) (config.LogDBFactory, error) {
 	name, err := os.Hostname()
 	if err != nil {
 		return nil, err
@@ -144,7 +145,7 @@ func findLogs(dir string, log *slog.Logger) (config.LogDBFactory, error) {
 	if err := adoptHostname(dir, name); err != nil {
 		return nil, err
 	}
-	return raftlog.Factory(dir, log)
+	return raftlog.FactoryOn(files, dir, log)
 }
 
 // keepingFactory keeps a reference to the logs that the engine creates.

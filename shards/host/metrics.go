@@ -2,6 +2,7 @@ package host
 
 import (
 	"strconv"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -97,7 +98,7 @@ func (m *metrics) of(shard shards.ShardID) *shardMetrics {
 
 // watchReplica shows what a shard's replica is asked for when it is read, until
 // forget.
-func (m *metrics) watchReplica(shard shards.ShardID, r *replica.Replica) (shown []prometheus.Collector) {
+func (m *metrics) watchReplica(shard shards.ShardID, r *replica.Replica, now func() time.Time) (shown []prometheus.Collector) {
 	gauge := func(name, help string, value func() float64) {
 		g := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: name, Help: help, ConstLabels: prometheus.Labels{"shard": strconv.FormatUint(uint64(shard), 10)},
@@ -118,7 +119,7 @@ func (m *metrics) watchReplica(shard shards.ShardID, r *replica.Replica) (shown 
 	gauge("flotilla_shard_purge_backlog_namespaces", "Namespaces with compacted revisions that are not removed yet.",
 		func() float64 { return float64(r.Backlog().Purges) })
 	gauge("flotilla_shard_purge_backlog_seconds", "Time since the shard last had no compacted revisions to remove.",
-		func() float64 { return behind(r.Backlog()).Seconds() })
+		func() float64 { return behind(r.Backlog(), now()).Seconds() })
 	return shown
 }
 

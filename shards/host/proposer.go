@@ -10,9 +10,9 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
-	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/replica"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -48,7 +48,7 @@ type proposer struct {
 
 	// dispatch is held from taking calls off the queue until their entry is
 	// handed to Raft, for P1. Lock order: dispatch, then mu.
-	dispatch sync.Mutex
+	dispatch waitlock.Mutex
 
 	mu      sync.Mutex
 	arrived sync.Cond // signaled when the queue gets its first call, and at close
@@ -73,7 +73,7 @@ type entryCalls struct {
 func newProposer(shard shards.ShardID, node *dragonboat.NodeHost, cfg Config, id uint64, clock *replica.Clock, m *shardMetrics, leads func() error) *proposer {
 	p := &proposer{
 		shard: shard, node: node, session: node.GetNoOPSession(uint64(shard)), cfg: cfg, id: id,
-		now: fault.Now, clock: clock, metrics: m, leads: leads,
+		now: cfg.Now, clock: clock, metrics: m, leads: leads,
 		queue:   fair.New[tenancy.TenantID, *shards.Call](cfg.Queue, tenancy.SystemTenant),
 		waiting: make(map[uint64]entryCalls), settled: make(chan struct{}),
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/lni/dragonboat/v4/statemachine"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/replica"
@@ -94,7 +95,7 @@ type shard struct {
 	boundedIndex atomic.Uint64
 	bounded      atomic.Bool
 	// shortening is held while the log is shortened.
-	shortening sync.Mutex
+	shortening waitlock.Mutex
 }
 
 // leads reports whether this replica leads its shard, as far as it knows.
@@ -246,7 +247,7 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 		return h.notLeader(s)
 	})
 	s.reader = newReader(id, h.node, h.cfg, m)
-	s.gauges = h.metrics.watchReplica(id, s.replica)
+	s.gauges = h.metrics.watchReplica(id, s.replica, h.cfg.Now)
 	return s
 }
 

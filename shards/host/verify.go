@@ -33,7 +33,7 @@ func (d *DamagedLog) Quarantine() (string, error) { return d.reader.Quarantine()
 // it returns a *store.DamagedError.
 func Verify(cfg Config, replicas []shards.ReplicaSpec, state store.Stored, damaged func(*DamagedLog) error) error {
 	cfg = cfg.WithDefaults()
-	logs, err := findLogs(cfg.Dir, nil)
+	logs, err := findLogs(cfg.WithDefaults().FS, cfg.Dir, nil)
 	if err != nil {
 		return fmt.Errorf("look at the Raft logs: %w", err)
 	}

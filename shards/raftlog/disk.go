@@ -3,10 +3,13 @@ package raftlog
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"syscall"
 
-	"github.com/flotillakv/flotilla/shards/fault"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // A directory has the files of a store. Tests have one that loses what was not synced.
@@ -31,61 +34,83 @@ type file interface {
 }
 
 // diskDirectory is a directory on disk. It stays open, so that a sync needs no file descriptor of its own.
-type diskDirectory struct{ *os.File }
+type diskDirectory struct {
+	handle vfs.File
+	files  vfs.FS
+	name   string
+}
 
 // makeDirectory creates a directory durably, unless it is there.
-func makeDirectory(path string) (diskDirectory, error) {
-	if err := os.MkdirAll(path, 0o700); err != nil {
+func makeDirectory(files vfs.FS, path string) (diskDirectory, error) {
+	if err := files.MkdirAll(path, 0o700); err != nil {
 		return diskDirectory{}, err
 	}
-	if err := syncParent(path); err != nil {
+	if err := syncParent(files, path); err != nil {
 		return diskDirectory{}, err
 	}
-	f, err := os.Open(path)
-	return diskDirectory{f}, err
+	return openDirectory(files, path)
+}
+
+func openDirectory(files vfs.FS, path string) (diskDirectory, error) {
+	handle, err := files.OpenDir(path)
+	return diskDirectory{handle: handle, files: files, name: path}, err
 }
 
 // syncParent makes the name of a file or directory durable.
-func syncParent(path string) error {
-	parent, err := os.Open(filepath.Dir(path))
+func syncParent(files vfs.FS, path string) error {
+	parent, err := files.OpenDir(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
 	return errors.Join(parent.Sync(), parent.Close())
 }
 
-func (d diskDirectory) path(name string) string { return filepath.Join(d.Name(), name) }
+func (d diskDirectory) path(name string) string { return filepath.Join(d.name, name) }
 
 func (d diskDirectory) list() ([]string, error) {
-	entries, err := os.ReadDir(d.Name())
-	names := make([]string, len(entries))
-	for i, entry := range entries {
-		names[i] = entry.Name()
-	}
+	names, err := d.files.List(d.name)
+	slices.Sort(names)
 	return names, err
 }
 
 func (d diskDirectory) open(name string) (file, int64, error) {
-	f, err := os.OpenFile(d.path(name), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := d.files.OpenReadWrite(d.path(name), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, 0, err
 	}
 	info, err := f.Stat()
+	if err == nil && info.Size() == 0 {
+		err = os.Chmod(d.path(name), 0o600) // vfs creates files that everybody can read
+	}
 	if err != nil {
 		return nil, 0, errors.Join(err, f.Close())
 	}
-	return diskFile{f}, info.Size(), nil
+	return diskFile{f, d.path(name)}, info.Size(), nil
 }
 
-func (d diskDirectory) rename(from, to string) error { return os.Rename(d.path(from), d.path(to)) }
+func (d diskDirectory) rename(from, to string) error { return d.files.Rename(d.path(from), d.path(to)) }
 
-func (d diskDirectory) remove(name string) error { return os.Remove(d.path(name)) }
+func (d diskDirectory) remove(name string) error { return d.files.Remove(d.path(name)) }
 
-func (d diskDirectory) sync() error { return d.Sync() }
+// Close implements io.Closer.
+func (d diskDirectory) Close() error { return d.handle.Close() }
 
-type diskFile struct{ *os.File }
+func (d diskDirectory) sync() error { return d.handle.Sync() }
 
+type diskFile struct {
+	vfs.File
+	path string
+}
+
+// sync uses fdatasync, which does not wait for the journal to record timestamps.
 func (f diskFile) sync() error {
-	fault.BeforeSync()
-	return syncData(f.File)
+	for {
+		err := f.SyncData()
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, syscall.EINTR) {
+			return &fs.PathError{Op: "sync", Path: f.path, Err: err}
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
@@ -21,14 +22,22 @@ const (
 // Factory returns what opens the logs in the library's directory. It is nil, which stands for the library's own store,
 // where a former version has begun one: the library offers no way to read that out.
 func Factory(dir string, log *slog.Logger) (config.LogDBFactory, error) {
+	return FactoryOn(vfs.Default, dir, log)
+}
+
+// FactoryOn is Factory with a wrapper of the real file system, which can inject faults.
+func FactoryOn(files vfs.FS, dir string, log *slog.Logger) (config.LogDBFactory, error) {
 	former, err := find(dir, "logdb-0")
 	if err != nil || len(former) > 0 {
 		return nil, err
 	}
-	return factory{log}, nil
+	return factory{files, log}, nil
 }
 
-type factory struct{ log *slog.Logger }
+type factory struct {
+	files vfs.FS
+	log   *slog.Logger
+}
 
 // Name implements config.LogDBFactory.
 func (factory) Name() string { return name }
@@ -37,7 +46,7 @@ func (factory) Name() string { return name }
 func (f factory) Create(cfg config.NodeHostConfig, _ config.LogDBCallback, dirs, _ []string) (raftio.ILogDB, error) {
 	var all logs
 	for i := range cfg.Expert.LogDB.Shards {
-		dir, err := makeDirectory(filepath.Join(dirs[0], storeName(i)))
+		dir, err := makeDirectory(f.files, filepath.Join(dirs[0], storeName(i)))
 		if err != nil {
 			return nil, errors.Join(err, all.Close())
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 )
@@ -69,11 +70,11 @@ func find(dir, pattern string) ([]string, error) {
 }
 
 func openReader(path string) (*Reader, error) {
-	f, err := os.Open(path)
+	dir, err := openDirectory(vfs.Default, path)
 	if err != nil {
 		return nil, err
 	}
-	s := newStore(diskDirectory{f}, usualSizes(), slog.New(slog.DiscardHandler))
+	s := newStore(dir, usualSizes(), slog.New(slog.DiscardHandler))
 	_, err = s.scan()
 	damage, damaged := errors.AsType[*DamagedError](err)
 	if err != nil && !damaged {
@@ -124,7 +125,7 @@ func (r *Reader) Quarantine() (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return to, syncParent(to)
+		return to, syncParent(vfs.Default, to)
 	}
 }
 

@@ -10,6 +10,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+// FS is a file system, as Pebble defines it.
+type FS = vfs.FS
+
 // Config sets up a Store.
 type Config struct {
 	// Dir is the data directory; it is created when it is missing.
@@ -83,7 +86,7 @@ func (c Config) WithDefaults() Config {
 	c.apartBytesMin = cmp.Or(c.apartBytesMin, apartBytesDefault)
 	c.apartAge = cmp.Or(c.apartAge, apartAgeDefault)
 	if c.FS == nil {
-		c.FS = disk()
+		c.FS = DefaultFS()
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

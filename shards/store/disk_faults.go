@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/fault"
 )
 
-// disk is the disk, which may be slow.
-func disk() vfs.FS { return errorfs.Wrap(vfs.Default, slow{}) }
+// DefaultFS returns the real file system, with syncs that can be delayed.
+func DefaultFS() vfs.FS { return errorfs.Wrap(vfs.Default, slow{}) }
 
 // slow is an injector whose error is that syncs are late.
 type slow struct{}

@@ -50,6 +50,7 @@ func (t *Transport) connect(ctx context.Context, target string, k kind) (*sender
 		}
 		return nil, t.unreached(target, address, why, err)
 	}
+	tune(raw)
 	// The library's context ends when it stops: then whoever waits for a slow
 	// node must not hold it up (X4).
 	release := context.AfterFunc(ctx, func() { _ = raw.Close() })
@@ -72,12 +73,10 @@ func (t *Transport) dial(ctx context.Context, address string) (net.Conn, error) 
 	if t.cfg.Source != nil {
 		dialer.LocalAddr = &net.TCPAddr{IP: t.cfg.Source}
 	}
-	conn, err := dialer.DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, err
+	if t.cfg.Dial != nil {
+		return t.cfg.Dial(ctx, &dialer, address)
 	}
-	tune(conn)
-	return conn, nil
+	return dialer.DialContext(ctx, "tcp", address)
 }
 
 // introduce shakes hands with the side that was dialed.

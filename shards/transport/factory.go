@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"crypto/tls"
 	"log/slog"
 	"net"
@@ -34,6 +35,8 @@ type Config struct {
 	// Source is the local address that connections to others leave from; nil
 	// for any. With it, firewalls see one address for each node.
 	Source net.IP
+	// Dial replaces the dialer's own DialContext, for tests.
+	Dial func(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error)
 	// SnapshotBytesPerSecond bounds what all snapshots that this node sends
 	// take together. Zero is no bound; less than 64 KiB counts as 64 KiB.
 	SnapshotBytesPerSecond int64

@@ -9,7 +9,7 @@ import (
 
 // rooms in the order of the law: a room may import those before it.
 func rooms() []string {
-	return []string{"proto/unary", "proto/gen", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
+	return []string{"internal", "proto/unary", "proto/gen", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
 }
 
 const (
@@ -33,7 +33,7 @@ func libraries() []library {
 		{
 			name: "Pebble",
 			imports: func(path string) bool {
-				return under(path, "github.com/cockroachdb/pebble")
+				return under(path, "github.com/cockroachdb/pebble") && path != "github.com/cockroachdb/pebble/v2/vfs" // a general file system interface
 			},
 			allowed: func(dir string) bool { return under(dir, "shards/store") },
 			why:     "only shards/store knows how rows are kept, so that the storage engine can be changed in one place",
