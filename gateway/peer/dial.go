@@ -21,6 +21,9 @@ const (
 	keepaliveMin = 5 * time.Second
 	// keepaliveTimeout is after how long it then counts as dead.
 	keepaliveTimeout = 3 * time.Second
+	// redialMax is the longest delay between attempts to reconnect. The library keeps trying while a node
+	// is down, and calls fail until it succeeds.
+	redialMax = 50 * time.Millisecond
 )
 
 // dial makes the connection to a node, which is established when it is needed, and
@@ -41,11 +44,7 @@ func dial(cfg *PoolConfig, node string, window int32) (*grpc.ClientConn, error) 
 			if err != nil {
 				return nil, fmt.Errorf("the address of node %s: %w", node, err)
 			}
-			dialer := net.Dialer{}
-			if cfg.Source != nil {
-				dialer.LocalAddr = &net.TCPAddr{IP: cfg.Source}
-			}
-			raw, err := dialer.DialContext(ctx, "tcp", address)
+			raw, err := cfg.connect(ctx, address)
 			if err != nil {
 				return nil, err
 			}
@@ -53,8 +52,7 @@ func dial(cfg *PoolConfig, node string, window int32) (*grpc.ClientConn, error) 
 		}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			MinConnectTimeout: cfg.ConnectTimeout,
-			// The link has pauses of its own, longer ones.
-			Backoff: backoff.Config{BaseDelay: time.Millisecond, Multiplier: 1, MaxDelay: time.Millisecond},
+			Backoff:           backoff.Config{BaseDelay: time.Millisecond, Multiplier: 1.6, MaxDelay: redialMax},
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
 		grpc.WithInitialWindowSize(window), grpc.WithInitialConnWindowSize(windowBytes),
@@ -62,6 +60,17 @@ func dial(cfg *PoolConfig, node string, window int32) (*grpc.ClientConn, error) 
 		grpc.WithStreamInterceptor(introduce(cfg.ClusterID, node)),
 		grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithNoProxy(),
 	)
+}
+
+func (c *PoolConfig) connect(ctx context.Context, address string) (net.Conn, error) {
+	dialer := &net.Dialer{}
+	if c.Source != nil {
+		dialer.LocalAddr = &net.TCPAddr{IP: c.Source}
+	}
+	if c.Dial != nil {
+		return c.Dial(ctx, dialer, address)
+	}
+	return dialer.DialContext(ctx, "tcp", address)
 }
 
 // openStream opens a stream to the link's node, writes the first message, unless that is nil, and waits until the node
