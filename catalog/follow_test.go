@@ -61,8 +61,10 @@ func TestWhatIsKnownOutlivesTheSystemShard(t *testing.T) {
 	require.NoError(t, err, "it is known")
 	_, err = gateway.APIKey(ctx, "key2")
 	require.ErrorIs(t, err, down, "it is not")
-	_, err = gateway.APIKey(ctx, "later")
-	require.ErrorIs(t, err, down, "a no may be wrong by now")
+	require.Eventually(t, func() bool { // once FreshFor has passed
+		_, err := gateway.APIKey(ctx, "later")
+		return errors.Is(err, down)
+	}, waitMax, waitTick, "a no may be wrong by now")
 
 	createKey(t, operator, "later")
 	require.NoError(t, operator.RevokeAPIKey(ctx, "t", "key1"))

@@ -131,7 +131,15 @@ func TestStateBehindAReceivedSnapshot(t *testing.T) {
 	for i := range 1500 {
 		g.put([]*host.Host{n1, n2}, "key", fmt.Sprint(i))
 	}
-	require.Eventually(t, func() bool { return min(n1.FirstLogIndex(dataShard), n2.FirstLogIndex(dataShard)) > 100 }, waitMax, 10*time.Millisecond)
+	// Maintenance would not shorten the logs if all writes were done before its first round.
+	require.Eventually(t, func() bool {
+		for _, n := range []*host.Host{n1, n2} {
+			if _, err := n.ShortenLog(g.ctx(), dataShard); err != nil || n.FirstLogIndex(dataShard) <= 100 {
+				return false
+			}
+		}
+		return true
+	}, waitMax, 10*time.Millisecond)
 	require.NoError(t, g.again("03", 3).WaitReady(g.ctx()))
 	g.stop("03")
 	damage, err := g.verify("03", 3)
