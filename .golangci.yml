@@ -147,6 +147,9 @@ linters:
     generated: strict
     warn-unused: true
     rules:
+      # That function is the test itself, as with synctest.Test.
+      - linters: [thelper]
+        source: 'inprocess\.Test\('
       # Tests build their own contexts and odd values, write files as they
       # like, and share tables.
       - path: _test\.go$|^tests/

@@ -23,6 +23,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -112,69 +113,70 @@ func contentOf(t *testing.T, c *process.Cluster, b made) map[machine.Table]strin
 // TestBackupsOutliveKills kills nodes at random moments of backups and restores. Each goes on, or fails and leaves nothing: a namespace
 // that is there has the hash of what was backed up.
 func TestBackupsOutliveKills(t *testing.T) {
-	t.Parallel()
-	rounds := 3
-	if process.Slow() {
-		rounds = 20
-	}
-	c := process.NewCluster(t, 3, "--data-shards", "2")
-	c.WaitReplicated(t, 0, 3, replicatedMax)
-	ns := c.Client(t, 0).Namespace("default")
-	fill(t, ns, 10_000)
-	lease, err := ns.Leases.Grant(t.Context(), time.Hour, nil)
-	require.NoError(t, err)
-	_, err = ns.KV.Put(t.Context(), "leased", nil, &flotilla.PutOptions{Lease: lease.ID})
-	require.NoError(t, err)
-	// Nothing renews the leases of a copy, so the lock must not have the default TTL of 15 seconds.
-	_, err = ns.Locks.Acquire(t.Context(), "lock", &flotilla.AcquireOptions{TTL: time.Hour})
-	require.NoError(t, err)
-	_, err = ns.Queue("queue").Send(t.Context(), []byte("message"), nil)
-	require.NoError(t, err)
+	inprocess.Test(t, func(t *testing.T) {
+		rounds := 3
+		if process.Slow() {
+			rounds = 20
+		}
+		c := process.NewCluster(t, 3, "--data-shards", "2")
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		ns := c.Client(t, 0).Namespace("default")
+		fill(t, ns, 10_000)
+		lease, err := ns.Leases.Grant(t.Context(), time.Hour, nil)
+		require.NoError(t, err)
+		_, err = ns.KV.Put(t.Context(), "leased", nil, &flotilla.PutOptions{Lease: lease.ID})
+		require.NoError(t, err)
+		// Nothing renews the leases of a copy, so the lock must not have the default TTL of 15 seconds.
+		_, err = ns.Locks.Acquire(t.Context(), "lock", &flotilla.AcquireOptions{TTL: time.Hour})
+		require.NoError(t, err)
+		_, err = ns.Queue("queue").Send(t.Context(), []byte("message"), nil)
+		require.NoError(t, err)
 
-	random := rand.New(rand.NewPCG(process.Seed(t), 0))
-	// killing kills a node while something is done, and has it run again.
-	killing := func(within time.Duration) (wait func()) {
-		node := c.Nodes[random.IntN(len(c.Nodes))]
-		chance := rand.New(rand.NewPCG(random.Uint64(), 0))
-		var killed sync.WaitGroup
-		killed.Go(func() {
-			moment(chance, 0, within)
-			node.Kill(t)
-			node.Start(t)
-		})
-		return killed.Wait
-	}
-	backups, restores := 0, 0
-	for round := range rounds {
-		wait := killing(time.Second)
-		saved, failed := saveNamespace(t, c, "default")
-		wait()
-		if failed != "" {
-			t.Logf("backup: %s", failed)
-			saved, failed = saveNamespace(t, c, "default")
-			require.Empty(t, failed)
-		} else {
-			backups++
+		random := rand.New(rand.NewPCG(process.Seed(t), 0))
+		// killing kills a node while something is done, and has it run again.
+		killing := func(within time.Duration) (wait func()) {
+			node := c.Nodes[random.IntN(len(c.Nodes))]
+			chance := rand.New(rand.NewPCG(random.Uint64(), 0))
+			var killed sync.WaitGroup
+			killed.Go(func() {
+				moment(chance, 0, within)
+				node.Kill(t)
+				node.Start(t)
+			})
+			return killed.Wait
 		}
-		name := fmt.Sprint("copy-", round)
-		wait = killing(time.Second)
-		result := anyNode(t, c, "backup", "restore", saved.Path, c.Info.Tenant+"/"+name)
-		wait()
-		if result.Code == 0 {
-			restores++
-		} else {
-			t.Logf("restore: %s", result.Stderr)
+		backups, restores := 0, 0
+		for round := range rounds {
+			wait := killing(time.Second)
+			saved, failed := saveNamespace(t, c, "default")
+			wait()
+			if failed != "" {
+				t.Logf("backup: %s", failed)
+				saved, failed = saveNamespace(t, c, "default")
+				require.Empty(t, failed)
+			} else {
+				backups++
+			}
+			name := fmt.Sprint("copy-", round)
+			wait = killing(time.Second)
+			result := anyNode(t, c, "backup", "restore", saved.Path, c.Info.Tenant+"/"+name)
+			wait()
+			if result.Code == 0 {
+				restores++
+			} else {
+				t.Logf("restore: %s", result.Stderr)
+			}
+			if strings.Contains(operate(t, c, 0, "namespace", "list", "--tenant", c.Info.Tenant), name) {
+				copied, failed := saveNamespace(t, c, name)
+				require.Empty(t, failed)
+				require.Equal(t, contentOf(t, c, saved), contentOf(t, c, copied))
+			} else {
+				require.NotZero(t, result.Code)
+			}
 		}
-		if strings.Contains(operate(t, c, 0, "namespace", "list", "--tenant", c.Info.Tenant), name) {
-			copied, failed := saveNamespace(t, c, name)
-			require.Empty(t, failed)
-			require.Equal(t, contentOf(t, c, saved), contentOf(t, c, copied))
-		} else {
-			require.NotZero(t, result.Code)
-		}
-	}
-	t.Logf("%d of %d backups and %d restores went on over a kill", backups, rounds, restores)
-	require.Positive(t, backups+restores)
+		t.Logf("%d of %d backups and %d restores went on over a kill", backups, rounds, restores)
+		require.Positive(t, backups+restores)
+	})
 }
 
 // TestBackupBesideWrites backs a namespace up while it is written to, and restores it: the copy has the hash of the backup. At length

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -161,118 +162,122 @@ func TestWritesGoOnWhenTheLeaderDies(t *testing.T) {
 // TestWipedNodeIsFilledAgain takes a node's data away under load. It comes back
 // with nothing, and the cluster has all its replicas again without anybody's help.
 func TestWipedNodeIsFilledAgain(t *testing.T) {
-	t.Parallel()
-	seed := process.Seed(t)
-	c := startCluster(t)
-	l := newLedger()
-	w := startWriters(t, clusterKVs(t, c, 6), l, 0, seed)
-	moment(rand.New(rand.NewPCG(seed, 1)), 200*time.Millisecond, 700*time.Millisecond)
-	wiped := 2
-	c.Nodes[wiped].Kill(t)
-	c.Nodes[wiped].Wipe(t)
-	started := time.Now()
-	c.Nodes[wiped].Start(t)
-	c.WaitReplicated(t, wiped, 3, replicatedMax)
-	t.Logf("all replicas were there again after %s", time.Since(started).Round(time.Millisecond))
-	// The new replicas count: another node may die.
-	other := (wiped + 1) % 3
-	c.Nodes[other].Kill(t)
-	moment(rand.New(rand.NewPCG(seed, 2)), time.Second, 2*time.Second)
-	require.NoError(t, w.finish())
-	l.verify(t, c.Client(t, wiped).Namespace(c.Info.Namespace).KV)
-	t.Log(l.outcomes())
+	inprocess.Test(t, func(t *testing.T) {
+		seed := process.Seed(t)
+		c := startCluster(t)
+		l := newLedger()
+		w := startWriters(t, clusterKVs(t, c, 6), l, 0, seed)
+		moment(rand.New(rand.NewPCG(seed, 1)), 200*time.Millisecond, 700*time.Millisecond)
+		wiped := 2
+		c.Nodes[wiped].Kill(t)
+		c.Nodes[wiped].Wipe(t)
+		started := time.Now()
+		c.Nodes[wiped].Start(t)
+		c.WaitReplicated(t, wiped, 3, replicatedMax)
+		t.Logf("all replicas were there again after %s", time.Since(started).Round(time.Millisecond))
+		// The new replicas count: another node may die.
+		other := (wiped + 1) % 3
+		c.Nodes[other].Kill(t)
+		moment(rand.New(rand.NewPCG(seed, 2)), time.Second, 2*time.Second)
+		require.NoError(t, w.finish())
+		l.verify(t, c.Client(t, wiped).Namespace(c.Info.Namespace).KV)
+		t.Log(l.outcomes())
+	})
 }
 
 // TestRollingRestartFailsNoCall stops and starts each node in turn under load. No
 // call of a client fails that tries again as it does by itself.
 func TestRollingRestartFailsNoCall(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t)
-	p := startPulse(t, clusterKVs(t, c, 12))
-	for i, node := range c.Nodes {
-		began := time.Now()
-		node.Stop(t)
-		stopped := time.Since(began)
-		node.Start(t)
-		c.WaitReplicated(t, i, 3, replicatedMax)
-		t.Logf("n%d: stopped within %s, back after %s", i+1, stopped.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
-	}
-	calls, failed := p.end()
-	require.Empty(t, failed)
-	require.Positive(t, calls)
-	t.Logf("%d calls, none failed", calls)
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		p := startPulse(t, clusterKVs(t, c, 12))
+		for i, node := range c.Nodes {
+			began := time.Now()
+			node.Stop(t)
+			stopped := time.Since(began)
+			node.Start(t)
+			c.WaitReplicated(t, i, 3, replicatedMax)
+			t.Logf("n%d: stopped within %s, back after %s", i+1, stopped.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+		}
+		calls, failed := p.end()
+		require.Empty(t, failed)
+		require.Positive(t, calls)
+		t.Logf("%d calls, none failed", calls)
+	})
 }
 
 // TestReplicaWithoutItsLogIsReplaced takes a node's Raft logs away, and leaves the
 // rest. Its replicas must not start again as if nothing had happened: they get
 // successors, and the node's own mark of them goes.
 func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
-	t.Parallel()
-	seed := process.Seed(t)
-	c := startCluster(t)
-	l := newLedger()
-	w := startWriters(t, clusterKVs(t, c, 4), l, 0, seed)
-	before := c.Status(0).ReplicasOf(tenantShard)
-	lost := 1
-	c.Nodes[lost].Kill(t)
-	require.NoError(t, os.RemoveAll(filepath.Join(c.Nodes[lost].DataDir, "raft")))
-	c.Nodes[lost].Start(t)
-	require.Eventually(t, func() bool {
-		status := c.Status(lost)
-		if status == nil || !status.Replicated(3) {
-			return false
-		}
-		for id := range status.ReplicasOf(tenantShard) {
-			if _, ok := before[id]; !ok {
-				return true // a number that was not there before
+	inprocess.Test(t, func(t *testing.T) {
+		seed := process.Seed(t)
+		c := startCluster(t)
+		l := newLedger()
+		w := startWriters(t, clusterKVs(t, c, 4), l, 0, seed)
+		before := c.Status(0).ReplicasOf(tenantShard)
+		lost := 1
+		c.Nodes[lost].Kill(t)
+		require.NoError(t, os.RemoveAll(filepath.Join(c.Nodes[lost].DataDir, "raft")))
+		c.Nodes[lost].Start(t)
+		require.Eventually(t, func() bool {
+			status := c.Status(lost)
+			if status == nil || !status.Replicated(3) {
+				return false
 			}
-		}
-		return false
-	}, replicatedMax, 20*time.Millisecond, "the replicas have no successors")
-	require.NoError(t, w.finish())
-	l.verify(t, c.Client(t, lost).Namespace(c.Info.Namespace).KV)
+			for id := range status.ReplicasOf(tenantShard) {
+				if _, ok := before[id]; !ok {
+					return true // a number that was not there before
+				}
+			}
+			return false
+		}, replicatedMax, 20*time.Millisecond, "the replicas have no successors")
+		require.NoError(t, w.finish())
+		l.verify(t, c.Client(t, lost).Namespace(c.Info.Namespace).KV)
+	})
 }
 
 // TestNodeFromAnOlderCopyIsFilledAgain puts a node's disk back to an older copy, under load.
 // It was started again since in one case, and ran on in the other, where the copy is that of
 // a crash. Its replicas have acknowledged what they do not know: they get successors.
 func TestNodeFromAnOlderCopyIsFilledAgain(t *testing.T) {
-	t.Parallel()
-	seed := process.Seed(t)
-	c := startCluster(t)
-	l := newLedger()
-	w := startWriters(t, clusterKVs(t, c, 4), l, 0, seed)
-	random := rand.New(rand.NewPCG(seed, 1))
-	moment(random, 200*time.Millisecond, 700*time.Millisecond)
-	put := 2
-	node := c.Nodes[put]
-	copied := filepath.Join(t.TempDir(), "copy")
-	for _, again := range []bool{true, false} {
-		node.Kill(t)
-		require.NoError(t, os.RemoveAll(copied))
-		require.NoError(t, os.CopyFS(copied, os.DirFS(node.DataDir)))
-		node.Start(t)
-		c.WaitReplicated(t, put, 3, replicatedMax)
-		if again {
-			node.Stop(t)
+	inprocess.Test(t, func(t *testing.T) {
+		seed := process.Seed(t)
+		c := startCluster(t)
+		l := newLedger()
+		w := startWriters(t, clusterKVs(t, c, 4), l, 0, seed)
+		random := rand.New(rand.NewPCG(seed, 1))
+		moment(random, 200*time.Millisecond, 700*time.Millisecond)
+		put := 2
+		node := c.Nodes[put]
+		copied := filepath.Join(t.TempDir(), "copy")
+		for _, again := range []bool{true, false} {
+			node.Kill(t)
+			require.NoError(t, os.RemoveAll(copied))
+			require.NoError(t, os.CopyFS(copied, os.DirFS(node.DataDir)))
 			node.Start(t)
+			c.WaitReplicated(t, put, 3, replicatedMax)
+			if again {
+				node.Stop(t)
+				node.Start(t)
+			}
+			before := c.Status(0).ReplicasOf(tenantShard)
+			copyHas := max(c.Progress(0, tenantShard).Applied, c.Progress(1, tenantShard).Applied) // at most
+			require.Eventually(t, func() bool { return c.Progress(put, tenantShard).Applied > copyHas }, outageMax, 20*time.Millisecond,
+				"the node learns of no writes")
+			moment(random, 0, 500*time.Millisecond)
+			node.Kill(t)
+			node.Wipe(t)
+			require.NoError(t, os.CopyFS(node.DataDir, os.DirFS(copied)))
+			node.Start(t)
+			require.Eventually(t, func() bool {
+				status := c.Status(put)
+				return status != nil && status.Replicated(3) && !maps.Equal(before, status.ReplicasOf(tenantShard))
+			}, replicatedMax, 20*time.Millisecond, "the replicas have no successors")
 		}
-		before := c.Status(0).ReplicasOf(tenantShard)
-		copyHas := max(c.Progress(0, tenantShard).Applied, c.Progress(1, tenantShard).Applied) // at most
-		require.Eventually(t, func() bool { return c.Progress(put, tenantShard).Applied > copyHas }, outageMax, 20*time.Millisecond,
-			"the node learns of no writes")
-		moment(random, 0, 500*time.Millisecond)
-		node.Kill(t)
-		node.Wipe(t)
-		require.NoError(t, os.CopyFS(node.DataDir, os.DirFS(copied)))
-		node.Start(t)
-		require.Eventually(t, func() bool {
-			status := c.Status(put)
-			return status != nil && status.Replicated(3) && !maps.Equal(before, status.ReplicasOf(tenantShard))
-		}, replicatedMax, 20*time.Millisecond, "the replicas have no successors")
-	}
-	require.NoError(t, w.finish())
-	l.verify(t, c.Client(t, put).Namespace(c.Info.Namespace).KV)
+		require.NoError(t, w.finish())
+		l.verify(t, c.Client(t, put).Namespace(c.Info.Namespace).KV)
+	})
 }
 
 // TestOlderCopyElectsNobody puts a node back to an older copy while the only other one that
@@ -287,58 +292,59 @@ func TestOlderCopyElectsNobody(t *testing.T) {
 		"the copy is of an older version": {released: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := startCluster(t)
-			third, behind, older := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-			kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
-			_, err := kv.Put(t.Context(), "before", nil, nil)
-			require.NoError(t, err)
-			older.Stop(t)
-			copied := filepath.Join(t.TempDir(), "copy")
-			require.NoError(t, os.CopyFS(copied, os.DirFS(older.DataDir)))
-			if it.released {
-				require.NoError(t, os.Remove(filepath.Join(copied, "starts.json")))
-			}
-			require.Eventually(t, func() bool { return c.Status(1).NodeState("n3") == "draining" }, replicatedMax, 20*time.Millisecond)
-			older.Start(t)
-			c.WaitReplicated(t, 1, 3, replicatedMax)
-			behind.Stop(t) // it knows of the start
-			for i := range 20 {
-				_, err := kv.Put(t.Context(), fmt.Sprint("after/", i), nil, nil)
+			inprocess.Test(t, func(t *testing.T) {
+				c := startCluster(t)
+				third, behind, older := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+				kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
+				_, err := kv.Put(t.Context(), "before", nil, nil)
 				require.NoError(t, err)
-			}
-			third.Kill(t)
-			older.Kill(t)
-			older.Wipe(t)
-			require.NoError(t, os.CopyFS(older.DataDir, os.DirFS(copied)))
-
-			order := []int{1, 2}
-			if it.first {
-				order = []int{2, 1}
-			}
-			for _, i := range order {
-				c.Nodes[i].Launch(t)
-				require.Eventually(t, func() bool { s := c.Status(i); return s != nil }, replicatedMax, 20*time.Millisecond)
-			}
-			require.Eventually(t, func() bool { return strings.Contains(older.Output(), "this data directory is an older copy") },
-				replicatedMax, 20*time.Millisecond, "the node does not say what to do")
-			want := 21
-			if it.lost {
+				older.Stop(t)
+				copied := filepath.Join(t.TempDir(), "copy")
+				require.NoError(t, os.CopyFS(copied, os.DirFS(older.DataDir)))
+				if it.released {
+					require.NoError(t, os.Remove(filepath.Join(copied, "starts.json")))
+				}
+				require.Eventually(t, func() bool { return c.Status(1).NodeState("n3") == "draining" }, replicatedMax, 20*time.Millisecond)
+				older.Start(t)
+				c.WaitReplicated(t, 1, 3, replicatedMax)
+				behind.Stop(t) // it knows of the start
+				for i := range 20 {
+					_, err := kv.Put(t.Context(), fmt.Sprint("after/", i), nil, nil)
+					require.NoError(t, err)
+				}
+				third.Kill(t)
 				older.Kill(t)
-				older.Start(t, "--accept-older-copy")
-				want = 1
-			} else {
-				third.Start(t)
-				c.WaitReplicated(t, 2, 3, replicatedMax)
-			}
-			behind.WaitReady(t)
-			older.WaitReady(t)
-			have := 0
-			for _, err := range c.Client(t, 2).Namespace(c.Info.Namespace).KV.Range(t.Context(), flotilla.AllKeys(), nil) {
-				require.NoError(t, err)
-				have++
-			}
-			require.Equal(t, want, have)
+				older.Wipe(t)
+				require.NoError(t, os.CopyFS(older.DataDir, os.DirFS(copied)))
+
+				order := []int{1, 2}
+				if it.first {
+					order = []int{2, 1}
+				}
+				for _, i := range order {
+					c.Nodes[i].Launch(t)
+					require.Eventually(t, func() bool { s := c.Status(i); return s != nil }, replicatedMax, 20*time.Millisecond)
+				}
+				require.Eventually(t, func() bool { return strings.Contains(older.Output(), "this data directory is an older copy") },
+					replicatedMax, 20*time.Millisecond, "the node does not say what to do")
+				want := 21
+				if it.lost {
+					older.Kill(t)
+					older.Start(t, "--accept-older-copy")
+					want = 1
+				} else {
+					third.Start(t)
+					c.WaitReplicated(t, 2, 3, replicatedMax)
+				}
+				behind.WaitReady(t)
+				older.WaitReady(t)
+				have := 0
+				for _, err := range c.Client(t, 2).Namespace(c.Info.Namespace).KV.Range(t.Context(), flotilla.AllKeys(), nil) {
+					require.NoError(t, err)
+					have++
+				}
+				require.Equal(t, want, have)
+			})
 		})
 	}
 }
@@ -346,112 +352,116 @@ func TestOlderCopyElectsNobody(t *testing.T) {
 // TestClusterComesBackWithAnOlderCopy stops all nodes and starts them on other ports, one of
 // them on an older copy. It remembers no address at which another one is.
 func TestClusterComesBackWithAnOlderCopy(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t)
-	older := c.Nodes[0]
-	older.Stop(t)
-	copied := filepath.Join(t.TempDir(), "copy")
-	require.NoError(t, os.CopyFS(copied, os.DirFS(older.DataDir)))
-	older.Start(t)
-	c.WaitReplicated(t, 1, 3, replicatedMax)
-	kv := c.Client(t, 1).Namespace(c.Info.Namespace).KV
-	for i := range 20 {
-		_, err := kv.Put(t.Context(), fmt.Sprint(i), nil, nil)
-		require.NoError(t, err)
-	}
-	for _, node := range c.Nodes {
-		node.Stop(t)
-	}
-	older.Wipe(t)
-	require.NoError(t, os.CopyFS(older.DataDir, os.DirFS(copied)))
-	c.Move(t)
-	for _, node := range c.Nodes {
-		node.Launch(t)
-	}
-	for _, node := range c.Nodes {
-		node.WaitReady(t)
-	}
-	c.WaitReplicated(t, 0, 3, replicatedMax)
-	have := 0
-	for _, err := range c.Client(t, 0).Namespace(c.Info.Namespace).KV.Range(t.Context(), flotilla.AllKeys(), nil) {
-		require.NoError(t, err)
-		have++
-	}
-	require.Equal(t, 20, have)
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		older := c.Nodes[0]
+		older.Stop(t)
+		copied := filepath.Join(t.TempDir(), "copy")
+		require.NoError(t, os.CopyFS(copied, os.DirFS(older.DataDir)))
+		older.Start(t)
+		c.WaitReplicated(t, 1, 3, replicatedMax)
+		kv := c.Client(t, 1).Namespace(c.Info.Namespace).KV
+		for i := range 20 {
+			_, err := kv.Put(t.Context(), fmt.Sprint(i), nil, nil)
+			require.NoError(t, err)
+		}
+		for _, node := range c.Nodes {
+			node.Stop(t)
+		}
+		older.Wipe(t)
+		require.NoError(t, os.CopyFS(older.DataDir, os.DirFS(copied)))
+		c.Move(t)
+		for _, node := range c.Nodes {
+			node.Launch(t)
+		}
+		for _, node := range c.Nodes {
+			node.WaitReady(t)
+		}
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		have := 0
+		for _, err := range c.Client(t, 0).Namespace(c.Info.Namespace).KV.Range(t.Context(), flotilla.AllKeys(), nil) {
+			require.NoError(t, err)
+			have++
+		}
+		require.Equal(t, 20, have)
+	})
 }
 
 // TestNodeWithoutQuorumServesWhatItHas starts one node of three that were down. It knows its
 // callers by what it has, too.
 func TestNodeWithoutQuorumServesWhatItHas(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t)
-	put(t, c, 0, "kept")
-	c.WaitCaughtUp(t, tenantShard, outageMax)
-	for _, node := range c.Nodes {
-		node.Kill(t)
-	}
-	c.Nodes[0].Launch(t)
-	kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
-	require.Eventually(t, func() bool {
-		have, err := kv.Get(t.Context(), "kept", &flotilla.GetOptions{Serializable: true})
-		return err == nil && have != nil
-	}, replicatedMax, 20*time.Millisecond)
-	for event, err := range kv.Watch(t.Context(), flotilla.Prefix("kept"), &flotilla.WatchOptions{From: 1}) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		put(t, c, 0, "kept")
+		c.WaitCaughtUp(t, tenantShard, outageMax)
+		for _, node := range c.Nodes {
+			node.Kill(t)
+		}
+		c.Nodes[0].Launch(t)
+		kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
+		require.Eventually(t, func() bool {
+			have, err := kv.Get(t.Context(), "kept", &flotilla.GetOptions{Serializable: true})
+			return err == nil && have != nil
+		}, replicatedMax, 20*time.Millisecond)
+		for event, err := range kv.Watch(t.Context(), flotilla.Prefix("kept"), &flotilla.WatchOptions{From: 1}) {
+			require.NoError(t, err)
+			require.Equal(t, "kept", event.KV.Key)
+			break
+		}
+		// What needs a quorum is told to try again, not that it has canceled the call.
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.APIURLs(0)[0]+"/v1/kv/kept", nil)
 		require.NoError(t, err)
-		require.Equal(t, "kept", event.KV.Key)
-		break
-	}
-	// What needs a quorum is told to try again, not that it has canceled the call.
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.APIURLs(0)[0]+"/v1/kv/kept", nil)
-	require.NoError(t, err)
-	request.Header.Set("Authorization", "Bearer "+c.Info.APIKey)
-	response, err := http.DefaultClient.Do(request)
-	require.NoError(t, err)
-	defer response.Body.Close()
-	require.Contains(t, []int{http.StatusServiceUnavailable, http.StatusGatewayTimeout}, response.StatusCode)
+		request.Header.Set("Authorization", "Bearer "+c.Info.APIKey)
+		response, err := http.DefaultClient.Do(request)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		require.Contains(t, []int{http.StatusServiceUnavailable, http.StatusGatewayTimeout}, response.StatusCode)
+	})
 }
 
 // TestDeadNodeIsReplaced lets a node die for good, with another one to spare.
 func TestDeadNodeIsReplaced(t *testing.T) {
-	t.Parallel()
-	seed := process.Seed(t)
-	c := startCluster(t, "--replace-after", "10s")
-	spare := c.Add(t)
-	l := newLedger()
-	w := startWriters(t, clusterKVs(t, c, 4), l, 0, seed)
-	c.WaitReplicated(t, 3, 3, replicatedMax) // some of it moves to the new node
-	c.Nodes[2].Kill(t)
-	require.Eventually(t, func() bool { return c.Status(3).NodeState("n3") == "dead" }, replicatedMax, 20*time.Millisecond)
-	c.WaitReplicated(t, 3, 3, replicatedMax) // on nodes that are active
-	require.NoError(t, w.finish())
-	l.verify(t, c.Client(t, 3).Namespace(c.Info.Namespace).KV)
-	// It may come back, and finds its place taken.
-	c.Nodes[2].Start(t)
-	c.WaitReplicated(t, 2, 3, replicatedMax)
-	spare.Stop(t)
+	inprocess.Test(t, func(t *testing.T) {
+		seed := process.Seed(t)
+		c := startCluster(t, "--replace-after", "10s")
+		spare := c.Add(t)
+		l := newLedger()
+		w := startWriters(t, clusterKVs(t, c, 4), l, 0, seed)
+		c.WaitReplicated(t, 3, 3, replicatedMax) // some of it moves to the new node
+		c.Nodes[2].Kill(t)
+		require.Eventually(t, func() bool { return c.Status(3).NodeState("n3") == "dead" }, replicatedMax, 20*time.Millisecond)
+		c.WaitReplicated(t, 3, 3, replicatedMax) // on nodes that are active
+		require.NoError(t, w.finish())
+		l.verify(t, c.Client(t, 3).Namespace(c.Info.Namespace).KV)
+		// It may come back, and finds its place taken.
+		c.Nodes[2].Start(t)
+		c.WaitReplicated(t, 2, 3, replicatedMax)
+		spare.Stop(t)
+	})
 }
 
 // TestNodesComeBackUnderOtherAddresses stops all nodes and starts them on other
 // ports. None of them is where the others, or the catalog, remember it.
 func TestNodesComeBackUnderOtherAddresses(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t)
-	kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
-	_, err := kv.Put(t.Context(), "kept", []byte("here"), nil)
-	require.NoError(t, err)
-	for _, node := range c.Nodes {
-		node.Stop(t)
-	}
-	c.Move(t)
-	for _, node := range c.Nodes {
-		node.Launch(t)
-	}
-	for _, node := range c.Nodes {
-		node.WaitReady(t)
-	}
-	for i := range c.Nodes {
-		found, err := c.Client(t, i).Namespace(c.Info.Namespace).KV.Get(t.Context(), "kept", nil)
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
+		_, err := kv.Put(t.Context(), "kept", []byte("here"), nil)
 		require.NoError(t, err)
-		require.Equal(t, "here", string(found.Value))
-	}
+		for _, node := range c.Nodes {
+			node.Stop(t)
+		}
+		c.Move(t)
+		for _, node := range c.Nodes {
+			node.Launch(t)
+		}
+		for _, node := range c.Nodes {
+			node.WaitReady(t)
+		}
+		for i := range c.Nodes {
+			found, err := c.Client(t, i).Namespace(c.Info.Namespace).KV.Get(t.Context(), "kept", nil)
+			require.NoError(t, err)
+			require.Equal(t, "here", string(found.Value))
+		}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -64,41 +65,42 @@ func TestClusterGoesOnFromOlderCopies(t *testing.T) {
 	t.Parallel()
 	for name, late := range map[string]bool{"the third runs": false, "the third comes later": true} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := startCluster(t)
-			put(t, c, 0, "first")
-			putBack := []func(){backUp(t, c, 0)}
-			put(t, c, 0, "second")
-			putBack = append(putBack, backUp(t, c, 1))
-			want := []string{"first", "second"}
-			for i := range 20 {
-				put(t, c, 2, fmt.Sprint("third/", i))
-				if !late {
-					want = append(want, fmt.Sprint("third/", i))
+			inprocess.Test(t, func(t *testing.T) {
+				c := startCluster(t)
+				put(t, c, 0, "first")
+				putBack := []func(){backUp(t, c, 0)}
+				put(t, c, 0, "second")
+				putBack = append(putBack, backUp(t, c, 1))
+				want := []string{"first", "second"}
+				for i := range 20 {
+					put(t, c, 2, fmt.Sprint("third/", i))
+					if !late {
+						want = append(want, fmt.Sprint("third/", i))
+					}
 				}
-			}
-			for _, node := range c.Nodes {
-				node.Kill(t)
-			}
-			for i, back := range putBack {
-				back()
-				c.Nodes[i].Launch(t)
-			}
-			if !late {
-				c.Nodes[2].Launch(t)
-			}
-			for i := range putBack {
-				c.Nodes[i].WaitReady(t)
-			}
-			put(t, c, 0, "new")
-			if late {
-				require.Contains(t, c.Nodes[0].Output()+c.Nodes[1].Output(), "put back to older copies")
-				c.Nodes[2].Launch(t)
-			}
-			c.Nodes[2].WaitReady(t)
-			c.WaitReplicated(t, 2, 3, replicatedMax)
-			c.WaitCaughtUp(t, tenantShard, outageMax)
-			requireKeys(t, c, append(want, "new")...)
+				for _, node := range c.Nodes {
+					node.Kill(t)
+				}
+				for i, back := range putBack {
+					back()
+					c.Nodes[i].Launch(t)
+				}
+				if !late {
+					c.Nodes[2].Launch(t)
+				}
+				for i := range putBack {
+					c.Nodes[i].WaitReady(t)
+				}
+				put(t, c, 0, "new")
+				if late {
+					require.Contains(t, c.Nodes[0].Output()+c.Nodes[1].Output(), "put back to older copies")
+					c.Nodes[2].Launch(t)
+				}
+				c.Nodes[2].WaitReady(t)
+				c.WaitReplicated(t, 2, 3, replicatedMax)
+				c.WaitCaughtUp(t, tenantShard, outageMax)
+				requireKeys(t, c, append(want, "new")...)
+			})
 		})
 	}
 }
@@ -106,30 +108,31 @@ func TestClusterGoesOnFromOlderCopies(t *testing.T) {
 // TestOneOlderCopyWaits: with one node put back and one that is down, the rest may remember
 // what was written, however long it takes to come back.
 func TestOneOlderCopyWaits(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t)
-	put(t, c, 0, "first")
-	putBack := backUp(t, c, 0)
-	c.Nodes[1].Stop(t)
-	put(t, c, 2, "second")
-	for _, i := range []int{0, 2} {
-		c.Nodes[i].Kill(t)
-	}
-	putBack()
-	for _, i := range []int{0, 1} {
-		c.Nodes[i].Launch(t)
-	}
-	// It says so every ten seconds, and two copies would go on after twenty.
-	require.Eventually(t, func() bool {
-		return strings.Count(c.Nodes[0].Output(), "the node is not ready yet") >= 3
-	}, 2*time.Minute, 100*time.Millisecond)
-	require.Equal(t, -1, c.Leader(tenantShard))
-	c.Nodes[2].Launch(t)
-	for _, node := range c.Nodes {
-		node.WaitReady(t)
-	}
-	c.WaitReplicated(t, 0, 3, replicatedMax)
-	requireKeys(t, c, "first", "second")
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		put(t, c, 0, "first")
+		putBack := backUp(t, c, 0)
+		c.Nodes[1].Stop(t)
+		put(t, c, 2, "second")
+		for _, i := range []int{0, 2} {
+			c.Nodes[i].Kill(t)
+		}
+		putBack()
+		for _, i := range []int{0, 1} {
+			c.Nodes[i].Launch(t)
+		}
+		// It says so every ten seconds, and two copies would go on after twenty.
+		require.Eventually(t, func() bool {
+			return strings.Count(c.Nodes[0].Output(), "the node is not ready yet") >= 3
+		}, 2*time.Minute, 100*time.Millisecond)
+		require.Equal(t, -1, c.Leader(tenantShard))
+		c.Nodes[2].Launch(t)
+		for _, node := range c.Nodes {
+			node.WaitReady(t)
+		}
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		requireKeys(t, c, "first", "second")
+	})
 }
 
 // forgetOthers has a node that does not run know of no other voters than the first ones, as
@@ -167,82 +170,84 @@ func forgetOthers(t *testing.T, node *process.Process) {
 // TestCopyOfANodeThatWasAloneWaits: by that copy the node has the only replica of each shard, and
 // needs nobody to lead it.
 func TestCopyOfANodeThatWasAloneWaits(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 1, "--data-shards", "1")
-	put(t, c, 0, "first")
-	first := c.Nodes[0]
-	first.Stop(t)
-	copied := filepath.Join(t.TempDir(), "copy")
-	require.NoError(t, os.CopyFS(copied, os.DirFS(first.DataDir)))
-	first.Start(t)
-	c.Add(t)
-	c.Add(t)
-	c.WaitReplicated(t, 0, 3, replicatedMax)
-	put(t, c, 0, "second")
-	for _, node := range c.Nodes {
-		node.Kill(t)
-	}
-	first.Wipe(t)
-	require.NoError(t, os.CopyFS(first.DataDir, os.DirFS(copied)))
-	first.Launch(t, "--bootstrap=false", "--join", c.PeerAddress(2))
-	require.Eventually(t, func() bool {
-		return strings.Contains(first.Output(), "the node is not ready yet")
-	}, replicatedMax, 20*time.Millisecond)
-	require.Equal(t, -1, c.Leader(tenantShard))
-	forgetOthers(t, c.Nodes[2])
-	c.Nodes[2].Launch(t)
-	require.Eventually(t, func() bool {
-		return strings.Contains(first.Output(), "this data directory is an older copy")
-	}, replicatedMax, 20*time.Millisecond)
-	c.Nodes[1].Launch(t)
-	for _, node := range c.Nodes {
-		node.WaitReady(t)
-	}
-	c.WaitReplicated(t, 0, 3, replicatedMax)
-	requireKeys(t, c, "first", "second")
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 1, "--data-shards", "1")
+		put(t, c, 0, "first")
+		first := c.Nodes[0]
+		first.Stop(t)
+		copied := filepath.Join(t.TempDir(), "copy")
+		require.NoError(t, os.CopyFS(copied, os.DirFS(first.DataDir)))
+		first.Start(t)
+		c.Add(t)
+		c.Add(t)
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		put(t, c, 0, "second")
+		for _, node := range c.Nodes {
+			node.Kill(t)
+		}
+		first.Wipe(t)
+		require.NoError(t, os.CopyFS(first.DataDir, os.DirFS(copied)))
+		first.Launch(t, "--bootstrap=false", "--join", c.PeerAddress(2))
+		require.Eventually(t, func() bool {
+			return strings.Contains(first.Output(), "the node is not ready yet")
+		}, replicatedMax, 20*time.Millisecond)
+		require.Equal(t, -1, c.Leader(tenantShard))
+		forgetOthers(t, c.Nodes[2])
+		c.Nodes[2].Launch(t)
+		require.Eventually(t, func() bool {
+			return strings.Contains(first.Output(), "this data directory is an older copy")
+		}, replicatedMax, 20*time.Millisecond)
+		c.Nodes[1].Launch(t)
+		for _, node := range c.Nodes {
+			node.WaitReady(t)
+		}
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		requireKeys(t, c, "first", "second")
+	})
 }
 
 // TestDevClusterComesBackWithAnOlderCopy: all its nodes take other ports at each start, and
 // the others know only where the first one is.
 func TestDevClusterComesBackWithAnOlderCopy(t *testing.T) {
-	t.Parallel()
-	flags := []string{"--nodes", "3", "--data-shards", "1"}
-	dev := process.Dev(t, flags...)
-	waitReplicated := func() {
-		t.Helper()
-		require.Eventually(t, func() bool {
-			response, err := http.Get(dev.Info.OpsURL + "/status")
-			if err != nil {
-				return false
-			}
-			defer response.Body.Close()
-			status := process.ClusterStatus{}
-			return json.NewDecoder(response.Body).Decode(&status) == nil && status.Replicated(3)
-		}, replicatedMax, 20*time.Millisecond)
-	}
-	waitReplicated()
-	dev.Stop(t)
-	first, copied := filepath.Join(dev.DataDir, "n1"), filepath.Join(t.TempDir(), "copy")
-	require.NoError(t, os.CopyFS(copied, os.DirFS(first)))
-	dev.Start(t, flags...)
-	_, err := dev.Client(t).Namespace(dev.Info.Namespace).KV.Put(t.Context(), "kept", nil, nil)
-	require.NoError(t, err)
-	// A node that has missed this whole run would not know the copy for an older one: docs/operate/troubleshooting.md names that limit.
-	require.Len(t, dev.Info.APIURLs, 3)
-	for _, url := range dev.Info.APIURLs {
-		client, err := flotilla.New(flotilla.Config{URL: url, APIKey: dev.Info.APIKey})
+	inprocess.Test(t, func(t *testing.T) {
+		flags := []string{"--nodes", "3", "--data-shards", "1"}
+		dev := process.Dev(t, flags...)
+		waitReplicated := func() {
+			t.Helper()
+			require.Eventually(t, func() bool {
+				response, err := http.Get(dev.Info.OpsURL + "/status")
+				if err != nil {
+					return false
+				}
+				defer response.Body.Close()
+				status := process.ClusterStatus{}
+				return json.NewDecoder(response.Body).Decode(&status) == nil && status.Replicated(3)
+			}, replicatedMax, 20*time.Millisecond)
+		}
+		waitReplicated()
+		dev.Stop(t)
+		first, copied := filepath.Join(dev.DataDir, "n1"), filepath.Join(t.TempDir(), "copy")
+		require.NoError(t, os.CopyFS(copied, os.DirFS(first)))
+		dev.Start(t, flags...)
+		_, err := dev.Client(t).Namespace(dev.Info.Namespace).KV.Put(t.Context(), "kept", nil, nil)
 		require.NoError(t, err)
-		require.Eventually(t, func() bool {
-			_, err := client.Namespace(dev.Info.Namespace).KV.Get(t.Context(), "kept", &flotilla.GetOptions{Serializable: true})
-			return err == nil
-		}, replicatedMax, 20*time.Millisecond)
-		require.NoError(t, client.Close())
-	}
-	dev.Stop(t)
-	require.NoError(t, os.RemoveAll(first))
-	require.NoError(t, os.CopyFS(first, os.DirFS(copied)))
-	dev.Start(t, flags...)
-	_, err = dev.Client(t).Namespace(dev.Info.Namespace).KV.Get(t.Context(), "kept", nil)
-	require.NoError(t, err)
-	waitReplicated()
+		// A node that has missed this whole run would not know the copy for an older one: docs/operate/troubleshooting.md names that limit.
+		require.Len(t, dev.Info.APIURLs, 3)
+		for _, url := range dev.Info.APIURLs {
+			client, err := flotilla.New(flotilla.Config{URL: url, APIKey: dev.Info.APIKey, DialContext: process.Dial})
+			require.NoError(t, err)
+			require.Eventually(t, func() bool {
+				_, err := client.Namespace(dev.Info.Namespace).KV.Get(t.Context(), "kept", &flotilla.GetOptions{Serializable: true})
+				return err == nil
+			}, replicatedMax, 20*time.Millisecond)
+			require.NoError(t, client.Close())
+		}
+		dev.Stop(t)
+		require.NoError(t, os.RemoveAll(first))
+		require.NoError(t, os.CopyFS(first, os.DirFS(copied)))
+		dev.Start(t, flags...)
+		_, err = dev.Client(t).Namespace(dev.Info.Namespace).KV.Get(t.Context(), "kept", nil)
+		require.NoError(t, err)
+		waitReplicated()
+	})
 }

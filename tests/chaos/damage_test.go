@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -123,40 +124,41 @@ func TestTruncatedLogElectsNobody(t *testing.T) {
 			continue // shards/raftlog tries all cuts
 		}
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c, keys := writeWithoutThird(t)
-			intact, damaged, behind := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-			segment := cutLog(t, damaged, keys[10], cut)
-			damaged.Launch(t)
-			awaitPage(t, c, 1, "/metrics", "flotilla_damaged_replicas 2")
-			require.Contains(t, damaged.Output(), filepath.Base(segment)[:10])
-			damaged.Kill(t)
-			damaged.Launch(t, "--accept-older-copy") // neither a restart nor this flag lets it vote
-			behind.Launch(t)
-			awaitPage(t, c, 1, "/readyz", "flotilla recover")
+			inprocess.Test(t, func(t *testing.T) {
+				c, keys := writeWithoutThird(t)
+				intact, damaged, behind := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+				segment := cutLog(t, damaged, keys[10], cut)
+				damaged.Launch(t)
+				awaitPage(t, c, 1, "/metrics", "flotilla_damaged_replicas 2")
+				require.Contains(t, damaged.Output(), filepath.Base(segment)[:10])
+				damaged.Kill(t)
+				damaged.Launch(t, "--accept-older-copy") // neither a restart nor this flag lets it vote
+				behind.Launch(t)
+				awaitPage(t, c, 1, "/readyz", "flotilla recover")
 
-			// It logs every ten seconds. The longest timeouts are 20 s for older copies, 15 s + --replace-after for a dead node, and
-			// --join-timeout.
-			reports := 1
-			if process.Slow() {
-				reports = 13
-			}
-			require.Eventually(t, func() bool { return strings.Count(damaged.Output(), "the node is not ready yet") >= reports }, 5*time.Minute, 100*time.Millisecond)
-			require.Equal(t, -1, c.Leader(tenantShard))
+				// It logs every ten seconds. The longest timeouts are 20 s for older copies, 15 s + --replace-after for a dead node, and
+				// --join-timeout.
+				reports := 1
+				if process.Slow() {
+					reports = 13
+				}
+				require.Eventually(t, func() bool { return strings.Count(damaged.Output(), "the node is not ready yet") >= reports }, 5*time.Minute, 100*time.Millisecond)
+				require.Equal(t, -1, c.Leader(tenantShard))
 
-			intact.Launch(t)
-			for _, node := range c.Nodes {
-				node.WaitReady(t)
-			}
-			c.WaitReplicated(t, 1, 3, replicatedMax)
-			requireKeys(t, c, append(keys, "first")...)
-			for i := range c.Nodes {
-				awaitPage(t, c, i, "/metrics", "flotilla_damaged_replicas 0")
-				awaitPage(t, c, i, "/metrics", "flotilla_set_aside_replicas 0")
-			}
-			left, err := filepath.Glob(filepath.Join(damaged.DataDir, "raft/*/*/log-0.damaged*"))
-			require.NoError(t, err)
-			require.Empty(t, left)
+				intact.Launch(t)
+				for _, node := range c.Nodes {
+					node.WaitReady(t)
+				}
+				c.WaitReplicated(t, 1, 3, replicatedMax)
+				requireKeys(t, c, append(keys, "first")...)
+				for i := range c.Nodes {
+					awaitPage(t, c, i, "/metrics", "flotilla_damaged_replicas 0")
+					awaitPage(t, c, i, "/metrics", "flotilla_set_aside_replicas 0")
+				}
+				left, err := filepath.Glob(filepath.Join(damaged.DataDir, "raft/*/*/log-0.damaged*"))
+				require.NoError(t, err)
+				require.Empty(t, left)
+			})
 		})
 	}
 }
@@ -170,36 +172,37 @@ func TestIntactReplicaIsSetAside(t *testing.T) {
 			continue // replacing a node takes most of a minute
 		}
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c, keys := writeWithoutThird(t)
-			intact := c.Nodes[0]
-			segment := cutLog(t, c.Nodes[1], keys[10], cuts["at a batch boundary"])
-			require.NoError(t, os.Remove(filepath.Join(filepath.Dir(segment), "length")))
-			c.Nodes[1].Launch(t)
-			c.Nodes[2].Start(t)
-			put(t, c, 2, "later")
-			var flags []string
-			if removed {
-				c.Add(t, "--join", c.PeerAddress(2))
-				require.Eventually(t, func() bool { return c.Status(2).NodeState("n1") == "dead" }, replicatedMax, 20*time.Millisecond)
-				result := c.Operate(t, 2, "node", "remove", "n1")
-				require.Zero(t, result.Code, result.Stderr)
-				require.Eventually(t, func() bool { return !strings.Contains(opsPage(c, 1, "/status"), `"n1"`) }, 2*replicatedMax, 50*time.Millisecond)
-				flags = []string{"--bootstrap-expect", "3"} // with it a removed node empties its directory
-			}
-			intact.Launch(t, flags...)
+			inprocess.Test(t, func(t *testing.T) {
+				c, keys := writeWithoutThird(t)
+				intact := c.Nodes[0]
+				segment := cutLog(t, c.Nodes[1], keys[10], cuts["at a batch boundary"])
+				require.NoError(t, os.Remove(filepath.Join(filepath.Dir(segment), "length")))
+				c.Nodes[1].Launch(t)
+				c.Nodes[2].Start(t)
+				put(t, c, 2, "later")
+				var flags []string
+				if removed {
+					c.Add(t, "--join", c.PeerAddress(2))
+					require.Eventually(t, func() bool { return c.Status(2).NodeState("n1") == "dead" }, replicatedMax, 20*time.Millisecond)
+					result := c.Operate(t, 2, "node", "remove", "n1")
+					require.Zero(t, result.Code, result.Stderr)
+					require.Eventually(t, func() bool { return !strings.Contains(opsPage(c, 1, "/status"), `"n1"`) }, 2*replicatedMax, 50*time.Millisecond)
+					flags = []string{"--bootstrap-expect", "3"} // with it a removed node empties its directory
+				}
+				intact.Launch(t, flags...)
 
-			exported, live := t.TempDir(), c.Info.Tenant+"/"+c.Info.Namespace
-			require.Eventually(t, func() bool { // the node sets the replica aside, and then looks up the names of its namespaces
-				return strings.Contains(c.Home.Run(t, "recover", "--data-dir", intact.DataDir, "--export", exported).Stdout, live)
-			}, 2*replicatedMax, 200*time.Millisecond)
-			require.Regexp(t, "flotilla_set_aside_replicas [12]", opsPage(c, 0, "/metrics"), "the system shard may have lost writes too")
-			restored := c.Operate(t, 2, "backup", "restore", exported, c.Info.Tenant+"/recovered", "--from", live)
-			require.Zero(t, restored.Code, restored.Stderr)
-			require.Equal(t, append([]string{"first"}, keys...), keysOf(t, clientOf(t, c, 2).Namespace("recovered").KV))
+				exported, live := t.TempDir(), c.Info.Tenant+"/"+c.Info.Namespace
+				require.Eventually(t, func() bool { // the node sets the replica aside, and then looks up the names of its namespaces
+					return strings.Contains(c.Home.Run(t, "recover", "--data-dir", intact.DataDir, "--export", exported).Stdout, live)
+				}, 2*replicatedMax, 200*time.Millisecond)
+				require.Regexp(t, "flotilla_set_aside_replicas [12]", opsPage(c, 0, "/metrics"), "the system shard may have lost writes too")
+				restored := c.Operate(t, 2, "backup", "restore", exported, c.Info.Tenant+"/recovered", "--from", live)
+				require.Zero(t, restored.Code, restored.Stderr)
+				require.Equal(t, append([]string{"first"}, keys...), keysOf(t, clientOf(t, c, 2).Namespace("recovered").KV))
 
-			c.WaitReplicated(t, 0, 3, replicatedMax)
-			require.Equal(t, slices.Concat([]string{"first"}, keys[:10], []string{"later"}), keysOf(t, clientOf(t, c, 0).Namespace(c.Info.Namespace).KV))
+				c.WaitReplicated(t, 0, 3, replicatedMax)
+				require.Equal(t, slices.Concat([]string{"first"}, keys[:10], []string{"later"}), keysOf(t, clientOf(t, c, 0).Namespace(c.Info.Namespace).KV))
+			})
 		})
 	}
 }
@@ -216,36 +219,37 @@ func TestLoneNodeWithDamagedLogIsRecovered(t *testing.T) {
 		"after a crash, only the log had the writes":   {(*process.Process).Kill, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			node := process.Dev(t, "--data-shards", "2")
-			keys := writeKeys(t, node.Client(t).Namespace(node.Info.Namespace).KV)
-			tt.stop(node, t)
-			segment := cutLog(t, node, keys[10], zeroTail)
-			before := filesIn(t, node.DataDir)
-			node.Launch(t)
-			require.Eventually(t, node.HasEnded, replicatedMax, 20*time.Millisecond)
-			require.Contains(t, node.Output(), "the Raft log is damaged: "+segment)
-			require.Contains(t, node.Output(), "flotilla recover --data-dir "+node.DataDir)
-			require.Equal(t, before, filesIn(t, node.DataDir))
+			inprocess.Test(t, func(t *testing.T) {
+				node := process.Dev(t, "--data-shards", "2")
+				keys := writeKeys(t, node.Client(t).Namespace(node.Info.Namespace).KV)
+				tt.stop(node, t)
+				segment := cutLog(t, node, keys[10], zeroTail)
+				before := filesIn(t, node.DataDir)
+				node.Launch(t)
+				require.Eventually(t, node.HasEnded, replicatedMax, 20*time.Millisecond)
+				require.Contains(t, node.Output(), "the Raft log is damaged: "+segment)
+				require.Contains(t, node.Output(), "flotilla recover --data-dir "+node.DataDir)
+				require.Equal(t, before, filesIn(t, node.DataDir))
 
-			looked := node.Home.Run(t, "recover", "--data-dir", node.DataDir, "--dry-run")
-			require.Zero(t, looked.Code, looked.Stderr)
-			require.Contains(t, looked.Stdout, "The Raft log of these shards is damaged or missing: 1, 2, 3")
-			node.Launch(t)
-			require.Eventually(t, node.HasEnded, replicatedMax, 20*time.Millisecond, "a dry run must not let the replicas start")
-			recovered := node.Home.Run(t, "recover", "--data-dir", node.DataDir, "--yes")
-			require.Zero(t, recovered.Code, recovered.Stderr)
+				looked := node.Home.Run(t, "recover", "--data-dir", node.DataDir, "--dry-run")
+				require.Zero(t, looked.Code, looked.Stderr)
+				require.Contains(t, looked.Stdout, "The Raft log of these shards is damaged or missing: 1, 2, 3")
+				node.Launch(t)
+				require.Eventually(t, node.HasEnded, replicatedMax, 20*time.Millisecond, "a dry run must not let the replicas start")
+				recovered := node.Home.Run(t, "recover", "--data-dir", node.DataDir, "--yes")
+				require.Zero(t, recovered.Code, recovered.Stderr)
 
-			want := keys[:tt.left]
-			for _, key := range []string{"later", "next"} {
-				node.Start(t)
-				kv := node.Client(t).Namespace(node.Info.Namespace).KV
-				_, err := kv.Put(t.Context(), key, nil, nil)
-				require.NoError(t, err)
-				want = append(want, key)
-				require.Equal(t, want, keysOf(t, kv))
-				node.Kill(t)
-			}
+				want := keys[:tt.left]
+				for _, key := range []string{"later", "next"} {
+					node.Start(t)
+					kv := node.Client(t).Namespace(node.Info.Namespace).KV
+					_, err := kv.Put(t.Context(), key, nil, nil)
+					require.NoError(t, err)
+					want = append(want, key)
+					require.Equal(t, want, keysOf(t, kv))
+					node.Kill(t)
+				}
+			})
 		})
 	}
 }
@@ -253,55 +257,57 @@ func TestLoneNodeWithDamagedLogIsRecovered(t *testing.T) {
 // TestDamagedNodeIsRecoveredWithoutTheOthers: the intact node is lost for good. The damaged one has more than the node that
 // was down, so the cluster continues from it.
 func TestDamagedNodeIsRecoveredWithoutTheOthers(t *testing.T) {
-	t.Parallel()
-	c, keys := writeWithoutThird(t)
-	damaged := c.Nodes[1]
-	cutLog(t, damaged, keys[20], cuts["inside a batch"])
-	report := filepath.Join(t.TempDir(), "n3.json")
-	require.NoError(t, os.WriteFile(report, []byte(c.Home.Run(t, "recover", "--data-dir", c.Nodes[2].DataDir, "--dry-run", "-o", "json").Stdout), 0o600))
-	recovered := c.Home.Run(t, "recover", "--data-dir", damaged.DataDir, "--with", report, "--yes")
-	require.Zero(t, recovered.Code, recovered.Stderr)
-	damaged.Start(t)
-	for _, i := range []int{0, 2} {
-		c.Nodes[i].Wipe(t)
-		c.Nodes[i].Start(t, "--join", c.PeerAddress(1))
-	}
-	c.WaitReplicated(t, 1, 3, replicatedMax)
-	put(t, c, 0, "later")
-	// The last write before the cut may be in the log without the commit index that covers it.
-	have := keysOf(t, clientOf(t, c, 2).Namespace(c.Info.Namespace).KV)
-	require.Subset(t, have, append(keys[:19:19], "first", "later"))
-	require.NotContains(t, have, keys[20])
+	inprocess.Test(t, func(t *testing.T) {
+		c, keys := writeWithoutThird(t)
+		damaged := c.Nodes[1]
+		cutLog(t, damaged, keys[20], cuts["inside a batch"])
+		report := filepath.Join(t.TempDir(), "n3.json")
+		require.NoError(t, os.WriteFile(report, []byte(c.Home.Run(t, "recover", "--data-dir", c.Nodes[2].DataDir, "--dry-run", "-o", "json").Stdout), 0o600))
+		recovered := c.Home.Run(t, "recover", "--data-dir", damaged.DataDir, "--with", report, "--yes")
+		require.Zero(t, recovered.Code, recovered.Stderr)
+		damaged.Start(t)
+		for _, i := range []int{0, 2} {
+			c.Nodes[i].Wipe(t)
+			c.Nodes[i].Start(t, "--join", c.PeerAddress(1))
+		}
+		c.WaitReplicated(t, 1, 3, replicatedMax)
+		put(t, c, 0, "later")
+		// The last write before the cut may be in the log without the commit index that covers it.
+		have := keysOf(t, clientOf(t, c, 2).Namespace(c.Info.Namespace).KV)
+		require.Subset(t, have, append(keys[:19:19], "first", "later"))
+		require.NotContains(t, have, keys[20])
+	})
 }
 
 // TestTwoNodesAreRecoveredFromTheIntactOne damages the log of the only voter. The non-voting replica has what it has lost.
 func TestTwoNodesAreRecoveredFromTheIntactOne(t *testing.T) {
-	t.Parallel()
-	c := startTwoNodes(t)
-	voter, intact := c.Nodes[0], c.Nodes[1]
-	keys := writeKeys(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV)
-	for shard := uint64(1); shard <= tenantShard; shard++ {
-		applied := c.Progress(0, shard).Applied
-		require.Eventually(t, func() bool { return c.Progress(1, shard).Applied >= applied }, outageMax, 20*time.Millisecond)
-	}
-	voter.Kill(t)
-	intact.Kill(t)
-	cutLog(t, voter, keys[10], cuts["inside a batch"])
-	voter.Launch(t)
-	awaitPage(t, c, 0, "/readyz", "flotilla recover")
-	voter.Kill(t)
+	inprocess.Test(t, func(t *testing.T) {
+		c := startTwoNodes(t, false)
+		voter, intact := c.Nodes[0], c.Nodes[1]
+		keys := writeKeys(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV)
+		for shard := uint64(1); shard <= tenantShard; shard++ {
+			applied := c.Progress(0, shard).Applied
+			require.Eventually(t, func() bool { return c.Progress(1, shard).Applied >= applied }, outageMax, 20*time.Millisecond)
+		}
+		voter.Kill(t)
+		intact.Kill(t)
+		cutLog(t, voter, keys[10], cuts["inside a batch"])
+		voter.Launch(t)
+		awaitPage(t, c, 0, "/readyz", "flotilla recover")
+		voter.Kill(t)
 
-	report := filepath.Join(t.TempDir(), "n1.json")
-	require.NoError(t, os.WriteFile(report, []byte(c.Home.Run(t, "recover", "--data-dir", voter.DataDir, "--dry-run", "-o", "json").Stdout), 0o600))
-	recovered := c.Home.Run(t, "recover", "--data-dir", intact.DataDir, "--with", report, "--yes")
-	require.Zero(t, recovered.Code, recovered.Stderr)
-	intact.Start(t)
-	put(t, c, 1, "later")
-	intact.Kill(t)
-	intact.Start(t)
-	voter.Wipe(t)
-	voter.Start(t)
-	requireKeys(t, c, append(keys, "first", "later")...)
+		report := filepath.Join(t.TempDir(), "n1.json")
+		require.NoError(t, os.WriteFile(report, []byte(c.Home.Run(t, "recover", "--data-dir", voter.DataDir, "--dry-run", "-o", "json").Stdout), 0o600))
+		recovered := c.Home.Run(t, "recover", "--data-dir", intact.DataDir, "--with", report, "--yes")
+		require.Zero(t, recovered.Code, recovered.Stderr)
+		intact.Start(t)
+		put(t, c, 1, "later")
+		intact.Kill(t)
+		intact.Start(t)
+		voter.Wipe(t)
+		voter.Start(t)
+		requireKeys(t, c, append(keys, "first", "later")...)
+	})
 }
 
 // TestDamagedManifestDeletesNothing flips a bit in the store's MANIFEST, which Pebble takes for the end of the file.

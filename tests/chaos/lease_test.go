@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -35,41 +36,42 @@ type grantedLease struct {
 // renews, none of which may end before its TTL has passed, and all of which must
 // end in time once the node runs.
 func TestLeasesOverKills(t *testing.T) {
-	t.Parallel()
-	rounds := 2
-	if process.Slow() {
-		rounds = 30
-	}
-	random := rand.New(rand.NewPCG(process.Seed(t), 0))
-	node := process.Dev(t)
-	client := node.Client(t)
-	ns := client.Namespace(node.Info.Namespace)
+	inprocess.Test(t, func(t *testing.T) {
+		rounds := 2
+		if process.Slow() {
+			rounds = 30
+		}
+		random := rand.New(rand.NewPCG(process.Seed(t), 0))
+		node := process.Dev(t)
+		client := node.Client(t)
+		ns := client.Namespace(node.Info.Namespace)
 
-	var held []*flotilla.Lease
-	for i := range 20 {
-		lease, err := ns.Leases.Hold(t.Context(), keptTTL, nil)
-		require.NoError(t, err)
-		_, err = ns.KV.Put(t.Context(), fmt.Sprintf("kept/%d", i), nil, &flotilla.PutOptions{Lease: lease.ID()})
-		require.NoError(t, err)
-		held = append(held, lease)
-	}
-	var granted []grantedLease
-	for round := range rounds {
-		granted = append(granted, grantMany(t, ns, round, random)...)
-		stop := watchForEarlyEnds(t, ns.KV, granted)
-		moment(random, 0, 1500*time.Millisecond)
-		node.Kill(t)
-		moment(random, 0, 500*time.Millisecond)
-		node.Start(t)
-		moment(random, 0, 500*time.Millisecond)
-		stop()
-	}
-	requireAllEnd(t, ns.KV, granted)
-	for i, lease := range held {
-		require.NoError(t, lease.Err())
-		_, err := ns.KV.Get(t.Context(), fmt.Sprintf("kept/%d", i), nil)
-		require.NoError(t, err, "the key of a lease that was kept alive")
-	}
+		var held []*flotilla.Lease
+		for i := range 20 {
+			lease, err := ns.Leases.Hold(t.Context(), keptTTL, nil)
+			require.NoError(t, err)
+			_, err = ns.KV.Put(t.Context(), fmt.Sprintf("kept/%d", i), nil, &flotilla.PutOptions{Lease: lease.ID()})
+			require.NoError(t, err)
+			held = append(held, lease)
+		}
+		var granted []grantedLease
+		for round := range rounds {
+			granted = append(granted, grantMany(t, ns, round, random)...)
+			stop := watchForEarlyEnds(t, ns.KV, granted)
+			moment(random, 0, 1500*time.Millisecond)
+			node.Kill(t)
+			moment(random, 0, 500*time.Millisecond)
+			node.Start(t)
+			moment(random, 0, 500*time.Millisecond)
+			stop()
+		}
+		requireAllEnd(t, ns.KV, granted)
+		for i, lease := range held {
+			require.NoError(t, lease.Err())
+			_, err := ns.KV.Get(t.Context(), fmt.Sprintf("kept/%d", i), nil)
+			require.NoError(t, err, "the key of a lease that was kept alive")
+		}
+	})
 }
 
 // grantMany grants leases at the same time; each gets a key.

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -73,27 +74,29 @@ func TestNamespaceMovesWhileItIsUsed(t *testing.T) {
 	t.Parallel()
 	small := movedScale{keys: 3000, watches: 60, leases: 100, writers: 4, perSecond: 200, moves: 3}
 	t.Run("on a node that is alone", func(t *testing.T) {
-		t.Parallel()
-		node := process.Dev(t)
-		s := &site{name: node.Info.Tenant + "/" + node.Info.Namespace, operate: func(args ...string) string {
-			result := node.Home.Run(t, append(args, "--ops-url", node.Info.OpsURL, "--operator-token-file", node.Info.OperatorFile)...)
-			require.Zero(t, result.Code, "%v: %s", args, result.Stderr)
-			return result.Stdout
-		}}
-		for range 3 {
-			s.namespaces = append(s.namespaces, node.Client(t).Namespace(node.Info.Namespace))
-		}
-		moveUsed(t, s, small)
+		inprocess.Test(t, func(t *testing.T) {
+			node := process.Dev(t)
+			s := &site{name: node.Info.Tenant + "/" + node.Info.Namespace, operate: func(args ...string) string {
+				result := node.Home.Run(t, append(args, "--ops-url", node.Info.OpsURL, "--operator-token-file", node.Info.OperatorFile)...)
+				require.Zero(t, result.Code, "%v: %s", args, result.Stderr)
+				return result.Stdout
+			}}
+			for range 3 {
+				s.namespaces = append(s.namespaces, node.Client(t).Namespace(node.Info.Namespace))
+			}
+			moveUsed(t, s, small)
+		})
 	})
 	t.Run("in a cluster", func(t *testing.T) {
-		t.Parallel()
-		c := process.NewCluster(t, 3, "--data-shards", "2")
-		c.WaitReplicated(t, 0, 3, replicatedMax)
-		scale := small
-		if process.Slow() {
-			scale = movedScale{keys: process.Keys(), watches: 1000, leases: 10_000, writers: 200, perSecond: process.Keys() / 200, moves: 2}
-		}
-		moveUsed(t, clusterSite(t, c), scale)
+		inprocess.Test(t, func(t *testing.T) {
+			c := process.NewCluster(t, 3, "--data-shards", "2")
+			c.WaitReplicated(t, 0, 3, replicatedMax)
+			scale := small
+			if process.Slow() {
+				scale = movedScale{keys: process.Keys(), watches: 1000, leases: 10_000, writers: 200, perSecond: process.Keys() / 200, moves: 2}
+			}
+			moveUsed(t, clusterSite(t, c), scale)
+		})
 	})
 }
 

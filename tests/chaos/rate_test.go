@@ -12,6 +12,7 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -19,7 +20,7 @@ import (
 func http2Client() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	return &http.Client{Transport: &http.Transport{Protocols: protocols}}
+	return &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: process.Dial}}
 }
 
 // nodeClients are a client of each node, which does not try again by itself.
@@ -136,31 +137,33 @@ func spendBurst(t *testing.T, clients []flotillav1connect.KVServiceClient, at fu
 // them, now to this and now to that, and to all of them.
 func TestRateHoldsOverNodes(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t)
 	const rate, seconds = 300, 10
-	setLimits(t, c, "requests_per_second=300", "requests_burst=300")
-	waitLimited(t, c, rate)
-	clients := nodeClients(c)
 	var turn atomic.Int64
 	for name, at := range map[string]func() int{
 		"one node": func() int { return 0 },
 		"moving":   func() int { return int(time.Now().UnixMilli()/1500) % 3 },
 		"evenly":   func() int { return int(turn.Add(1)) % 3 },
 	} {
-		t.Run(name, func(t *testing.T) { // one after the other: it is one tenant
-			spendBurst(t, clients, at, rate)
-			l := &load{at: at}
-			begin := time.Now()
-			l.send(t, clients, 10*rate, seconds*time.Second)
-			allowed := rate * time.Since(begin).Seconds()
-			t.Logf("%d of %d let in, %.0f allowed", l.admitted.Load(), l.admitted.Load()+l.refused.Load(), allowed)
-			require.Less(t, float64(l.admitted.Load()), 1.05*allowed)
-			// Where the callers do not get to send what they should, little has to be refused,
-			// and nodes hardly get to run either, and are late to ask each other.
-			if sent := l.admitted.Load() + l.refused.Load(); sent > 10*rate*seconds*8/10 {
-				require.Greater(t, l.refused.Load(), l.admitted.Load())
-				require.Greater(t, float64(l.admitted.Load()), 0.9*allowed)
-			}
+		t.Run(name, func(t *testing.T) {
+			inprocess.Test(t, func(t *testing.T) {
+				c := startCluster(t)
+				setLimits(t, c, "requests_per_second=300", "requests_burst=300")
+				waitLimited(t, c, rate)
+				clients := nodeClients(c)
+				spendBurst(t, clients, at, rate)
+				l := &load{at: at}
+				begin := time.Now()
+				l.send(t, clients, 10*rate, seconds*time.Second)
+				allowed := rate * time.Since(begin).Seconds()
+				t.Logf("%d of %d let in, %.0f allowed", l.admitted.Load(), l.admitted.Load()+l.refused.Load(), allowed)
+				require.Less(t, float64(l.admitted.Load()), 1.05*allowed)
+				// Where the callers do not get to send what they should, little has to be refused,
+				// and nodes hardly get to run either, and are late to ask each other.
+				if sent := l.admitted.Load() + l.refused.Load(); sent > 10*rate*seconds*8/10 {
+					require.Greater(t, l.refused.Load(), l.admitted.Load())
+					require.Greater(t, float64(l.admitted.Load()), 0.9*allowed)
+				}
+			})
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -42,62 +43,63 @@ func look(t *testing.T, c *process.Cluster, node int) (found looked) {
 // TestClusterIsRecoveredFromItsLastNode does step by step what "Losing the quorum" in
 // docs/operate/troubleshooting.md says, and has the lost nodes come back with their old disks.
 func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t)
-	put(t, c, 0, "first", "second")
-	c.WaitCaughtUp(t, tenantShard, outageMax)
-	last, lost := c.Nodes[2], c.Nodes[:2]
-	refused := c.Home.Run(t, "recover", "--data-dir", last.DataDir)
-	require.Contains(t, refused.Stderr, "runs on the data directory")
-	last.Kill(t)
-	found := look(t, c, 2)
-	require.Len(t, found.Obstacles, 1)
-	require.Contains(t, found.Obstacles[0], "with this node every shard has a quorum: start it as always")
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		put(t, c, 0, "first", "second")
+		c.WaitCaughtUp(t, tenantShard, outageMax)
+		last, lost := c.Nodes[2], c.Nodes[:2]
+		refused := c.Home.Run(t, "recover", "--data-dir", last.DataDir)
+		require.Contains(t, refused.Stderr, "runs on the data directory")
+		last.Kill(t)
+		found := look(t, c, 2)
+		require.Len(t, found.Obstacles, 1)
+		require.Contains(t, found.Obstacles[0], "with this node every shard has a quorum: start it as always")
 
-	var old []string // the disks of the lost nodes, which somebody finds later
-	for _, node := range lost {
-		node.Kill(t)
-		old = append(old, filepath.Join(t.TempDir(), "old"))
-		require.NoError(t, os.Rename(node.DataDir, old[len(old)-1]))
-	}
+		var old []string // the disks of the lost nodes, which somebody finds later
+		for _, node := range lost {
+			node.Kill(t)
+			old = append(old, filepath.Join(t.TempDir(), "old"))
+			require.NoError(t, os.Rename(node.DataDir, old[len(old)-1]))
+		}
 
-	found = look(t, c, 2)
-	require.Empty(t, found.Obstacles)
-	require.Equal(t, "n3", found.Node)
-	require.Len(t, found.Shards, 4)
-	for _, s := range found.Shards {
-		require.Equal(t, []string{"n1", "n2"}, s.OtherVoters)
-		require.NotZero(t, s.LastTerm)
-		require.NotZero(t, s.LastIndex)
-	}
-	asked := c.Home.Run(t, "recover", "--data-dir", last.DataDir)
-	require.NotZero(t, asked.Code)
-	require.Contains(t, asked.Stderr, "nothing was changed: --yes goes on")
-	require.Equal(t, found, look(t, c, 2), "nothing was changed")
+		found = look(t, c, 2)
+		require.Empty(t, found.Obstacles)
+		require.Equal(t, "n3", found.Node)
+		require.Len(t, found.Shards, 4)
+		for _, s := range found.Shards {
+			require.Equal(t, []string{"n1", "n2"}, s.OtherVoters)
+			require.NotZero(t, s.LastTerm)
+			require.NotZero(t, s.LastIndex)
+		}
+		asked := c.Home.Run(t, "recover", "--data-dir", last.DataDir)
+		require.NotZero(t, asked.Code)
+		require.Contains(t, asked.Stderr, "nothing was changed: --yes goes on")
+		require.Equal(t, found, look(t, c, 2), "nothing was changed")
 
-	recovered := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
-	require.Zero(t, recovered.Code, recovered.Stderr)
-	require.Contains(t, recovered.Stdout, "Start it as always")
-	again := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
-	require.NotZero(t, again.Code)
-	require.Contains(t, again.Stderr, "node n3 needs nobody else for a quorum: start it as always")
+		recovered := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
+		require.Zero(t, recovered.Code, recovered.Stderr)
+		require.Contains(t, recovered.Stdout, "Start it as always")
+		again := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
+		require.NotZero(t, again.Code)
+		require.Contains(t, again.Stderr, "node n3 needs nobody else for a quorum: start it as always")
 
-	last.Start(t) // with the --join that names a lost node
-	put(t, c, 2, "third")
-	require.Empty(t, c.Status(2).NodeState("n1"), "it is removed")
-	acts := c.Home.Run(t, "audit", "list", "--ops-url", c.OpsURL(2), "--operator-token-file", filepath.Join(old[0], "operator.token"))
-	require.Contains(t, acts.Stdout, "without n1, n2")
+		last.Start(t) // with the --join that names a lost node
+		put(t, c, 2, "third")
+		require.Empty(t, c.Status(2).NodeState("n1"), "it is removed")
+		acts := c.Home.Run(t, "audit", "list", "--ops-url", c.OpsURL(2), "--operator-token-file", filepath.Join(old[0], "operator.token"))
+		require.Contains(t, acts.Stdout, "without n1, n2")
 
-	for i, dir := range old {
-		require.Contains(t, c.Refused(t, "--node-name", []string{"n1", "n2"}[i], "--data-dir", dir), "the cluster was recovered without this node")
-		require.Contains(t, c.Refused(t, "--node-name", []string{"n1", "n2"}[i], "--data-dir", dir, "--join", c.PeerAddress(2)), "start the node with an empty one")
-	}
-	for _, node := range lost {
-		node.Start(t, "--join", c.PeerAddress(2))
-	}
-	c.WaitReplicated(t, 2, 3, replicatedMax)
-	c.WaitCaughtUp(t, tenantShard, outageMax)
-	requireKeys(t, c, "first", "second", "third")
+		for i, dir := range old {
+			require.Contains(t, c.Refused(t, "--node-name", []string{"n1", "n2"}[i], "--data-dir", dir), "the cluster was recovered without this node")
+			require.Contains(t, c.Refused(t, "--node-name", []string{"n1", "n2"}[i], "--data-dir", dir, "--join", c.PeerAddress(2)), "start the node with an empty one")
+		}
+		for _, node := range lost {
+			node.Start(t, "--join", c.PeerAddress(2))
+		}
+		c.WaitReplicated(t, 2, 3, replicatedMax)
+		c.WaitCaughtUp(t, tenantShard, outageMax)
+		requireKeys(t, c, "first", "second", "third")
+	})
 }
 
 // TestRecoveryGoesOnAfterItWasKilled kills it at any moment: either the directory is as it was, or no
@@ -139,113 +141,114 @@ func TestRecoveryGoesOnAfterItWasKilled(t *testing.T) {
 // TestClusterIsRecoveredFromTwoNodes loses two nodes of four, of which each has replicas of three
 // shards in four. What is left has all shards, but no node does.
 func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 4, "--data-shards", "3")
-	hosted := make(map[string][]uint64) // shards by node
-	require.Eventually(t, func() bool {
-		status := c.Status(0)
-		if status == nil || !status.Replicated(3) {
-			return false
-		}
-		clear(hosted)
-		for _, placed := range status.Placements {
-			for _, r := range placed.Replicas {
-				hosted[r.NodeID] = append(hosted[r.NodeID], placed.Shard)
-			}
-		}
-		for _, list := range hosted {
-			if len(list) != 3 {
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 4, "--data-shards", "3")
+		hosted := make(map[string][]uint64) // shards by node
+		require.Eventually(t, func() bool {
+			status := c.Status(0)
+			if status == nil || !status.Replicated(3) {
 				return false
 			}
+			clear(hosted)
+			for _, placed := range status.Placements {
+				for _, r := range placed.Replicas {
+					hosted[r.NodeID] = append(hosted[r.NodeID], placed.Shard)
+				}
+			}
+			for _, list := range hosted {
+				if len(list) != 3 {
+					return false
+				}
+			}
+			return len(hosted) == 4
+		}, replicatedMax, 50*time.Millisecond)
+
+		namespaces := []string{c.Info.Namespace, "second", "third"} // one on each shard
+		for _, name := range namespaces[1:] {
+			made := c.Home.Run(t, "namespace", "create", name, "--api-url", c.APIURLs(0)[0], "--api-key", c.Info.APIKey)
+			require.Zero(t, made.Code, made.Stderr)
 		}
-		return len(hosted) == 4
-	}, replicatedMax, 50*time.Millisecond)
-
-	namespaces := []string{c.Info.Namespace, "second", "third"} // one on each shard
-	for _, name := range namespaces[1:] {
-		made := c.Home.Run(t, "namespace", "create", name, "--api-url", c.APIURLs(0)[0], "--api-key", c.Info.APIKey)
-		require.Zero(t, made.Code, made.Stderr)
-	}
-	for _, name := range namespaces {
-		_, err := c.Client(t, 0).Namespace(name).KV.Put(t.Context(), "kept", []byte(name), nil)
-		require.NoError(t, err)
-	}
-
-	// The first one has the catalog, and the second one what the first one lacks.
-	first, second := -1, -1
-	var lost []int
-	ids := make([]string, len(c.Nodes))
-	for i := range c.Nodes {
-		ids[i] = c.Status(i).NodeID
-		switch shards := hosted[ids[i]]; {
-		case first < 0 && slices.Contains(shards, 1):
-			first = i
-		case second < 0 && !slices.Contains(shards, 1):
-			second = i
-		default:
-			lost = append(lost, i)
-		}
-	}
-	for _, node := range c.Nodes {
-		node.Kill(t)
-	}
-	for _, i := range lost {
-		c.Nodes[i].Wipe(t)
-	}
-	recoverNode := func(node int, flags ...string) process.Result {
-		t.Helper()
-		return c.Home.Run(t, append([]string{"recover", "--data-dir", c.Nodes[node].DataDir}, flags...)...)
-	}
-	refused := recoverNode(first, "--yes")
-	require.Contains(t, refused.Stderr, "that could go on")
-
-	// Had the second one been lost, too, its shard would begin anew.
-	alone := filepath.Join(t.TempDir(), "alone")
-	require.NoError(t, os.CopyFS(alone, os.DirFS(c.Nodes[first].DataDir)))
-	missing := slices.DeleteFunc([]uint64{2, 3, 4}, func(shard uint64) bool { return slices.Contains(hosted[ids[first]], shard) })
-	require.Len(t, missing, 1)
-	emptied := c.Home.Run(t, "recover", "--data-dir", alone, "--empty", strconv.FormatUint(missing[0], 10), "--yes")
-	require.Zero(t, emptied.Code, emptied.Stderr)
-	c.Nodes[first].Start(t, "--data-dir", alone)
-	gone := 0
-	for _, name := range namespaces {
-		kv := c.Client(t, first).Namespace(name).KV
-		_, err := kv.Get(t.Context(), "kept", nil)
-		if errors.Is(err, flotilla.ErrKeyNotFound) {
-			gone++
-		} else {
+		for _, name := range namespaces {
+			_, err := c.Client(t, 0).Namespace(name).KV.Put(t.Context(), "kept", []byte(name), nil)
 			require.NoError(t, err)
 		}
-		_, err = kv.Put(t.Context(), "new", nil, nil)
-		require.NoError(t, err)
-	}
-	require.Equal(t, 1, gone)
-	c.Nodes[first].Kill(t)
 
-	report := filepath.Join(t.TempDir(), "second.json")
-	require.NoError(t, os.WriteFile(report, []byte(recoverNode(second, "--dry-run", "-o", "json").Stdout), 0o600))
-	recovered := recoverNode(first, "--with", report, "--yes")
-	require.Zero(t, recovered.Code, recovered.Stderr)
-	require.Contains(t, recovered.Stdout, "--after recovered.json")
-	recovered = recoverNode(second, "--after", filepath.Join(c.Nodes[first].DataDir, "recovered.json"), "--yes")
-	require.Zero(t, recovered.Code, recovered.Stderr)
+		// The first one has the catalog, and the second one what the first one lacks.
+		first, second := -1, -1
+		var lost []int
+		ids := make([]string, len(c.Nodes))
+		for i := range c.Nodes {
+			ids[i] = c.Status(i).NodeID
+			switch shards := hosted[ids[i]]; {
+			case first < 0 && slices.Contains(shards, 1):
+				first = i
+			case second < 0 && !slices.Contains(shards, 1):
+				second = i
+			default:
+				lost = append(lost, i)
+			}
+		}
+		for _, node := range c.Nodes {
+			node.Kill(t)
+		}
+		for _, i := range lost {
+			c.Nodes[i].Wipe(t)
+		}
+		recoverNode := func(node int, flags ...string) process.Result {
+			t.Helper()
+			return c.Home.Run(t, append([]string{"recover", "--data-dir", c.Nodes[node].DataDir}, flags...)...)
+		}
+		refused := recoverNode(first, "--yes")
+		require.Contains(t, refused.Stderr, "that could go on")
 
-	for _, i := range []int{first, second} {
-		c.Nodes[i].Launch(t)
-	}
-	for _, i := range []int{first, second} {
-		c.Nodes[i].WaitReady(t)
-	}
-	for _, i := range lost {
-		c.Nodes[i].Start(t, "--join", c.PeerAddress(first))
-	}
-	c.WaitReplicated(t, first, 3, replicatedMax)
-	for _, name := range namespaces {
-		kv := c.Client(t, lost[0]).Namespace(name).KV
-		kept, err := kv.Get(t.Context(), "kept", nil)
-		require.NoError(t, err)
-		require.Equal(t, name, string(kept.Value))
-		_, err = kv.Put(t.Context(), "new", nil, nil)
-		require.NoError(t, err)
-	}
+		// Had the second one been lost, too, its shard would begin anew.
+		alone := filepath.Join(t.TempDir(), "alone")
+		require.NoError(t, os.CopyFS(alone, os.DirFS(c.Nodes[first].DataDir)))
+		missing := slices.DeleteFunc([]uint64{2, 3, 4}, func(shard uint64) bool { return slices.Contains(hosted[ids[first]], shard) })
+		require.Len(t, missing, 1)
+		emptied := c.Home.Run(t, "recover", "--data-dir", alone, "--empty", strconv.FormatUint(missing[0], 10), "--yes")
+		require.Zero(t, emptied.Code, emptied.Stderr)
+		c.Nodes[first].Start(t, "--data-dir", alone)
+		gone := 0
+		for _, name := range namespaces {
+			kv := c.Client(t, first).Namespace(name).KV
+			_, err := kv.Get(t.Context(), "kept", nil)
+			if errors.Is(err, flotilla.ErrKeyNotFound) {
+				gone++
+			} else {
+				require.NoError(t, err)
+			}
+			_, err = kv.Put(t.Context(), "new", nil, nil)
+			require.NoError(t, err)
+		}
+		require.Equal(t, 1, gone)
+		c.Nodes[first].Kill(t)
+
+		report := filepath.Join(t.TempDir(), "second.json")
+		require.NoError(t, os.WriteFile(report, []byte(recoverNode(second, "--dry-run", "-o", "json").Stdout), 0o600))
+		recovered := recoverNode(first, "--with", report, "--yes")
+		require.Zero(t, recovered.Code, recovered.Stderr)
+		require.Contains(t, recovered.Stdout, "--after recovered.json")
+		recovered = recoverNode(second, "--after", filepath.Join(c.Nodes[first].DataDir, "recovered.json"), "--yes")
+		require.Zero(t, recovered.Code, recovered.Stderr)
+
+		for _, i := range []int{first, second} {
+			c.Nodes[i].Launch(t)
+		}
+		for _, i := range []int{first, second} {
+			c.Nodes[i].WaitReady(t)
+		}
+		for _, i := range lost {
+			c.Nodes[i].Start(t, "--join", c.PeerAddress(first))
+		}
+		c.WaitReplicated(t, first, 3, replicatedMax)
+		for _, name := range namespaces {
+			kv := c.Client(t, lost[0]).Namespace(name).KV
+			kept, err := kv.Get(t.Context(), "kept", nil)
+			require.NoError(t, err)
+			require.Equal(t, name, string(kept.Value))
+			_, err = kv.Put(t.Context(), "new", nil, nil)
+			require.NoError(t, err)
+		}
+	})
 }

@@ -10,93 +10,95 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // TestSchedulesRunOnce has many schedules be due each second, and kills who leads them again and again:
 // each due time has one message.
 func TestSchedulesRunOnce(t *testing.T) {
-	t.Parallel()
-	schedules, kills, every := 100, 2, 4*time.Second
-	if process.Slow() {
-		schedules, kills, every = 2000, 12, 5*time.Second
-	}
-	c := startCluster(t)
-	ns := c.Client(t, 0).Namespace(c.Info.Namespace)
-	all := 100
-	each := func(do func(name string) error) { // many at a time
-		var work sync.WaitGroup
-		for first := range 200 {
-			work.Go(func() {
-				for i := first; i < schedules; i += 200 {
-					if err := do(fmt.Sprint(i)); err != nil {
-						t.Error(err)
+	inprocess.Test(t, func(t *testing.T) {
+		schedules, kills, every := 100, 2, 4*time.Second
+		if process.Slow() {
+			schedules, kills, every = 2000, 12, 5*time.Second
+		}
+		c := startCluster(t)
+		ns := c.Client(t, 0).Namespace(c.Info.Namespace)
+		all := 100
+		each := func(do func(name string) error) { // many at a time
+			var work sync.WaitGroup
+			for first := range 200 {
+				work.Go(func() {
+					for i := first; i < schedules; i += 200 {
+						if err := do(fmt.Sprint(i)); err != nil {
+							t.Error(err)
+						}
 					}
+				})
+			}
+			work.Wait()
+		}
+		each(func(name string) error {
+			_, err := ns.Schedules.Put(t.Context(), flotilla.Schedule{Name: name, Cron: "* * * * * *", Queue: "due", Overlap: flotilla.OverlapAllow, CatchUp: &all})
+			return err
+		})
+
+		consuming, stop := context.WithCancel(t.Context())
+		defer stop()
+		var mu sync.Mutex
+		due := make(map[string]map[string]uint64) // of each schedule, its due times with their messages
+		var consumers sync.WaitGroup
+		for i := range c.Nodes {
+			consumers.Go(func() {
+				err := c.Client(t, i).Namespace(c.Info.Namespace).Queue("due").Consume(consuming, func(_ context.Context, m *flotilla.Message) error {
+					schedule, at := m.Attributes["flotilla-schedule"], m.Attributes["flotilla-due"]
+					mu.Lock()
+					defer mu.Unlock()
+					if due[schedule] == nil {
+						due[schedule] = make(map[string]uint64)
+					}
+					if other, ok := due[schedule][at]; ok && other != m.ID { // else it is delivered again
+						t.Errorf("schedule %s has the messages %d and %d for %s", schedule, other, m.ID, at)
+					}
+					due[schedule][at] = m.ID
+					return nil
+				}, &flotilla.ConsumeOptions{Concurrency: 200})
+				if err != nil {
+					t.Error(err)
 				}
 			})
 		}
-		work.Wait()
-	}
-	each(func(name string) error {
-		_, err := ns.Schedules.Put(t.Context(), flotilla.Schedule{Name: name, Cron: "* * * * * *", Queue: "due", Overlap: flotilla.OverlapAllow, CatchUp: &all})
-		return err
-	})
-
-	consuming, stop := context.WithCancel(t.Context())
-	defer stop()
-	var mu sync.Mutex
-	due := make(map[string]map[string]uint64) // of each schedule, its due times with their messages
-	var consumers sync.WaitGroup
-	for i := range c.Nodes {
-		consumers.Go(func() {
-			err := c.Client(t, i).Namespace(c.Info.Namespace).Queue("due").Consume(consuming, func(_ context.Context, m *flotilla.Message) error {
-				schedule, at := m.Attributes["flotilla-schedule"], m.Attributes["flotilla-due"]
-				mu.Lock()
-				defer mu.Unlock()
-				if due[schedule] == nil {
-					due[schedule] = make(map[string]uint64)
-				}
-				if other, ok := due[schedule][at]; ok && other != m.ID { // else it is delivered again
-					t.Errorf("schedule %s has the messages %d and %d for %s", schedule, other, m.ID, at)
-				}
-				due[schedule][at] = m.ID
-				return nil
-			}, &flotilla.ConsumeOptions{Concurrency: 200})
-			if err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	for range kills {
-		<-time.After(every) // how long they run between two kills is what is tested
-		leader := c.WaitLeader(t, tenantShard, outageMax)
-		c.Nodes[leader].Kill(t)
-		c.Nodes[leader].Start(t)
-		c.WaitReplicated(t, leader, 3, replicatedMax)
-	}
-	ended := time.Now()
-	each(func(name string) error { return ns.Schedules.Pause(t.Context(), name) })
-	require.Eventually(t, func() bool {
-		info, err := ns.Queue("due").Info(t.Context())
-		return err == nil && info.Ready+info.InFlight+info.Delayed == 0
-	}, 10*outageMax, 100*time.Millisecond)
-	stop()
-	consumers.Wait()
-
-	messages := 0
-	require.Len(t, due, schedules)
-	for schedule, times := range due {
-		first, last := "~", ""
-		for at := range times {
-			first, last = min(first, at), max(last, at)
+		for range kills {
+			<-time.After(every) // how long they run between two kills is what is tested
+			leader := c.WaitLeader(t, tenantShard, outageMax)
+			c.Nodes[leader].Kill(t)
+			c.Nodes[leader].Start(t)
+			c.WaitReplicated(t, leader, 3, replicatedMax)
 		}
-		from, err := time.Parse(time.RFC3339, first)
-		require.NoError(t, err)
-		until, err := time.Parse(time.RFC3339, last)
-		require.NoError(t, err)
-		require.Len(t, times, int(until.Sub(from)/time.Second)+1, "schedule %s has missed some times between %s and %s", schedule, first, last)
-		require.WithinRange(t, until, ended.Add(-2*time.Second), time.Now())
-		messages += len(times)
-	}
-	t.Logf("%d schedules had %d runs over %d kills, each once", schedules, messages, kills)
+		ended := time.Now()
+		each(func(name string) error { return ns.Schedules.Pause(t.Context(), name) })
+		require.Eventually(t, func() bool {
+			info, err := ns.Queue("due").Info(t.Context())
+			return err == nil && info.Ready+info.InFlight+info.Delayed == 0
+		}, 10*outageMax, 100*time.Millisecond)
+		stop()
+		consumers.Wait()
+
+		messages := 0
+		require.Len(t, due, schedules)
+		for schedule, times := range due {
+			first, last := "~", ""
+			for at := range times {
+				first, last = min(first, at), max(last, at)
+			}
+			from, err := time.Parse(time.RFC3339, first)
+			require.NoError(t, err)
+			until, err := time.Parse(time.RFC3339, last)
+			require.NoError(t, err)
+			require.Len(t, times, int(until.Sub(from)/time.Second)+1, "schedule %s has missed some times between %s and %s", schedule, first, last)
+			require.WithinRange(t, until, ended.Add(-2*time.Second), time.Now())
+			messages += len(times)
+		}
+		t.Logf("%d schedules had %d runs over %d kills, each once", schedules, messages, kills)
+	})
 }

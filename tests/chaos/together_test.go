@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -20,38 +21,39 @@ import (
 // it, release a lock, write a key, change a schedule and send the next message. However often the node
 // dies there is one message, and all else is as it says.
 func TestTogetherOrNotAtAll(t *testing.T) {
-	t.Parallel()
-	rounds := 3
-	if process.Slow() {
-		rounds = 60
-	}
-	random := rand.New(rand.NewPCG(process.Seed(t), 0))
-	node := process.Dev(t)
-	ns := node.Client(t).Namespace(node.Info.Namespace)
-	_, err := ns.Queue("relay").Send(t.Context(), []byte("0"), nil)
-	require.NoError(t, err)
-	for round := range rounds {
-		working, stop := context.WithCancel(context.WithoutCancel(t.Context()))
-		var workers sync.WaitGroup
-		for range 4 {
-			own := node.Client(t).Namespace(node.Info.Namespace)
-			workers.Go(func() {
-				for working.Err() == nil {
-					passOn(working, own)
-				}
-			})
+	inprocess.Test(t, func(t *testing.T) {
+		rounds := 3
+		if process.Slow() {
+			rounds = 60
 		}
-		moment(random, 100*time.Millisecond, time.Second)
-		node.Kill(t)
-		node.Start(t)
-		moment(random, 0, 200*time.Millisecond)
-		stop()
-		workers.Wait()
+		random := rand.New(rand.NewPCG(process.Seed(t), 0))
+		node := process.Dev(t)
+		ns := node.Client(t).Namespace(node.Info.Namespace)
+		_, err := ns.Queue("relay").Send(t.Context(), []byte("0"), nil)
+		require.NoError(t, err)
+		for round := range rounds {
+			working, stop := context.WithCancel(context.WithoutCancel(t.Context()))
+			var workers sync.WaitGroup
+			for range 4 {
+				own := node.Client(t).Namespace(node.Info.Namespace)
+				workers.Go(func() {
+					for working.Err() == nil {
+						passOn(working, own)
+					}
+				})
+			}
+			moment(random, 100*time.Millisecond, time.Second)
+			node.Kill(t)
+			node.Start(t)
+			moment(random, 0, 200*time.Millisecond)
+			stop()
+			workers.Wait()
 
-		last := requireTogether(t, ns)
-		t.Logf("round %d: the message was passed on %d times", round, last)
-		require.Positive(t, last)
-	}
+			last := requireTogether(t, ns)
+			t.Logf("round %d: the message was passed on %d times", round, last)
+			require.Positive(t, last)
+		}
+	})
 }
 
 // passOn takes one step, unless somebody else does. What it is told does not matter.

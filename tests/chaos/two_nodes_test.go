@@ -15,9 +15,9 @@ import (
 )
 
 // startTwoNodes starts a cluster in which the first node votes alone, and the second has non-voting replicas.
-func startTwoNodes(t *testing.T) *process.Cluster {
+func startTwoNodes(t *testing.T, faults bool) *process.Cluster {
 	t.Helper()
-	c := process.StartCluster(t, process.ClusterConfig{Nodes: 2, Flags: []string{"--data-shards", "1"}, Faults: true, Disks: true})
+	c := process.StartCluster(t, process.ClusterConfig{Nodes: 2, Flags: []string{"--data-shards", "1"}, Faults: faults, Disks: true})
 	put(t, c, 0, "first")
 	require.Eventually(t, func() bool {
 		leader := c.Progress(0, tenantShard).Applied
@@ -30,7 +30,7 @@ func startTwoNodes(t *testing.T) *process.Cluster {
 // disk can have it.
 func TestSecondNodeShowsNothingBeforeTheSync(t *testing.T) {
 	t.Parallel()
-	c := startTwoNodes(t)
+	c := startTwoNodes(t, true)
 	kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
 	const delay = 500 * time.Millisecond
 	c.SetFaults(t, 0, process.Faults{SyncDelayMS: delay.Milliseconds()})
@@ -57,7 +57,7 @@ func TestSecondNodeShowsNothingBeforeTheSync(t *testing.T) {
 // clientOf makes a client that knows only one node.
 func clientOf(t *testing.T, c *process.Cluster, node int) *flotilla.Client {
 	t.Helper()
-	client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(node)[0], APIKey: c.Info.APIKey})
+	client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(node)[0], APIKey: c.Info.APIKey, DialContext: process.Dial})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return client
@@ -92,7 +92,7 @@ func TestTwoNodesAgreeOverPowerFailures(t *testing.T) {
 	}
 	seed := process.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
-	c := startTwoNodes(t)
+	c := startTwoNodes(t, true)
 	c.SetFaults(t, 0, process.Faults{SyncDelayMS: 20}) // so that most failures come between a write and its sync
 	ctx, cancel := context.WithCancel(t.Context())
 	var (

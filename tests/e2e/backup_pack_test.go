@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -26,133 +27,135 @@ type packedBackup struct {
 
 // TestLargeClusterIsPacked into few files. The next backup has only what has changed, and everything comes back from them.
 func TestLargeClusterIsPacked(t *testing.T) {
-	t.Parallel()
-	node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")
-	run := func(node *process.Process, code int, want, args string) string {
-		t.Helper()
-		result := node.Home.Run(t, strings.Fields(args)...)
-		require.Equal(t, code, result.Code, "%s: stdout %s\nstderr %s", args, result.Stdout, result.Stderr)
-		require.Contains(t, result.Stdout+result.Stderr, want, args)
-		return strings.TrimSpace(result.Stdout)
-	}
-	backUp := func() (made packedBackup) {
-		t.Helper()
-		require.NoError(t, json.Unmarshal([]byte(run(node, done, "packed", "backup create --all --incremental -o json "+place)), &made))
-		return made
-	}
-	put := func(key, namespace, name, value string) {
-		t.Helper()
-		_, err := clientOf(t, node, key).Namespace(namespace).KV.Put(t.Context(), name, []byte(value), nil)
-		require.NoError(t, err)
-	}
-	requireValue := func(node *process.Process, key, namespace, name, want string) {
-		t.Helper()
-		found, err := clientOf(t, node, key).Namespace(namespace).KV.Get(t.Context(), name, nil)
-		require.NoError(t, err)
-		require.Equal(t, want, string(found.Value))
-	}
-
-	acme := newBackedUpTenant(t, node, "acme")
-	// Its name sorts after "acme", and its namespaces before those of acme.
-	other := run(node, done, "flk_", "tenant create acme-2 --plan unlimited")
-	run(node, done, "", "namespace create --tenant acme-2 large doomed")
-	large := strings.Repeat("x", 300<<10)
-	put(other, "large", "k", large)
-	put(other, "default", "k", "first")
-	put(other, "doomed", "k", "kept")
-	run(node, done, "", "tenant create filler --plan unlimited")
-	for batch := range 5 {
-		args := "namespace create --tenant filler"
-		for i := range 100 {
-			args += fmt.Sprint(" n", batch*100+i)
+	inprocess.Test(t, func(t *testing.T) {
+		node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")
+		run := func(node *process.Process, code int, want, args string) string {
+			t.Helper()
+			result := node.Home.Run(t, strings.Fields(args)...)
+			require.Equal(t, code, result.Code, "%s: stdout %s\nstderr %s", args, result.Stdout, result.Stderr)
+			require.Contains(t, result.Stdout+result.Stderr, want, args)
+			return strings.TrimSpace(result.Stdout)
 		}
-		run(node, done, "", args)
-	}
-	first := backUp()
-	require.Empty(t, first.Base)
-	require.Equal(t, 4, first.Packed.Tenants)
-	require.Equal(t, 507, first.Packed.Namespaces)
-	require.Equal(t, 1, first.Members)
-	idle := backUp()
-	require.Equal(t, filepath.Base(first.Path), idle.Base)
-	require.Zero(t, idle.Packed, "a backup changes nothing")
+		backUp := func() (made packedBackup) {
+			t.Helper()
+			require.NoError(t, json.Unmarshal([]byte(run(node, done, "packed", "backup create --all --incremental -o json "+place)), &made))
+			return made
+		}
+		put := func(key, namespace, name, value string) {
+			t.Helper()
+			_, err := clientOf(t, node, key).Namespace(namespace).KV.Put(t.Context(), name, []byte(value), nil)
+			require.NoError(t, err)
+		}
+		requireValue := func(node *process.Process, key, namespace, name, want string) {
+			t.Helper()
+			found, err := clientOf(t, node, key).Namespace(namespace).KV.Get(t.Context(), name, nil)
+			require.NoError(t, err)
+			require.Equal(t, want, string(found.Value))
+		}
 
-	put(other, "default", "k", "second")
-	late := run(node, done, "flk_", "key create --tenant acme-2")
-	run(node, done, "", "namespace delete --tenant acme-2 doomed --yes")
-	run(node, done, "", "tenant delete filler --grace 1h")
-	last := backUp()
-	require.Equal(t, struct{ Tenants, Namespaces int }{2, 2}, last.Packed)
-	require.Zero(t, last.Members)
+		acme := newBackedUpTenant(t, node, "acme")
+		// Its name sorts after "acme", and its namespaces before those of acme.
+		other := run(node, done, "flk_", "tenant create acme-2 --plan unlimited")
+		run(node, done, "", "namespace create --tenant acme-2 large doomed")
+		large := strings.Repeat("x", 300<<10)
+		put(other, "large", "k", large)
+		put(other, "default", "k", "first")
+		put(other, "doomed", "k", "kept")
+		run(node, done, "", "tenant create filler --plan unlimited")
+		for batch := range 5 {
+			args := "namespace create --tenant filler"
+			for i := range 100 {
+				args += fmt.Sprint(" n", batch*100+i)
+			}
+			run(node, done, "", args)
+		}
+		first := backUp()
+		require.Empty(t, first.Base)
+		require.Equal(t, 4, first.Packed.Tenants)
+		require.Equal(t, 507, first.Packed.Namespaces)
+		require.Equal(t, 1, first.Members)
+		idle := backUp()
+		require.Equal(t, filepath.Base(first.Path), idle.Base)
+		require.Zero(t, idle.Packed, "a backup changes nothing")
 
-	run(node, done, "acme-2/now is as acme-2/default", "backup restore "+place+" acme-2/now --from acme-2/default")
-	requireValue(node, other, "now", "k", "second")
-	run(node, done, "", "backup restore "+place+" acme-2/then --from acme-2/default --at "+idle.Time.Format(time.RFC3339Nano))
-	requireValue(node, other, "then", "k", "first")
-	run(node, done, "", "backup restore "+place+" acme-2/doomed")
-	requireValue(node, other, "doomed", "k", "kept")
-	run(node, usage, "acme-2/doomed", "backup restore "+last.Path+" acme-2/again --from acme-2/doomed")
-	run(node, usage, "acme-2/never", "backup restore "+place+" acme-2/never")
-	var restored []struct {
-		APIKey string `json:"api_key"`
-	}
-	require.NoError(t, json.Unmarshal([]byte(run(node, done, "copy", "backup restore "+place+" copy --from acme --api-keys new -o json")), &restored))
-	requireData(t, node, restored[0].APIKey)
+		put(other, "default", "k", "second")
+		late := run(node, done, "flk_", "key create --tenant acme-2")
+		run(node, done, "", "namespace delete --tenant acme-2 doomed --yes")
+		run(node, done, "", "tenant delete filler --grace 1h")
+		last := backUp()
+		require.Equal(t, struct{ Tenants, Namespaces int }{2, 2}, last.Packed)
+		require.Zero(t, last.Members)
 
-	run(node, done, "needed by", "backup prune "+place+" --keep-last 1 --yes")
-	run(node, done, "2 tenants and 2 namespaces changed", "backup verify "+place)
-	fresh := process.Dev(t)
-	run(fresh, done, "acme-2", "backup restore "+place+" --all --yes")
-	acme.requireThere(t, fresh)
-	requireValue(fresh, late, "default", "k", "second")
-	requireValue(fresh, other, "large", "k", large)
-	_, err := clientOf(t, fresh, other).Namespace("doomed").KV.Get(t.Context(), "k", nil)
-	require.ErrorIs(t, err, flotilla.ErrNamespaceNotFound)
-	run(fresh, notFound, "", "tenant get filler")
+		run(node, done, "acme-2/now is as acme-2/default", "backup restore "+place+" acme-2/now --from acme-2/default")
+		requireValue(node, other, "now", "k", "second")
+		run(node, done, "", "backup restore "+place+" acme-2/then --from acme-2/default --at "+idle.Time.Format(time.RFC3339Nano))
+		requireValue(node, other, "then", "k", "first")
+		run(node, done, "", "backup restore "+place+" acme-2/doomed")
+		requireValue(node, other, "doomed", "k", "kept")
+		run(node, usage, "acme-2/doomed", "backup restore "+last.Path+" acme-2/again --from acme-2/doomed")
+		run(node, usage, "acme-2/never", "backup restore "+place+" acme-2/never")
+		var restored []struct {
+			APIKey string `json:"api_key"`
+		}
+		require.NoError(t, json.Unmarshal([]byte(run(node, done, "copy", "backup restore "+place+" copy --from acme --api-keys new -o json")), &restored))
+		requireData(t, node, restored[0].APIKey)
 
-	require.NoError(t, os.Truncate(filepath.Join(first.Path, "namespaces-000002.zst"), 10))
-	run(node, failed, "namespaces-000002.zst is cut off", "backup restore "+place+" acme-2/damaged --from acme/second")
-	require.Empty(t, backUp().Base, "nothing builds on a damaged backup")
+		run(node, done, "needed by", "backup prune "+place+" --keep-last 1 --yes")
+		run(node, done, "2 tenants and 2 namespaces changed", "backup verify "+place)
+		fresh := process.Dev(t)
+		run(fresh, done, "acme-2", "backup restore "+place+" --all --yes")
+		acme.requireThere(t, fresh)
+		requireValue(fresh, late, "default", "k", "second")
+		requireValue(fresh, other, "large", "k", large)
+		_, err := clientOf(t, fresh, other).Namespace("doomed").KV.Get(t.Context(), "k", nil)
+		require.ErrorIs(t, err, flotilla.ErrNamespaceNotFound)
+		run(fresh, notFound, "", "tenant get filler")
+
+		require.NoError(t, os.Truncate(filepath.Join(first.Path, "namespaces-000002.zst"), 10))
+		run(node, failed, "namespaces-000002.zst is cut off", "backup restore "+place+" acme-2/damaged --from acme/second")
+		require.Empty(t, backUp().Base, "nothing builds on a damaged backup")
+	})
 }
 
 // TestBillHasEveryTenantThatUsedAnything, with the numbers of its own usage.
 func TestBillHasEveryTenantThatUsedAnything(t *testing.T) {
-	t.Parallel()
-	node := process.Dev(t)
-	run := func(args string) string {
-		t.Helper()
-		result := node.Home.Run(t, strings.Fields(args)...)
-		require.Equal(t, done, result.Code, result.Stderr)
-		return result.Stdout
-	}
-	month := time.Now().UTC().Format("2006-01")
-	for _, name := range []string{"acme", "left"} {
-		newBackedUpTenant(t, node, name)
-		run("tenant usage " + name) // which mostly has the node write down what it has counted
-	}
-	run("tenant create idle")
-	run("tenant delete left --grace 0 --yes")
-	require.Eventually(t, func() bool { return node.Home.Run(t, "tenant", "get", "left").Code == notFound }, time.Minute, 50*time.Millisecond)
-	want := map[string]string{"tenant": "plan removed write_units", "acme": "free false 4", "left": "free true 4"}
-	billed := make(map[string]string)
-	for end := time.Now().Add(time.Minute); fmt.Sprint(billed) != fmt.Sprint(want) && time.Now().Before(end); { // a node writes its counts down every ten seconds
-		rows, err := csv.NewReader(strings.NewReader(run("tenant bill --csv --month " + month))).ReadAll()
-		require.NoError(t, err)
-		for _, row := range rows {
-			billed[row[0]] = strings.Join([]string{row[2], row[3], row[6]}, " ")
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t)
+		run := func(args string) string {
+			t.Helper()
+			result := node.Home.Run(t, strings.Fields(args)...)
+			require.Equal(t, done, result.Code, result.Stderr)
+			return result.Stdout
 		}
-		delete(billed, "dev")
-	}
-	if month != time.Now().UTC().Format("2006-01") {
-		t.Skip("the month has ended meanwhile")
-	}
-	require.Equal(t, want, billed)
-	require.Contains(t, run("tenant bill"), "left (number ")
-	require.Equal(t, "[]\n", run("tenant bill --month 2020-2 -o json"))
-	require.Contains(t, node.Home.Run(t, "tenant", "bill", "--csv", "-o", "json").Stderr, "two formats")
-	for _, wrong := range []string{"", "11/2026", "2026-13", "9999-01", "1969-12"} {
-		result := node.Home.Run(t, "tenant", "bill", "--month", wrong)
-		require.Equal(t, usage, result.Code)
-		require.Contains(t, result.Stderr, "give the current month or an earlier one")
-	}
+		month := time.Now().UTC().Format("2006-01")
+		for _, name := range []string{"acme", "left"} {
+			newBackedUpTenant(t, node, name)
+			run("tenant usage " + name) // which mostly has the node write down what it has counted
+		}
+		run("tenant create idle")
+		run("tenant delete left --grace 0 --yes")
+		require.Eventually(t, func() bool { return node.Home.Run(t, "tenant", "get", "left").Code == notFound }, time.Minute, 50*time.Millisecond)
+		want := map[string]string{"tenant": "plan removed write_units", "acme": "free false 4", "left": "free true 4"}
+		billed := make(map[string]string)
+		for end := time.Now().Add(time.Minute); fmt.Sprint(billed) != fmt.Sprint(want) && time.Now().Before(end); { // a node writes its counts down every ten seconds
+			rows, err := csv.NewReader(strings.NewReader(run("tenant bill --csv --month " + month))).ReadAll()
+			require.NoError(t, err)
+			for _, row := range rows {
+				billed[row[0]] = strings.Join([]string{row[2], row[3], row[6]}, " ")
+			}
+			delete(billed, "dev")
+		}
+		if month != time.Now().UTC().Format("2006-01") {
+			t.Skip("the month has ended meanwhile")
+		}
+		require.Equal(t, want, billed)
+		require.Contains(t, run("tenant bill"), "left (number ")
+		require.Equal(t, "[]\n", run("tenant bill --month 2020-2 -o json"))
+		require.Contains(t, node.Home.Run(t, "tenant", "bill", "--csv", "-o", "json").Stderr, "two formats")
+		for _, wrong := range []string{"", "11/2026", "2026-13", "9999-01", "1969-12"} {
+			result := node.Home.Run(t, "tenant", "bill", "--month", wrong)
+			require.Equal(t, usage, result.Code)
+			require.Contains(t, result.Stderr, "give the current month or an earlier one")
+		}
+	})
 }

@@ -12,59 +12,61 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // TestClusterBacksItselfUp, on one node at a time: when that one dies another goes on. The metric tells how old the last backup
 // is, and it can be restored.
 func TestClusterBacksItselfUp(t *testing.T) {
-	t.Parallel()
-	place := t.TempDir()
-	c := process.NewCluster(t, 3, "--data-shards", "1", "--backup-to", place, "--backup-every", "1s")
-	c.WaitReplicated(t, 0, 3, time.Minute)
-	kv := c.Client(t, 0).Namespace("default").KV
-	_, err := kv.Put(t.Context(), "greeting", []byte("hello"), nil)
-	require.NoError(t, err)
-
-	tells := func(node int) bool {
-		response, err := http.Get(c.OpsURL(node) + "/metrics")
-		if err != nil {
-			return false
-		}
-		defer response.Body.Close()
-		text, _ := io.ReadAll(response.Body)
-		return regexp.MustCompile(`\nflotilla_backup_age_seconds \d\.`).Match(text) // less than 10 s, however busy the machine is
-	}
-	last := ""
-	for round := range 2 {
-		acts := -1
-		require.Eventually(t, func() bool {
-			for node := range c.Nodes {
-				if tells(node) {
-					acts = node
-				}
-			}
-			return acts >= 0
-		}, time.Minute, 50*time.Millisecond)
-		_, err := kv.Put(t.Context(), fmt.Sprint("round-", round), nil, nil)
+	inprocess.Test(t, func(t *testing.T) {
+		place := t.TempDir()
+		c := process.NewCluster(t, 3, "--data-shards", "1", "--backup-to", place, "--backup-every", "1s")
+		c.WaitReplicated(t, 0, 3, time.Minute)
+		kv := c.Client(t, 0).Namespace("default").KV
+		_, err := kv.Put(t.Context(), "greeting", []byte("hello"), nil)
 		require.NoError(t, err)
-		before := c.Home.Run(t, "backup", "list", place).Stdout
-		if round == 0 {
-			c.Nodes[acts].Kill(t)
+
+		tells := func(node int) bool {
+			response, err := http.Get(c.OpsURL(node) + "/metrics")
+			if err != nil {
+				return false
+			}
+			defer response.Body.Close()
+			text, _ := io.ReadAll(response.Body)
+			return regexp.MustCompile(`\nflotilla_backup_age_seconds \d\.`).Match(text) // less than 10 s, however busy the machine is
 		}
-		// A node that dies in the middle of a backup keeps others from that namespace for a minute.
-		require.Eventually(t, func() bool {
-			last = c.Home.Run(t, "backup", "list", place).Stdout
-			return strings.Count(last, "_cluster.") > strings.Count(before, "_cluster.")+1
-		}, 3*time.Minute, 200*time.Millisecond)
-		if round == 0 {
-			c.Nodes[acts].Start(t)
+		last := ""
+		for round := range 2 {
+			acts := -1
+			require.Eventually(t, func() bool {
+				for node := range c.Nodes {
+					if tells(node) {
+						acts = node
+					}
+				}
+				return acts >= 0
+			}, time.Minute, 50*time.Millisecond)
+			_, err := kv.Put(t.Context(), fmt.Sprint("round-", round), nil, nil)
+			require.NoError(t, err)
+			before := c.Home.Run(t, "backup", "list", place).Stdout
+			if round == 0 {
+				c.Nodes[acts].Kill(t)
+			}
+			// A node that dies in the middle of a backup keeps others from that namespace for a minute.
+			require.Eventually(t, func() bool {
+				last = c.Home.Run(t, "backup", "list", place).Stdout
+				return strings.Count(last, "_cluster.") > strings.Count(before, "_cluster.")+1
+			}, 3*time.Minute, 200*time.Millisecond)
+			if round == 0 {
+				c.Nodes[acts].Start(t)
+			}
 		}
-	}
-	result := c.Operate(t, 0, "backup", "restore", place, "test/copy", "--from", "test/default")
-	require.Equal(t, done, result.Code, result.Stderr)
-	for _, key := range []string{"greeting", "round-0", "round-1"} {
-		_, err := c.Client(t, 0).Namespace("copy").KV.Get(t.Context(), key, &flotilla.GetOptions{})
-		require.NoError(t, err, key)
-	}
+		result := c.Operate(t, 0, "backup", "restore", place, "test/copy", "--from", "test/default")
+		require.Equal(t, done, result.Code, result.Stderr)
+		for _, key := range []string{"greeting", "round-0", "round-1"} {
+			_, err := c.Client(t, 0).Namespace("copy").KV.Get(t.Context(), key, &flotilla.GetOptions{})
+			require.NoError(t, err, key)
+		}
+	})
 }

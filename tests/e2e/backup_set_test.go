@@ -16,6 +16,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -58,7 +59,7 @@ func tenantService(node *process.Process, key string) flotillav1connect.TenantSe
 
 func clientOf(t *testing.T, node *process.Process, key string) *flotilla.Client {
 	t.Helper()
-	client, err := flotilla.New(flotilla.Config{URL: node.Info.APIURL, APIKey: key})
+	client, err := flotilla.New(flotilla.Config{URL: node.Info.APIURL, APIKey: key, DialContext: process.Dial})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return client
@@ -98,65 +99,66 @@ func requireData(t *testing.T, node *process.Process, key string) {
 // TestTenantIsBackedUp with all that it has, deleted and restored: its API keys work again. The same goes for a cluster that
 // is restored into another one. What would overwrite anything is refused.
 func TestTenantIsBackedUp(t *testing.T) {
-	t.Parallel()
-	node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")
-	run := func(node *process.Process, code int, want, args string) process.Result {
-		t.Helper()
-		result := node.Home.Run(t, strings.Fields(args)...)
-		require.Equal(t, code, result.Code, "%s: stdout %s\nstderr %s", args, result.Stdout, result.Stderr)
-		require.Contains(t, result.Stdout+result.Stderr, want, args)
-		return result
-	}
-	acme := newBackedUpTenant(t, node, "acme")
-	run(node, done, "acme is in "+place, "backup create acme "+place)
-	created := run(node, done, `"members":2`, "backup create acme "+place+" --incremental -o json")
-	var made madeBackup
-	require.NoError(t, json.Unmarshal([]byte(created.Stdout), &made))
+	inprocess.Test(t, func(t *testing.T) {
+		node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")
+		run := func(node *process.Process, code int, want, args string) process.Result {
+			t.Helper()
+			result := node.Home.Run(t, strings.Fields(args)...)
+			require.Equal(t, code, result.Code, "%s: stdout %s\nstderr %s", args, result.Stdout, result.Stderr)
+			require.Contains(t, result.Stdout+result.Stderr, want, args)
+			return result
+		}
+		acme := newBackedUpTenant(t, node, "acme")
+		run(node, done, "acme is in "+place, "backup create acme "+place)
+		created := run(node, done, `"members":2`, "backup create acme "+place+" --incremental -o json")
+		var made madeBackup
+		require.NoError(t, json.Unmarshal([]byte(created.Stdout), &made))
 
-	run(node, failed, "acme/default is there already, and is not empty", "backup restore "+place+" acme")
-	run(node, failed, "--api-keys new", "backup restore "+place+" copy --from acme")
-	run(node, done, "acme is deleted", "tenant delete acme --grace 1h")
-	run(node, failed, "flotilla tenant resume", "backup restore "+place+" acme")
-	run(node, done, "acme is resumed", "tenant resume acme")
-	run(node, done, "acme is deleted", "tenant delete acme --grace 0 --yes")
-	require.Eventually(t, func() bool { return node.Home.Run(t, "tenant", "get", "acme").Code == notFound }, time.Minute, 50*time.Millisecond)
-	run(node, done, "restoring acme", "backup restore "+place+" acme")
-	acme.requireThere(t, node)
+		run(node, failed, "acme/default is there already, and is not empty", "backup restore "+place+" acme")
+		run(node, failed, "--api-keys new", "backup restore "+place+" copy --from acme")
+		run(node, done, "acme is deleted", "tenant delete acme --grace 1h")
+		run(node, failed, "flotilla tenant resume", "backup restore "+place+" acme")
+		run(node, done, "acme is resumed", "tenant resume acme")
+		run(node, done, "acme is deleted", "tenant delete acme --grace 0 --yes")
+		require.Eventually(t, func() bool { return node.Home.Run(t, "tenant", "get", "acme").Code == notFound }, time.Minute, 50*time.Millisecond)
+		run(node, done, "restoring acme", "backup restore "+place+" acme")
+		acme.requireThere(t, node)
 
-	var restored []struct {
-		APIKey string `json:"api_key"`
-	}
-	result := run(node, done, "restoring copy", "backup restore "+made.Path+" copy --api-keys new -o json")
-	require.NoError(t, json.Unmarshal([]byte(result.Stdout), &restored))
-	requireData(t, node, restored[0].APIKey)
-	run(node, done, "acme/third is as acme/second was", "backup restore "+made.Path+" acme/third --from acme/second")
+		var restored []struct {
+			APIKey string `json:"api_key"`
+		}
+		result := run(node, done, "restoring copy", "backup restore "+made.Path+" copy --api-keys new -o json")
+		require.NoError(t, json.Unmarshal([]byte(result.Stdout), &restored))
+		requireData(t, node, restored[0].APIKey)
+		run(node, done, "acme/third is as acme/second was", "backup restore "+made.Path+" acme/third --from acme/second")
 
-	eve := strings.TrimSpace(run(node, done, "flo_eve_", "operator create eve --role viewer").Stdout)
-	run(node, done, "the cluster is in", "backup create --all --incremental "+place)
-	other := process.Dev(t)
-	run(other, done, "restoring dev as of", "backup restore "+place+" --all --yes")
-	acme.requireThere(t, other)
-	requireData(t, other, restored[0].APIKey)
-	seen := other.Home.With("FLOTILLA_OPERATOR_TOKEN="+eve).Run(t, "audit", "list", "-o", "json", "--ops-url", other.Info.OpsURL)
-	require.Equal(t, done, seen.Code, seen.Stderr)
-	for _, act := range []string{"BeginTenantRestore", "EndTenantRestore", "RestoreOperators"} {
-		require.Contains(t, seen.Stdout, `"act":"AdminService.`+act+`"`)
-	}
-	run(other, failed, "was restored from this backup before", "backup restore "+place+" --all")
-	run(node, failed, "acme/default is there already", "backup restore "+place+" --all")
-	run(node, done, "whole", "backup verify "+place)
+		eve := strings.TrimSpace(run(node, done, "flo_eve_", "operator create eve --role viewer").Stdout)
+		run(node, done, "the cluster is in", "backup create --all --incremental "+place)
+		other := process.Dev(t)
+		run(other, done, "restoring dev as of", "backup restore "+place+" --all --yes")
+		acme.requireThere(t, other)
+		requireData(t, other, restored[0].APIKey)
+		seen := other.Home.With("FLOTILLA_OPERATOR_TOKEN="+eve).Run(t, "audit", "list", "-o", "json", "--ops-url", other.Info.OpsURL)
+		require.Equal(t, done, seen.Code, seen.Stderr)
+		for _, act := range []string{"BeginTenantRestore", "EndTenantRestore", "RestoreOperators"} {
+			require.Contains(t, seen.Stdout, `"act":"AdminService.`+act+`"`)
+		}
+		run(other, failed, "was restored from this backup before", "backup restore "+place+" --all")
+		run(node, failed, "acme/default is there already", "backup restore "+place+" --all")
+		run(node, done, "whole", "backup verify "+place)
 
-	for _, tt := range []struct{ args, want string }{
-		{"backup create acme", "accepts 2 arg(s)"},
-		{"backup create --all acme " + place, "accepts 1 arg(s)"},
-		{"backup restore " + place + " nobody", "it has no backup of the whole tenant nobody"},
-		{"backup restore " + place + " nobody/live --from nobody/live", "none of nobody/live"},
-		{"backup restore " + made.Path + " --all", "it has no backup of the whole cluster"},
-		{"backup restore " + made.Path + " acme/more --from acme/nothing", "name one that it has with --from"},
-		{"backup restore " + place + " acme --api-keys old", "takes keep or new"},
-		{"backup restore " + place + " acme --at 1h", "write TENANT/NAMESPACE"},
-		{"backup restore " + place + " --all --from acme", "none of the others can be"},
-	} {
-		run(node, usage, tt.want, tt.args)
-	}
+		for _, tt := range []struct{ args, want string }{
+			{"backup create acme", "accepts 2 arg(s)"},
+			{"backup create --all acme " + place, "accepts 1 arg(s)"},
+			{"backup restore " + place + " nobody", "it has no backup of the whole tenant nobody"},
+			{"backup restore " + place + " nobody/live --from nobody/live", "none of nobody/live"},
+			{"backup restore " + made.Path + " --all", "it has no backup of the whole cluster"},
+			{"backup restore " + made.Path + " acme/more --from acme/nothing", "name one that it has with --from"},
+			{"backup restore " + place + " acme --api-keys old", "takes keep or new"},
+			{"backup restore " + place + " acme --at 1h", "write TENANT/NAMESPACE"},
+			{"backup restore " + place + " --all --from acme", "none of the others can be"},
+		} {
+			run(node, usage, tt.want, tt.args)
+		}
+	})
 }

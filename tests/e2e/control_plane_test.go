@@ -23,6 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -95,61 +96,63 @@ func operate(t *testing.T, node *process.Process, code int, args string) string 
 
 // TestNamespaceIsRewound in place, from its history and from a backup.
 func TestNamespaceIsRewound(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
-	p.put("same", "first", 0)
-	p.put("changed", "first", 0)
-	operate(t, dev, done, "backup create dev/default backups")
-	between := time.Now().UTC().Format(time.RFC3339Nano)
-	good := p.put("deleted", "good", 0)
-	p.put("changed", "bad", 0)
-	_, err := p.DeleteRange(p.ctx, &pb.DeleteRangeRequest{Key: []byte("deleted")})
-	require.NoError(t, err)
-	last := p.put("new", "bad", 0)
-	next := p.watch(last + 1)
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+		p.put("same", "first", 0)
+		p.put("changed", "first", 0)
+		operate(t, dev, done, "backup create dev/default backups")
+		between := time.Now().UTC().Format(time.RFC3339Nano)
+		good := p.put("deleted", "good", 0)
+		p.put("changed", "bad", 0)
+		_, err := p.DeleteRange(p.ctx, &pb.DeleteRangeRequest{Key: []byte("deleted")})
+		require.NoError(t, err)
+		last := p.put("new", "bad", 0)
+		next := p.watch(last + 1)
 
-	operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", good))
-	require.Equal(t, map[string]string{"same": "first", "changed": "first", "deleted": "good"}, p.values(last))
-	_, err = next()
-	require.Equal(t, codes.Unavailable, status.Code(err), "clients begin the watch again: %v", err)
-	resumed, err := p.watch(last + 1)()
-	require.NoError(t, err)
-	require.Greater(t, resumed.GetCompactRevision(), last, "and are told to start over")
+		operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", good))
+		require.Equal(t, map[string]string{"same": "first", "changed": "first", "deleted": "good"}, p.values(last))
+		_, err = next()
+		require.Equal(t, codes.Unavailable, status.Code(err), "clients begin the watch again: %v", err)
+		resumed, err := p.watch(last + 1)()
+		require.NoError(t, err)
+		require.Greater(t, resumed.GetCompactRevision(), last, "and are told to start over")
 
-	lease := p.grant()
-	last = p.put("event", "bad", lease)
-	require.Contains(t, operate(t, dev, failed, "backup rewind dev/default --at "+between), "no history from")
-	require.Contains(t, operate(t, dev, failed, "backup rewind dev/default backups --at "+between), "--or-earlier")
-	require.Contains(t, p.values(0), "event")
-	operate(t, dev, done, "backup rewind dev/default backups --or-earlier --at "+between)
-	require.Equal(t, map[string]string{"same": "first", "changed": "first"}, p.values(last))
-	p.put("event", "on a lease that the backup does not have", lease)
+		lease := p.grant()
+		last = p.put("event", "bad", lease)
+		require.Contains(t, operate(t, dev, failed, "backup rewind dev/default --at "+between), "no history from")
+		require.Contains(t, operate(t, dev, failed, "backup rewind dev/default backups --at "+between), "--or-earlier")
+		require.Contains(t, p.values(0), "event")
+		operate(t, dev, done, "backup rewind dev/default backups --or-earlier --at "+between)
+		require.Equal(t, map[string]string{"same": "first", "changed": "first"}, p.values(last))
+		p.put("event", "on a lease that the backup does not have", lease)
+	})
 }
 
 // TestNamespaceSleeps through backups, lists and metrics, until a request or a watch wakes it.
 func TestNamespaceSleeps(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
-	asleep := func() bool { return strings.Contains(operate(t, dev, done, "namespace list --tenant dev"), "asleep") }
-	last := p.put("key", "value", p.grant())
-	operate(t, dev, done, "namespace sleep dev/default")
-	operate(t, dev, done, "backup create dev backups")
-	operate(t, dev, done, "backup fork dev/default dev/copy")
-	require.Equal(t, map[string]string{"key": "value"}, planeOf(t, dev, dev, "dev/copy", dev.Info.APIKey).values(0))
-	require.Contains(t, curlOf(dev).get(t, "/v1/metrics").ok(t).body, `ns="copy"`)
-	require.True(t, asleep())
-	require.Equal(t, map[string]string{"key": "value"}, p.values(0))
-	require.False(t, asleep())
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+		asleep := func() bool { return strings.Contains(operate(t, dev, done, "namespace list --tenant dev"), "asleep") }
+		last := p.put("key", "value", p.grant())
+		operate(t, dev, done, "namespace sleep dev/default")
+		operate(t, dev, done, "backup create dev backups")
+		operate(t, dev, done, "backup fork dev/default dev/copy")
+		require.Equal(t, map[string]string{"key": "value"}, planeOf(t, dev, dev, "dev/copy", dev.Info.APIKey).values(0))
+		require.Contains(t, curlOf(dev).get(t, "/v1/metrics").ok(t).body, `ns="copy"`)
+		require.True(t, asleep())
+		require.Equal(t, map[string]string{"key": "value"}, p.values(0))
+		require.False(t, asleep())
 
-	next := p.watch(last + 1)
-	operate(t, dev, done, "namespace sleep dev/default")
-	require.Eventually(t, func() bool { return !asleep() }, time.Minute, 20*time.Millisecond, "the watch wakes it")
-	p.put("key", "later", 0)
-	changed, err := next()
-	require.NoError(t, err)
-	require.Len(t, changed.GetEvents(), 1)
+		next := p.watch(last + 1)
+		operate(t, dev, done, "namespace sleep dev/default")
+		require.Eventually(t, func() bool { return !asleep() }, time.Minute, 20*time.Millisecond, "the watch wakes it")
+		p.put("key", "later", 0)
+		changed, err := next()
+		require.NoError(t, err)
+		require.Len(t, changed.GetEvents(), 1)
+	})
 }
 
 func adminOf(t *testing.T, node *process.Process, more ...connect.Interceptor) adminv1connect.AdminServiceClient {
@@ -178,108 +181,109 @@ func diesAfter(text string) connect.UnaryInterceptorFunc {
 
 // TestNamespaceMovesBetweenClusters there and back while it is written to, by commands that die after each step.
 func TestNamespaceMovesBetweenClusters(t *testing.T) {
-	t.Parallel()
-	nodes, ctx := [2]*process.Process{process.Dev(t), process.Dev(t)}, t.Context()
-	key := regexp.MustCompile(`flk_\w+`).FindString(operate(t, nodes[0], done, "tenant create acme"))
-	planes := [2]*plane{planeOf(t, nodes[0], nodes[0], "acme/default", key), planeOf(t, nodes[0], nodes[1], "acme/default", key)}
-	lease := planes[0].grant()
-	first := planes[0].put("leased", "value", lease)
-	moveOf := func(from int, more ...connect.Interceptor) *backup.Move {
-		return &backup.Move{Tenant: "acme", Namespace: "default", From: adminOf(t, nodes[from], more...), To: adminOf(t, nodes[1-from], more...)}
-	}
-	require.Error(t, moveOf(0, diesAfter("/BeginTenantRestore")).Prepare(ctx))
-	require.NoError(t, moveOf(0).Prepare(ctx))
-	// write is what clientv3 does with the endpoints of both.
-	write := func(key string) (revision int64, err error) {
-		for at := 0; ; at = 1 - at {
-			written, err := planes[at].Put(planes[at].ctx, &pb.PutRequest{Key: []byte(key)})
-			waited := errors.Is(err, rpctypes.ErrGRPCLeaderChanged) // too long for a pause to end, and nothing was applied
-			if status.Code(err) != codes.Canceled && !waited || ctx.Err() != nil {
-				return written.GetHeader().GetRevision(), err
+	inprocess.Test(t, func(t *testing.T) {
+		nodes, ctx := [2]*process.Process{process.Dev(t), process.Dev(t)}, t.Context()
+		key := regexp.MustCompile(`flk_\w+`).FindString(operate(t, nodes[0], done, "tenant create acme"))
+		planes := [2]*plane{planeOf(t, nodes[0], nodes[0], "acme/default", key), planeOf(t, nodes[0], nodes[1], "acme/default", key)}
+		lease := planes[0].grant()
+		first := planes[0].put("leased", "value", lease)
+		moveOf := func(from int, more ...connect.Interceptor) *backup.Move {
+			return &backup.Move{Tenant: "acme", Namespace: "default", From: adminOf(t, nodes[from], more...), To: adminOf(t, nodes[1-from], more...)}
+		}
+		require.Error(t, moveOf(0, diesAfter("/BeginTenantRestore")).Prepare(ctx))
+		require.NoError(t, moveOf(0).Prepare(ctx))
+		// write is what clientv3 does with the endpoints of both.
+		write := func(key string) (revision int64, err error) {
+			for at := 0; ; at = 1 - at {
+				written, err := planes[at].Put(planes[at].ctx, &pb.PutRequest{Key: []byte(key)})
+				waited := errors.Is(err, rpctypes.ErrGRPCLeaderChanged) // too long for a pause to end, and nothing was applied
+				if status.Code(err) != codes.Canceled && !waited || ctx.Err() != nil {
+					return written.GetHeader().GetRevision(), err
+				}
 			}
 		}
-	}
-	servedBy := func(at int) {
-		t.Helper()
-		require.Equal(t, "value", planes[at].values(0)["leased"])
-		_, err := planes[1-at].Put(planes[1-at].ctx, &pb.PutRequest{Key: []byte("never")})
-		require.Equal(t, codes.Canceled, status.Code(err))
-		require.ErrorContains(t, err, "the namespace is served by")
-		list, err := planes[1-at].RangeStream(planes[1-at].ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")})
-		require.NoError(t, err)
-		_, err = list.Recv()
-		require.Equal(t, codes.Unimplemented, status.Code(err), "kube-apiserver then lists in pages")
-	}
-	var writer sync.WaitGroup
-	var writeErr error
-	stop, acknowledged := make(chan struct{}), []int64(nil)
-	writer.Go(func() {
-		for writeErr == nil {
-			select {
-			case <-stop:
-				return
-			case <-time.After(5 * time.Millisecond):
+		servedBy := func(at int) {
+			t.Helper()
+			require.Equal(t, "value", planes[at].values(0)["leased"])
+			_, err := planes[1-at].Put(planes[1-at].ctx, &pb.PutRequest{Key: []byte("never")})
+			require.Equal(t, codes.Canceled, status.Code(err))
+			require.ErrorContains(t, err, "the namespace is served by")
+			list, err := planes[1-at].RangeStream(planes[1-at].ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")})
+			require.NoError(t, err)
+			_, err = list.Recv()
+			require.Equal(t, codes.Unimplemented, status.Code(err), "kube-apiserver then lists in pages")
+		}
+		var writer sync.WaitGroup
+		var writeErr error
+		stop, acknowledged := make(chan struct{}), []int64(nil)
+		writer.Go(func() {
+			for writeErr == nil {
+				select {
+				case <-stop:
+					return
+				case <-time.After(5 * time.Millisecond):
+				}
+				var revision int64
+				if revision, writeErr = write("count"); writeErr == nil {
+					acknowledged = append(acknowledged, revision)
+				}
 			}
-			var revision int64
-			if revision, writeErr = write("count"); writeErr == nil {
-				acknowledged = append(acknowledged, revision)
+		})
+
+		at := 0
+		for _, step := range []string{"SEND_STEP_BEGIN", "SEND_STEP_PAUSE", "SEND_STEP_COMMIT", "RECEIVE_STEP_OPEN", "SEND_STEP_END"} {
+			_, err := moveOf(at, diesAfter(step)).Run(ctx)
+			require.ErrorContains(t, err, "the command has died", step)
+			if step == "SEND_STEP_COMMIT" {
+				require.Contains(t, operate(t, nodes[at], failed, "namespace delete --tenant acme default --yes"), "is not finished", "it is the only copy")
+				require.Contains(t, operate(t, nodes[at], failed, "tenant delete acme --yes"), "is not finished")
+				operate(t, nodes[at], done, "namespace move acme/default --undo --force")
+				servedBy(at)
+				_, err = moveOf(at, diesAfter(step)).Run(ctx)
+				require.ErrorContains(t, err, "the command has died")
+			}
+			if err := moveOf(at).Undo(ctx, false); step == "RECEIVE_STEP_OPEN" || step == "SEND_STEP_END" {
+				require.Error(t, err, "the other cluster serves it")
+			} else {
+				require.NoError(t, err, step)
+				servedBy(at)
+				_, err = moveOf(at, diesAfter(step)).Run(ctx)
+				require.ErrorContains(t, err, "the command has died", step)
+			}
+			_, err = moveOf(at).Run(ctx)
+			require.NoError(t, err, step)
+			require.ErrorContains(t, moveOf(at).Prepare(ctx), "nothing to prepare")
+			at = 1 - at
+			servedBy(at)
+		}
+		next := planes[at].watch(1 << 62)
+		to := nodes[1-at]
+		operate(t, nodes[at], done, fmt.Sprintf("namespace move acme/default --address west --to-ops-url %s --to-operator-token-file %s",
+			to.Info.OpsURL, filepath.Join(to.DataDir, "operator.token")))
+		_, err := next()
+		require.Equal(t, codes.Unavailable, status.Code(err))
+		require.ErrorContains(t, err, "served by west")
+		require.Contains(t, operate(t, nodes[at], done, "namespace list --tenant acme"), "served by west")
+		close(stop)
+		writer.Wait()
+		require.NoError(t, writeErr)
+
+		p := planes[1-at]
+		for i, revision := range acknowledged {
+			require.Equal(t, first+1+int64(i), revision, "each write has the next revision")
+		}
+		last := p.put("last", "", lease)
+		require.Equal(t, first+1+int64(len(acknowledged)), last)
+		for next, seen := p.watch(first+1), first; seen < last; {
+			changes, err := next()
+			require.NoError(t, err)
+			require.NotEmpty(t, changes.GetEvents())
+			for _, e := range changes.GetEvents() {
+				seen++
+				require.Equal(t, seen, e.GetKv().GetModRevision(), "a watch from before all moves misses nothing")
 			}
 		}
 	})
-
-	at := 0
-	for _, step := range []string{"SEND_STEP_BEGIN", "SEND_STEP_PAUSE", "SEND_STEP_COMMIT", "RECEIVE_STEP_OPEN", "SEND_STEP_END"} {
-		_, err := moveOf(at, diesAfter(step)).Run(ctx)
-		require.ErrorContains(t, err, "the command has died", step)
-		if step == "SEND_STEP_COMMIT" {
-			require.Contains(t, operate(t, nodes[at], failed, "namespace delete --tenant acme default --yes"), "is not finished", "it is the only copy")
-			require.Contains(t, operate(t, nodes[at], failed, "tenant delete acme --yes"), "is not finished")
-			operate(t, nodes[at], done, "namespace move acme/default --undo --force")
-			servedBy(at)
-			_, err = moveOf(at, diesAfter(step)).Run(ctx)
-			require.ErrorContains(t, err, "the command has died")
-		}
-		if err := moveOf(at).Undo(ctx, false); step == "RECEIVE_STEP_OPEN" || step == "SEND_STEP_END" {
-			require.Error(t, err, "the other cluster serves it")
-		} else {
-			require.NoError(t, err, step)
-			servedBy(at)
-			_, err = moveOf(at, diesAfter(step)).Run(ctx)
-			require.ErrorContains(t, err, "the command has died", step)
-		}
-		_, err = moveOf(at).Run(ctx)
-		require.NoError(t, err, step)
-		require.ErrorContains(t, moveOf(at).Prepare(ctx), "nothing to prepare")
-		at = 1 - at
-		servedBy(at)
-	}
-	next := planes[at].watch(1 << 62)
-	to := nodes[1-at]
-	operate(t, nodes[at], done, fmt.Sprintf("namespace move acme/default --address west --to-ops-url %s --to-operator-token-file %s",
-		to.Info.OpsURL, filepath.Join(to.DataDir, "operator.token")))
-	_, err := next()
-	require.Equal(t, codes.Unavailable, status.Code(err))
-	require.ErrorContains(t, err, "served by west")
-	require.Contains(t, operate(t, nodes[at], done, "namespace list --tenant acme"), "served by west")
-	close(stop)
-	writer.Wait()
-	require.NoError(t, writeErr)
-
-	p := planes[1-at]
-	for i, revision := range acknowledged {
-		require.Equal(t, first+1+int64(i), revision, "each write has the next revision")
-	}
-	last := p.put("last", "", lease)
-	require.Equal(t, first+1+int64(len(acknowledged)), last)
-	for next, seen := p.watch(first+1), first; seen < last; {
-		changes, err := next()
-		require.NoError(t, err)
-		require.NotEmpty(t, changes.GetEvents())
-		for _, e := range changes.GetEvents() {
-			seen++
-			require.Equal(t, seen, e.GetKv().GetModRevision(), "a watch from before all moves misses nothing")
-		}
-	}
 }
 
 // keyless is a cluster whose tenants have no API keys, like those of etcd users without a role.
@@ -291,17 +295,18 @@ func (keyless) ListAPIKeys(context.Context, *adminv1.ListAPIKeysRequest) (*admin
 
 // TestTenantWithoutKeysDoesNotMoveIntoAnother of its name.
 func TestTenantWithoutKeysDoesNotMoveIntoAnother(t *testing.T) {
-	t.Parallel()
-	east, west, ctx := process.Dev(t), process.Dev(t), t.Context()
-	for _, tenant := range []string{"acme", "taken"} {
-		operate(t, east, done, "tenant create "+tenant)
-		operate(t, east, done, "namespace create --tenant "+tenant+" prod")
-	}
-	operate(t, west, done, "tenant create taken")
-	move := &backup.Move{Tenant: "taken", Namespace: "prod", From: keyless{adminOf(t, east)}, To: adminOf(t, west)}
-	require.ErrorContains(t, move.Prepare(ctx), "--without-keys")
-	move.Tenant = "acme"
-	require.NoError(t, move.Prepare(ctx))
-	_, err := move.Run(ctx)
-	require.NoError(t, err)
+	inprocess.Test(t, func(t *testing.T) {
+		east, west, ctx := process.Dev(t), process.Dev(t), t.Context()
+		for _, tenant := range []string{"acme", "taken"} {
+			operate(t, east, done, "tenant create "+tenant)
+			operate(t, east, done, "namespace create --tenant "+tenant+" prod")
+		}
+		operate(t, west, done, "tenant create taken")
+		move := &backup.Move{Tenant: "taken", Namespace: "prod", From: keyless{adminOf(t, east)}, To: adminOf(t, west)}
+		require.ErrorContains(t, move.Prepare(ctx), "--without-keys")
+		move.Tenant = "acme"
+		require.NoError(t, move.Prepare(ctx))
+		_, err := move.Run(ctx)
+		require.NoError(t, err)
+	})
 }

@@ -32,6 +32,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/node"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -42,7 +43,8 @@ func dialEtcd(t *testing.T, url string, opts ...grpc.DialOption) *grpc.ClientCon
 		opts = []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}
 	}
 	_, address, _ := strings.Cut(url, "://")
-	conn, err := grpc.NewClient("passthrough:///"+address, opts...)
+	dial := func(ctx context.Context, address string) (net.Conn, error) { return process.Dial(ctx, "tcp", address) }
+	conn, err := grpc.NewClient("passthrough:///"+address, append([]grpc.DialOption{grpc.WithContextDialer(dial)}, opts...)...)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn
@@ -54,70 +56,71 @@ func withToken(ctx context.Context, field, token string) context.Context {
 
 // TestEtcdNames names callers in every way that there is.
 func TestEtcdNames(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	ctx := t.Context()
-	require.NoError(t, dev.Client(t).CreateNamespaces(ctx, "other"))
-	conn := dialEtcd(t, dev.Info.EtcdURL)
-	kv, users := pb.NewKVClient(conn), pb.NewAuthClient(conn)
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		ctx := t.Context()
+		require.NoError(t, dev.Client(t).CreateNamespaces(ctx, "other"))
+		conn := dialEtcd(t, dev.Info.EtcdURL)
+		kv, users := pb.NewKVClient(conn), pb.NewAuthClient(conn)
 
-	key := dev.Info.APIKey
-	id, secret := strings.Split(key, "_")[1], strings.Split(key, "_")[2]
-	for _, login := range []struct{ name, password, namespace string }{
-		{id, secret, "default"},
-		{id, key, "default"},
-		{"dev/default", key, "default"},
-		{"dev/other", key, "other"},
-		{"dev/other/" + id, secret, "other"},
-		{"dev/other/" + id, key, "other"},
-	} {
-		answer, err := users.Authenticate(ctx, &pb.AuthenticateRequest{Name: login.name, Password: login.password})
-		require.NoError(t, err, login.name)
-		for _, field := range []string{"token", "authorization"} {
-			_, err = kv.Put(withToken(ctx, field, answer.GetToken()), &pb.PutRequest{Key: []byte(field + login.name), Value: []byte("1")})
+		key := dev.Info.APIKey
+		id, secret := strings.Split(key, "_")[1], strings.Split(key, "_")[2]
+		for _, login := range []struct{ name, password, namespace string }{
+			{id, secret, "default"},
+			{id, key, "default"},
+			{"dev/default", key, "default"},
+			{"dev/other", key, "other"},
+			{"dev/other/" + id, secret, "other"},
+			{"dev/other/" + id, key, "other"},
+		} {
+			answer, err := users.Authenticate(ctx, &pb.AuthenticateRequest{Name: login.name, Password: login.password})
 			require.NoError(t, err, login.name)
+			for _, field := range []string{"token", "authorization"} {
+				_, err = kv.Put(withToken(ctx, field, answer.GetToken()), &pb.PutRequest{Key: []byte(field + login.name), Value: []byte("1")})
+				require.NoError(t, err, login.name)
+			}
+			got, err := dev.Client(t).Namespace(login.namespace).KV.Get(ctx, "token"+login.name, nil)
+			require.NoError(t, err)
+			require.Equal(t, "1", string(got.Value))
 		}
-		got, err := dev.Client(t).Namespace(login.namespace).KV.Get(ctx, "token"+login.name, nil)
+		_, err := kv.Put(withToken(ctx, "authorization", "Bearer "+key), &pb.PutRequest{Key: []byte("k")})
+		require.NoError(t, err, "an API key is a token too")
+		_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("anonymous")})
 		require.NoError(t, err)
-		require.Equal(t, "1", string(got.Value))
-	}
-	_, err := kv.Put(withToken(ctx, "authorization", "Bearer "+key), &pb.PutRequest{Key: []byte("k")})
-	require.NoError(t, err, "an API key is a token too")
-	_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("anonymous")})
-	require.NoError(t, err)
-	_, err = dev.Client(t).Namespace("default").KV.Get(ctx, "anonymous", nil)
-	require.NoError(t, err)
+		_, err = dev.Client(t).Namespace("default").KV.Get(ctx, "anonymous", nil)
+		require.NoError(t, err)
 
-	for _, login := range []struct{ name, password string }{
-		{"", ""},
-		{id, ""},
-		{id, "wrong"},
-		{id, strings.Repeat("a", len(secret))},
-		{"dev/default", secret},
-		{"dev/default", ""},
-		{"nobody/default", key},
-		{"nobody/default/" + id, secret},
-		{strings.Repeat("a", len(id)), secret},
-		{strings.Repeat("a", len(id)), key},
-		{"dev/Default", key},
-		{"dev/default/x", key},
-		{"a/b/c/d", key},
-		{"dev/default/", key},
-		{"root", "root"},
-	} {
-		_, err := users.Authenticate(ctx, &pb.AuthenticateRequest{Name: login.name, Password: login.password})
-		require.Equal(t, rpctypes.ErrAuthFailed, rpctypes.Error(err), login.name)
-	}
-	_, err = users.Authenticate(ctx, &pb.AuthenticateRequest{Name: "dev/none", Password: key})
-	require.Equal(t, codes.NotFound, status.Code(err))
-	for _, token := range []string{"x", "flk_", key[:len(key)-1], key + "@", key + "@None", "@default", key + "@default@default"} {
-		_, err := kv.Range(withToken(ctx, "token", token), &pb.RangeRequest{Key: []byte("k")})
-		require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err), token)
-	}
-	_, err = users.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "me"})
-	require.Equal(t, codes.Unimplemented, status.Code(err))
-	require.ErrorContains(t, err, "flotilla key create")
-	require.NotContains(t, dev.Output()[strings.Index(dev.Output(), "Ctrl-C"):], secret, "a secret is logged")
+		for _, login := range []struct{ name, password string }{
+			{"", ""},
+			{id, ""},
+			{id, "wrong"},
+			{id, strings.Repeat("a", len(secret))},
+			{"dev/default", secret},
+			{"dev/default", ""},
+			{"nobody/default", key},
+			{"nobody/default/" + id, secret},
+			{strings.Repeat("a", len(id)), secret},
+			{strings.Repeat("a", len(id)), key},
+			{"dev/Default", key},
+			{"dev/default/x", key},
+			{"a/b/c/d", key},
+			{"dev/default/", key},
+			{"root", "root"},
+		} {
+			_, err := users.Authenticate(ctx, &pb.AuthenticateRequest{Name: login.name, Password: login.password})
+			require.Equal(t, rpctypes.ErrAuthFailed, rpctypes.Error(err), login.name)
+		}
+		_, err = users.Authenticate(ctx, &pb.AuthenticateRequest{Name: "dev/none", Password: key})
+		require.Equal(t, codes.NotFound, status.Code(err))
+		for _, token := range []string{"x", "flk_", key[:len(key)-1], key + "@", key + "@None", "@default", key + "@default@default"} {
+			_, err := kv.Range(withToken(ctx, "token", token), &pb.RangeRequest{Key: []byte("k")})
+			require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err), token)
+		}
+		_, err = users.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "me"})
+		require.Equal(t, codes.Unimplemented, status.Code(err))
+		require.ErrorContains(t, err, "flotilla key create")
+		require.NotContains(t, dev.Output()[strings.Index(dev.Output(), "Ctrl-C"):], secret, "a secret is logged")
+	})
 }
 
 // TestEtcdNobody asks a node that lets nobody in without a name.
@@ -177,104 +180,107 @@ var errEnough = errors.New("enough was seen")
 
 // TestEtcdRevokedKey revokes a key while a watch of it is open.
 func TestEtcdRevokedKey(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	admin := dev.Client(t)
-	info, secret, err := admin.CreateAPIKey(t.Context(), flotilla.APIKeySpec{Description: "to be revoked"})
-	require.NoError(t, err)
-	conn := dialEtcd(t, dev.Info.EtcdURL)
-	ctx := withToken(t.Context(), "token", secret)
-	watch, err := pb.NewWatchClient(conn).Watch(ctx)
-	require.NoError(t, err)
-	require.NoError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
-		CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")},
-	}}))
-	created, err := watch.Recv()
-	require.NoError(t, err)
-	require.True(t, created.GetCreated())
-	keepAlive, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
-	require.NoError(t, err)
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		admin := dev.Client(t)
+		info, secret, err := admin.CreateAPIKey(t.Context(), flotilla.APIKeySpec{Description: "to be revoked"})
+		require.NoError(t, err)
+		conn := dialEtcd(t, dev.Info.EtcdURL)
+		ctx := withToken(t.Context(), "token", secret)
+		watch, err := pb.NewWatchClient(conn).Watch(ctx)
+		require.NoError(t, err)
+		require.NoError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
+			CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")},
+		}}))
+		created, err := watch.Recv()
+		require.NoError(t, err)
+		require.True(t, created.GetCreated())
+		keepAlive, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
+		require.NoError(t, err)
 
-	require.NoError(t, admin.RevokeAPIKey(t.Context(), info.ID))
-	_, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k")})
-	require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
-	_, err = watch.Recv()
-	require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
-	_ = keepAlive.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // it may have ended already
-	_, err = keepAlive.Recv()
-	require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
+		require.NoError(t, admin.RevokeAPIKey(t.Context(), info.ID))
+		_, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k")})
+		require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
+		_, err = watch.Recv()
+		require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
+		_ = keepAlive.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // it may have ended already
+		_, err = keepAlive.Recv()
+		require.Equal(t, rpctypes.ErrInvalidAuthToken, rpctypes.Error(err))
+	})
 }
 
 // TestEtcdStop stops a node on which streams and a lock are waited on. All are
 // told to go on elsewhere, and none holds up the stop.
 func TestEtcdStop(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	conn := dialEtcd(t, dev.Info.EtcdURL)
-	watch, err := pb.NewWatchClient(conn).Watch(t.Context())
-	require.NoError(t, err)
-	require.NoError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
-		CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")},
-	}}))
-	_, err = watch.Recv()
-	require.NoError(t, err)
-	keepAlive, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
-	require.NoError(t, err)
-	require.NoError(t, keepAlive.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
-	_, err = keepAlive.Recv()
-	require.NoError(t, err)
-	health, err := grpc_health_v1.NewHealthClient(conn).Watch(t.Context(), new(grpc_health_v1.HealthCheckRequest))
-	require.NoError(t, err)
-	_, err = health.Recv()
-	require.NoError(t, err)
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		conn := dialEtcd(t, dev.Info.EtcdURL)
+		watch, err := pb.NewWatchClient(conn).Watch(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
+			CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")},
+		}}))
+		_, err = watch.Recv()
+		require.NoError(t, err)
+		keepAlive, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, keepAlive.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+		_, err = keepAlive.Recv()
+		require.NoError(t, err)
+		health, err := grpc_health_v1.NewHealthClient(conn).Watch(t.Context(), new(grpc_health_v1.HealthCheckRequest))
+		require.NoError(t, err)
+		_, err = health.Recv()
+		require.NoError(t, err)
 
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		dev.Stop(t)
-	}()
-	for what, receive := range map[string]func() error{
-		"watch":      func() error { _, err := watch.Recv(); return err },
-		"keep alive": func() error { _, err := keepAlive.Recv(); return err },
-	} {
-		require.Equal(t, rpctypes.ErrStopped, rpctypes.Error(receive()), what)
-	}
-	<-stopped
+		stopped := make(chan struct{})
+		go func() {
+			defer close(stopped)
+			dev.Stop(t)
+		}()
+		for what, receive := range map[string]func() error{
+			"watch":      func() error { _, err := watch.Recv(); return err },
+			"keep alive": func() error { _, err := keepAlive.Recv(); return err },
+		} {
+			require.Equal(t, rpctypes.ErrStopped, rpctypes.Error(receive()), what)
+		}
+		<-stopped
+	})
 }
 
 // TestEtcdGarbage sends what is no request. Only the stream that it comes on is
 // closed.
 func TestEtcdGarbage(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	conn := dialEtcd(t, dev.Info.EtcdURL)
-	good, err := pb.NewWatchClient(conn).Watch(t.Context())
-	require.NoError(t, err)
-	require.NoError(t, good.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
-		CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")},
-	}}))
-	_, err = good.Recv()
-	require.NoError(t, err)
-
-	for _, method := range []string{
-		"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.KV/RangeStream",
-		"/etcdserverpb.KV/Put", "/etcdserverpb.KV/Txn", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Observe",
-	} {
-		stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method, grpc.ForceCodec(rawCodec{}))
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		conn := dialEtcd(t, dev.Info.EtcdURL)
+		good, err := pb.NewWatchClient(conn).Watch(t.Context())
 		require.NoError(t, err)
-		require.NoError(t, stream.SendMsg([]byte("\xff\xff\xff garbage")))
-		_ = stream.CloseSend()
-		var answer []byte
-		err = stream.RecvMsg(&answer)
-		require.Error(t, err, method)
-		require.NotErrorIs(t, err, io.EOF, method)
-		require.Contains(t, []codes.Code{codes.Internal, codes.InvalidArgument}, status.Code(err), "%s: %v", method, err)
-	}
-	_, err = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
-	require.NoError(t, err)
-	event, err := good.Recv()
-	require.NoError(t, err)
-	require.Len(t, event.GetEvents(), 1)
+		require.NoError(t, good.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
+			CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")},
+		}}))
+		_, err = good.Recv()
+		require.NoError(t, err)
+
+		for _, method := range []string{
+			"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.KV/RangeStream",
+			"/etcdserverpb.KV/Put", "/etcdserverpb.KV/Txn", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Observe",
+		} {
+			stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method, grpc.ForceCodec(rawCodec{}))
+			require.NoError(t, err)
+			require.NoError(t, stream.SendMsg([]byte("\xff\xff\xff garbage")))
+			_ = stream.CloseSend()
+			var answer []byte
+			err = stream.RecvMsg(&answer)
+			require.Error(t, err, method)
+			require.NotErrorIs(t, err, io.EOF, method)
+			require.Contains(t, []codes.Code{codes.Internal, codes.InvalidArgument}, status.Code(err), "%s: %v", method, err)
+		}
+		_, err = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		require.NoError(t, err)
+		event, err := good.Recv()
+		require.NoError(t, err)
+		require.Len(t, event.GetEvents(), 1)
+	})
 }
 
 // rawCodec sends bytes as they are.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -57,41 +58,42 @@ func (e *events) next() string {
 }
 
 func TestServerSentEvents(t *testing.T) {
-	t.Parallel()
-	node := process.Dev(t)
-	c := curlOf(node)
-	one := c.watch(t, "/v1/kv/dir/a?watch=true")
-	c.put(t, "/v1/kv/dir/a", "1")
-	require.Equal(t, `id: 2 event: put data: {"key":"dir/a","value":"1","create_revision":"2","mod_revision":"2","version":"1"}`, one.next())
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t)
+		c := curlOf(node)
+		one := c.watch(t, "/v1/kv/dir/a?watch=true")
+		c.put(t, "/v1/kv/dir/a", "1")
+		require.Equal(t, `id: 2 event: put data: {"key":"dir/a","value":"1","create_revision":"2","mod_revision":"2","version":"1"}`, one.next())
 
-	prefix := c.watch(t, "/v1/kv?prefix=dir/&start_revision=2&prev_kv=true", "Accept", "text/event-stream")
-	require.Contains(t, prefix.next(), `id: 2 event: put data: {"key":"dir/a"`)
-	c.put(t, "/v1/kv/dir/b%ff", "\xff")
-	c.put(t, "/v1/kv/other", "not watched")
-	c.put(t, "/v1/kv/dir/a", "2")
-	require.Equal(t, `id: 3 event: put data: {"key_base64":"ZGlyL2L/","value_base64":"/w==","create_revision":"3","mod_revision":"3","version":"1"}`, prefix.next())
-	require.Contains(t, prefix.next(), `"prev_kv":{"key":"dir/a","value":"1","create_revision":"2","mod_revision":"2","version":"1"}}`)
-	require.Contains(t, one.next(), `id: 5 event: put data: {"key":"dir/a","value":"2"`)
+		prefix := c.watch(t, "/v1/kv?prefix=dir/&start_revision=2&prev_kv=true", "Accept", "text/event-stream")
+		require.Contains(t, prefix.next(), `id: 2 event: put data: {"key":"dir/a"`)
+		c.put(t, "/v1/kv/dir/b%ff", "\xff")
+		c.put(t, "/v1/kv/other", "not watched")
+		c.put(t, "/v1/kv/dir/a", "2")
+		require.Equal(t, `id: 3 event: put data: {"key_base64":"ZGlyL2L/","value_base64":"/w==","create_revision":"3","mod_revision":"3","version":"1"}`, prefix.next())
+		require.Contains(t, prefix.next(), `"prev_kv":{"key":"dir/a","value":"1","create_revision":"2","mod_revision":"2","version":"1"}}`)
+		require.Contains(t, one.next(), `id: 5 event: put data: {"key":"dir/a","value":"2"`)
 
-	// The events of one revision: only the last one has its id, so that a
-	// browser that lost the connection between them gets all of them again.
-	c.post(t, kvService+"Delete", `{"range":{"prefix":"ZGlyLw=="}}`).ok(t)
-	require.Contains(t, prefix.next(), `event: delete data: {"key":"dir/a","mod_revision":"6","prev_kv":`)
-	require.True(t, strings.HasPrefix(prefix.next(), `id: 6 event: delete data: {"key_base64":"ZGlyL2L/"`))
+		// The events of one revision: only the last one has its id, so that a
+		// browser that lost the connection between them gets all of them again.
+		c.post(t, kvService+"Delete", `{"range":{"prefix":"ZGlyLw=="}}`).ok(t)
+		require.Contains(t, prefix.next(), `event: delete data: {"key":"dir/a","mod_revision":"6","prev_kv":`)
+		require.True(t, strings.HasPrefix(prefix.next(), `id: 6 event: delete data: {"key_base64":"ZGlyL2L/"`))
 
-	again := c.watch(t, "/v1/kv?prefix=dir/", "Accept", "text/event-stream", "Last-Event-ID", "5")
-	require.Contains(t, again.next(), `event: delete data: {"key":"dir/a"`)
+		again := c.watch(t, "/v1/kv?prefix=dir/", "Accept", "text/event-stream", "Last-Event-ID", "5")
+		require.Contains(t, again.next(), `event: delete data: {"key":"dir/a"`)
 
-	c.post(t, kvService+"Compact", `{"revision":"6"}`).ok(t)
-	c.get(t, "/v1/kv?watch=true", "Last-Event-ID", "2").refused(t, http.StatusGone, flotillav1.Reason_REASON_REVISION_COMPACTED)
-	c.get(t, "/v1/kv?watch=true", "Last-Event-ID", "x").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
-	c.get(t, "/v1/kv?watch=true&start=b&end=a").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
-	c.get(t, "/v1/ns/none/kv?watch=true").refused(t, http.StatusNotFound, flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND)
-	c.get(t, "/v1/kv/a?watch=maybe").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
-	(curl{base: c.base}).get(t, "/v1/kv?watch=true").refused(t, http.StatusUnauthorized, flotillav1.Reason_REASON_UNAUTHENTICATED)
+		c.post(t, kvService+"Compact", `{"revision":"6"}`).ok(t)
+		c.get(t, "/v1/kv?watch=true", "Last-Event-ID", "2").refused(t, http.StatusGone, flotillav1.Reason_REASON_REVISION_COMPACTED)
+		c.get(t, "/v1/kv?watch=true", "Last-Event-ID", "x").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
+		c.get(t, "/v1/kv?watch=true&start=b&end=a").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
+		c.get(t, "/v1/ns/none/kv?watch=true").refused(t, http.StatusNotFound, flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND)
+		c.get(t, "/v1/kv/a?watch=maybe").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
+		(curl{base: c.base}).get(t, "/v1/kv?watch=true").refused(t, http.StatusUnauthorized, flotillav1.Reason_REASON_UNAUTHENTICATED)
 
-	// The end of the node ends the stream with an error that says to try again.
-	node.Stop(t)
-	require.Contains(t, one.next(), `event: delete`)
-	require.Contains(t, one.next(), `REASON_SHUTTING_DOWN`)
+		// The end of the node ends the stream with an error that says to try again.
+		node.Stop(t)
+		require.Contains(t, one.next(), `event: delete`)
+		require.Contains(t, one.next(), `REASON_SHUTTING_DOWN`)
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -26,91 +27,93 @@ func recordedCluster(t *testing.T, p *process.Process) string {
 }
 
 func TestNodesWithTheSameFlagsMakeOneCluster(t *testing.T) {
-	t.Parallel()
-	token := filepath.Join(t.TempDir(), "token")
-	require.NoError(t, os.WriteFile(token, []byte("flo_ada_"+strings.Repeat("a", 52)+"\n"), 0o600))
-	// Two are expected and three listed: the third may be the one that has data.
-	c := process.NewAlike(t, 3, "--bootstrap-expect", "2", "--data-shards", "1", "--first-operator-file", token)
-	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-	n2.Launch(t)
-	n2.WaitOutput(t, "waiting for "+c.PeerAddress(0))
-	n1.Launch(t)
-	n1.WaitOutput(t, "waiting for "+c.PeerAddress(2))
-	require.Empty(t, recordedCluster(t, n1))
-	bundled := c.Home.Run(t, "debug", "bundle", "-", "--ops-url", c.OpsURL(0))
-	require.Zero(t, bundled.Code, bundled.Stderr)
-	archive, err := gzip.NewReader(strings.NewReader(bundled.Stdout))
-	require.NoError(t, err)
-	files, err := io.ReadAll(archive)
-	require.NoError(t, err)
-	require.Contains(t, string(files), "waiting for "+c.PeerAddress(2))
+	inprocess.Test(t, func(t *testing.T) {
+		token := filepath.Join(t.TempDir(), "token")
+		require.NoError(t, os.WriteFile(token, []byte("flo_ada_"+strings.Repeat("a", 52)+"\n"), 0o600))
+		// Two are expected and three listed: the third may be the one that has data.
+		c := process.NewAlike(t, 3, "--bootstrap-expect", "2", "--data-shards", "1", "--first-operator-file", token)
+		n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+		n2.Launch(t)
+		n2.WaitOutput(t, "waiting for "+c.PeerAddress(0))
+		n1.Launch(t)
+		n1.WaitOutput(t, "waiting for "+c.PeerAddress(2))
+		require.Empty(t, recordedCluster(t, n1))
+		bundled := c.Home.Run(t, "debug", "bundle", "-", "--ops-url", c.OpsURL(0))
+		require.Zero(t, bundled.Code, bundled.Stderr)
+		archive, err := gzip.NewReader(strings.NewReader(bundled.Stdout))
+		require.NoError(t, err)
+		files, err := io.ReadAll(archive)
+		require.NoError(t, err)
+		require.Contains(t, string(files), "waiting for "+c.PeerAddress(2))
 
-	n3.Launch(t)
-	for _, p := range c.Nodes {
-		p.WaitReady(t)
-	}
-	id := recordedCluster(t, n1)
-	require.Equal(t, []string{id, id}, []string{recordedCluster(t, n2), recordedCluster(t, n3)})
-	for i := range c.Nodes {
-		c.WaitReplicated(t, i, 3, time.Minute)
-	}
+		n3.Launch(t)
+		for _, p := range c.Nodes {
+			p.WaitReady(t)
+		}
+		id := recordedCluster(t, n1)
+		require.Equal(t, []string{id, id}, []string{recordedCluster(t, n2), recordedCluster(t, n3)})
+		for i := range c.Nodes {
+			c.WaitReplicated(t, i, 3, time.Minute)
+		}
 
-	// The node that made the cluster loses its disk while the others are down.
-	for _, p := range c.Nodes {
-		p.Kill(t)
-	}
-	n1.Wipe(t)
-	n1.Launch(t)
-	n1.WaitOutput(t, "waiting for "+c.PeerAddress(1))
-	n2.Launch(t)
-	require.Eventually(t, func() bool { return recordedCluster(t, n1) != "" }, time.Minute, 10*time.Millisecond)
-	require.Equal(t, id, recordedCluster(t, n1), "a node without a quorum has a cluster all the same")
-	n3.Launch(t)
-	n1.WaitReady(t)
-	listed := c.Home.Run(t, "operator", "list", "--ops-url", c.OpsURL(0), "--operator-token-file", token)
-	require.Zero(t, listed.Code, listed.Stderr)
-	require.Contains(t, listed.Stdout, "ada")
+		// The node that made the cluster loses its disk while the others are down.
+		for _, p := range c.Nodes {
+			p.Kill(t)
+		}
+		n1.Wipe(t)
+		n1.Launch(t)
+		n1.WaitOutput(t, "waiting for "+c.PeerAddress(1))
+		n2.Launch(t)
+		require.Eventually(t, func() bool { return recordedCluster(t, n1) != "" }, time.Minute, 10*time.Millisecond)
+		require.Equal(t, id, recordedCluster(t, n1), "a node without a quorum has a cluster all the same")
+		n3.Launch(t)
+		n1.WaitReady(t)
+		listed := c.Home.Run(t, "operator", "list", "--ops-url", c.OpsURL(0), "--operator-token-file", token)
+		require.Zero(t, listed.Code, listed.Stderr)
+		require.Contains(t, listed.Stdout, "ada")
+	})
 }
 
 // TestEmptyNodesDoNotHinderARecovery: nodes that have lost their disks try to join the last one, which has no quorum. The id of
 // the old cluster, which they have taken from it, must not count once that node is recovered.
 func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
-	t.Parallel()
-	c := process.NewAlike(t, 3, "--bootstrap-expect", "3", "--data-shards", "1")
-	last, lost := c.Nodes[0], c.Nodes[1:]
-	for _, p := range c.Nodes {
-		p.Launch(t)
-	}
-	for _, p := range c.Nodes {
-		p.WaitReady(t)
-	}
-	c.WaitReplicated(t, 0, 3, time.Minute)
-	require.Zero(t, c.Operate(t, 0, "tenant", "create", "kept").Code)
-	old := recordedCluster(t, last)
-	for _, p := range lost {
-		p.Kill(t)
-	}
-	for _, p := range lost {
-		p.Wipe(t)
-		p.Launch(t)
-		require.Eventually(t, func() bool { return recordedCluster(t, p) == old }, time.Minute, 10*time.Millisecond)
-	}
-	for _, p := range c.Nodes {
-		p.Kill(t)
-	}
-	recovered := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
-	require.Zero(t, recovered.Code, recovered.Stderr)
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewAlike(t, 3, "--bootstrap-expect", "3", "--data-shards", "1")
+		last, lost := c.Nodes[0], c.Nodes[1:]
+		for _, p := range c.Nodes {
+			p.Launch(t)
+		}
+		for _, p := range c.Nodes {
+			p.WaitReady(t)
+		}
+		c.WaitReplicated(t, 0, 3, time.Minute)
+		require.Zero(t, c.Operate(t, 0, "tenant", "create", "kept").Code)
+		old := recordedCluster(t, last)
+		for _, p := range lost {
+			p.Kill(t)
+		}
+		for _, p := range lost {
+			p.Wipe(t)
+			p.Launch(t)
+			require.Eventually(t, func() bool { return recordedCluster(t, p) == old }, time.Minute, 10*time.Millisecond)
+		}
+		for _, p := range c.Nodes {
+			p.Kill(t)
+		}
+		recovered := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
+		require.Zero(t, recovered.Code, recovered.Stderr)
 
-	for _, p := range lost {
-		p.Launch(t)
-		p.WaitOutput(t, "waiting for "+c.PeerAddress(0))
-	}
-	last.Start(t)
-	for _, p := range lost {
-		p.WaitReady(t)
-		require.Equal(t, recordedCluster(t, last), recordedCluster(t, p))
-	}
-	require.Contains(t, c.Operate(t, 2, "tenant", "list").Stdout, "kept")
+		for _, p := range lost {
+			p.Launch(t)
+			p.WaitOutput(t, "waiting for "+c.PeerAddress(0))
+		}
+		last.Start(t)
+		for _, p := range lost {
+			p.WaitReady(t)
+			require.Equal(t, recordedCluster(t, last), recordedCluster(t, p))
+		}
+		require.Contains(t, c.Operate(t, 2, "tenant", "list").Stdout, "kept")
+	})
 }
 
 // TestFullDiskCanBeLeftOutOfReadiness, for load balancers that have no other node.

@@ -10,6 +10,7 @@ import (
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -76,209 +77,213 @@ func TestLockJSON(t *testing.T) {
 
 // TestLockJSONWaits speaks to the services as docs/use/locks.md does.
 func TestLockJSONWaits(t *testing.T) {
-	t.Parallel()
-	c := curlOf(process.Dev(t))
-	type claim struct {
-		Token   string
-		Waiting bool
-		Ahead   int
-	}
-	call := func(procedure, body string) (got claim) {
-		t.Helper()
-		c.post(t, "flotilla.v1."+procedure, body).ok(t).decode(t, &got)
-		return got
-	}
-	held := flotillav1.Reason_REASON_LOCK_HELD
-	c.post(t, leaseService+"GrantLease", `{"ttl":"600s","id":"7"}`).ok(t)
-	for _, of := range []struct{ take, await, leave string }{
-		{"LockService/AcquireLock", "LockService/AwaitLock", "LockService/ReleaseLock"},
-		{"ElectionService/Campaign", "ElectionService/AwaitLeadership", "ElectionService/Resign"},
-	} {
-		name := `{"name":"` + of.take + `",`
-		first := call(of.take, name+`"lease":"7","wait":"60s"}`)
-		require.False(t, first.Waiting)
-		c.post(t, "flotilla.v1."+of.take, name+`"lease":"7","wait":"0.01s"}`).refusedRPC(t, "failed_precondition", held)
-		second := call(of.take, name+`"lease":"7","line_up":true}`)
-		require.Equal(t, claim{second.Token, true, 0}, second, "who gave up has left the line")
-		require.True(t, call(of.await, name+`"token":"`+second.Token+`","wait":"0.01s"}`).Waiting)
-
-		type answer struct {
-			of  string
-			got claim
+	inprocess.Test(t, func(t *testing.T) {
+		c := curlOf(process.Dev(t))
+		type claim struct {
+			Token   string
+			Waiting bool
+			Ahead   int
 		}
-		answers := make(chan answer, 2)
-		go func() { answers <- answer{"await", call(of.await, name+`"token":"`+second.Token+`","wait":"60s"}`)} }()
-		go func() { answers <- answer{"take", call(of.take, name+`"lease":"7","wait":"60s"}`)} }()
-		require.Eventually(t, func() bool {
-			var got struct{ Lock struct{ WaiterCount int } }
-			c.post(t, lockService+"GetLock", strings.TrimSuffix(name, ",")+"}").ok(t).decode(t, &got)
-			return got.Lock.WaiterCount == 2
-		}, time.Minute, time.Millisecond)
-		call(of.leave, name+`"token":"`+first.Token+`"}`)
-		require.Equal(t, answer{"await", claim{}}, <-answers)
-		call(of.leave, name+`"token":"`+second.Token+`"}`)
-		third := <-answers
-		require.Equal(t, "take", third.of)
-		require.False(t, third.got.Waiting)
-		require.NotEqual(t, second.Token, third.got.Token)
-	}
+		call := func(procedure, body string) (got claim) {
+			t.Helper()
+			c.post(t, "flotilla.v1."+procedure, body).ok(t).decode(t, &got)
+			return got
+		}
+		held := flotillav1.Reason_REASON_LOCK_HELD
+		c.post(t, leaseService+"GrantLease", `{"ttl":"600s","id":"7"}`).ok(t)
+		for _, of := range []struct{ take, await, leave string }{
+			{"LockService/AcquireLock", "LockService/AwaitLock", "LockService/ReleaseLock"},
+			{"ElectionService/Campaign", "ElectionService/AwaitLeadership", "ElectionService/Resign"},
+		} {
+			name := `{"name":"` + of.take + `",`
+			first := call(of.take, name+`"lease":"7","wait":"60s"}`)
+			require.False(t, first.Waiting)
+			c.post(t, "flotilla.v1."+of.take, name+`"lease":"7","wait":"0.01s"}`).refusedRPC(t, "failed_precondition", held)
+			second := call(of.take, name+`"lease":"7","line_up":true}`)
+			require.Equal(t, claim{second.Token, true, 0}, second, "who gave up has left the line")
+			require.True(t, call(of.await, name+`"token":"`+second.Token+`","wait":"0.01s"}`).Waiting)
+
+			type answer struct {
+				of  string
+				got claim
+			}
+			answers := make(chan answer, 2)
+			go func() { answers <- answer{"await", call(of.await, name+`"token":"`+second.Token+`","wait":"60s"}`)} }()
+			go func() { answers <- answer{"take", call(of.take, name+`"lease":"7","wait":"60s"}`)} }()
+			require.Eventually(t, func() bool {
+				var got struct{ Lock struct{ WaiterCount int } }
+				c.post(t, lockService+"GetLock", strings.TrimSuffix(name, ",")+"}").ok(t).decode(t, &got)
+				return got.Lock.WaiterCount == 2
+			}, time.Minute, time.Millisecond)
+			call(of.leave, name+`"token":"`+first.Token+`"}`)
+			require.Equal(t, answer{"await", claim{}}, <-answers)
+			call(of.leave, name+`"token":"`+second.Token+`"}`)
+			third := <-answers
+			require.Equal(t, "take", third.of)
+			require.False(t, third.got.Waiting)
+			require.NotEqual(t, second.Token, third.got.Token)
+		}
+	})
 }
 
 // TestLocksOfTheSDK has workers on two nodes of a cluster. One of them dies.
 func TestLocksOfTheSDK(t *testing.T) {
-	t.Parallel()
-	cluster := process.NewCluster(t, 3)
-	cluster.WaitReplicated(t, 0, 3, time.Minute)
-	ctx := t.Context()
-	dying := cluster.Client(t, 0)
-	one, other := dying.Namespace("default"), cluster.Client(t, 1).Namespace("default")
-	first, err := one.Locks.TryAcquire(ctx, "jobs/1", &flotilla.AcquireOptions{TTL: time.Second})
-	require.NoError(t, err)
-	_, err = other.Locks.TryAcquire(ctx, "jobs/1", nil)
-	require.ErrorIs(t, err, flotilla.ErrLockHeld)
-	second, err := other.Locks.TryAcquire(ctx, "jobs/2", nil)
-	require.NoError(t, err)
-	require.Greater(t, second.Token(), first.Token())
-	for _, ns := range []*flotilla.Namespace{one, other} {
-		info, err := ns.Locks.Get(ctx, "jobs/1")
+	inprocess.Test(t, func(t *testing.T) {
+		cluster := process.NewCluster(t, 3)
+		cluster.WaitReplicated(t, 0, 3, time.Minute)
+		ctx := t.Context()
+		dying := cluster.Client(t, 0)
+		one, other := dying.Namespace("default"), cluster.Client(t, 1).Namespace("default")
+		first, err := one.Locks.TryAcquire(ctx, "jobs/1", &flotilla.AcquireOptions{TTL: time.Second})
 		require.NoError(t, err)
-		require.Equal(t, first.Token(), info.Holders[0].Token)
-		var names []string
-		for held, err := range ns.Locks.List(ctx, "jobs/") {
+		_, err = other.Locks.TryAcquire(ctx, "jobs/1", nil)
+		require.ErrorIs(t, err, flotilla.ErrLockHeld)
+		second, err := other.Locks.TryAcquire(ctx, "jobs/2", nil)
+		require.NoError(t, err)
+		require.Greater(t, second.Token(), first.Token())
+		for _, ns := range []*flotilla.Namespace{one, other} {
+			info, err := ns.Locks.Get(ctx, "jobs/1")
 			require.NoError(t, err)
-			names = append(names, held.Name)
+			require.Equal(t, first.Token(), info.Holders[0].Token)
+			var names []string
+			for held, err := range ns.Locks.List(ctx, "jobs/") {
+				require.NoError(t, err)
+				names = append(names, held.Name)
+			}
+			require.Equal(t, []string{"jobs/1", "jobs/2"}, names)
 		}
-		require.Equal(t, []string{"jobs/1", "jobs/2"}, names)
-	}
-	put := func(lock *flotilla.Lock) error {
-		_, err := other.KV.Put(ctx, "result", nil, &flotilla.PutOptions{Fence: lock.Fence()})
-		return err
-	}
-	require.NoError(t, put(first))
+		put := func(lock *flotilla.Lock) error {
+			_, err := other.KV.Put(ctx, "result", nil, &flotilla.PutOptions{Fence: lock.Fence()})
+			return err
+		}
+		require.NoError(t, put(first))
 
-	require.NoError(t, dying.Close())
-	<-first.Lost()
-	var next *flotilla.Lock
-	require.Eventually(t, func() bool {
-		next, err = other.Locks.TryAcquire(ctx, "jobs/1", nil)
-		return err == nil
-	}, 30*time.Second, 10*time.Millisecond)
-	require.Greater(t, next.Token(), second.Token())
-	require.ErrorIs(t, put(first), flotilla.ErrFencingTokenStale)
-	require.NoError(t, put(next))
-	require.NoError(t, next.Release(ctx))
-	require.ErrorIs(t, put(next), flotilla.ErrFencingTokenStale)
+		require.NoError(t, dying.Close())
+		<-first.Lost()
+		var next *flotilla.Lock
+		require.Eventually(t, func() bool {
+			next, err = other.Locks.TryAcquire(ctx, "jobs/1", nil)
+			return err == nil
+		}, 30*time.Second, 10*time.Millisecond)
+		require.Greater(t, next.Token(), second.Token())
+		require.ErrorIs(t, put(first), flotilla.ErrFencingTokenStale)
+		require.NoError(t, put(next))
+		require.NoError(t, next.Release(ctx))
+		require.ErrorIs(t, put(next), flotilla.ErrFencingTokenStale)
 
-	released, err := other.Locks.ForceRelease(ctx, "jobs/2", nil)
-	require.NoError(t, err)
-	require.Len(t, released, 1)
-	require.Equal(t, second.Token(), released[0].Token)
-	require.ErrorIs(t, put(second), flotilla.ErrFencingTokenStale)
-	free, err := other.Locks.Get(ctx, "jobs/2")
-	require.NoError(t, err)
-	require.Nil(t, free)
+		released, err := other.Locks.ForceRelease(ctx, "jobs/2", nil)
+		require.NoError(t, err)
+		require.Len(t, released, 1)
+		require.Equal(t, second.Token(), released[0].Token)
+		require.ErrorIs(t, put(second), flotilla.ErrFencingTokenStale)
+		free, err := other.Locks.Get(ctx, "jobs/2")
+		require.NoError(t, err)
+		require.Nil(t, free)
+	})
 }
 
 // TestWaitersKeepTheirPlace over the loss of the node that leads: who waits for a lock has it
 // next, and under the fencing token that stood in line.
 func TestWaitersKeepTheirPlace(t *testing.T) {
-	t.Parallel()
-	cluster := process.NewCluster(t, 3)
-	cluster.WaitReplicated(t, 0, 3, time.Minute)
-	ctx := t.Context()
-	leader := cluster.WaitLeader(t, 2, time.Minute) // the shard that tenants' namespaces are on
-	ns := cluster.Client(t, (leader+1)%3).Namespace("default")
-	held, err := ns.Locks.Acquire(ctx, "reports", &flotilla.AcquireOptions{TTL: time.Minute})
-	require.NoError(t, err)
-	type outcome struct {
-		lock *flotilla.Lock
-		err  error
-	}
-	waiting := make(chan outcome, 2)
-	for waiters := 1; waiters <= 2; waiters++ {
-		other := cluster.Client(t, (leader+waiters)%3).Namespace("default")
-		go func() {
-			lock, err := other.Locks.Acquire(ctx, "reports", &flotilla.AcquireOptions{TTL: time.Minute})
-			waiting <- outcome{lock, err}
-		}()
-		require.Eventually(t, func() bool {
-			info, err := ns.Locks.Get(ctx, "reports")
-			return err == nil && info.WaiterCount == waiters
-		}, time.Minute, 10*time.Millisecond)
-	}
-	info, err := ns.Locks.Get(ctx, "reports")
-	require.NoError(t, err)
+	inprocess.Test(t, func(t *testing.T) {
+		cluster := process.NewCluster(t, 3)
+		cluster.WaitReplicated(t, 0, 3, time.Minute)
+		ctx := t.Context()
+		leader := cluster.WaitLeader(t, 2, time.Minute) // the shard that tenants' namespaces are on
+		ns := cluster.Client(t, (leader+1)%3).Namespace("default")
+		held, err := ns.Locks.Acquire(ctx, "reports", &flotilla.AcquireOptions{TTL: time.Minute})
+		require.NoError(t, err)
+		type outcome struct {
+			lock *flotilla.Lock
+			err  error
+		}
+		waiting := make(chan outcome, 2)
+		for waiters := 1; waiters <= 2; waiters++ {
+			other := cluster.Client(t, (leader+waiters)%3).Namespace("default")
+			go func() {
+				lock, err := other.Locks.Acquire(ctx, "reports", &flotilla.AcquireOptions{TTL: time.Minute})
+				waiting <- outcome{lock, err}
+			}()
+			require.Eventually(t, func() bool {
+				info, err := ns.Locks.Get(ctx, "reports")
+				return err == nil && info.WaiterCount == waiters
+			}, time.Minute, 10*time.Millisecond)
+		}
+		info, err := ns.Locks.Get(ctx, "reports")
+		require.NoError(t, err)
 
-	cluster.Nodes[leader].Kill(t)
-	require.NoError(t, held.Release(ctx))
-	for _, next := range info.Waiters {
-		got := <-waiting
-		require.NoError(t, got.err)
-		require.Equal(t, next.Token, got.lock.Token())
-		require.NoError(t, got.lock.Release(ctx))
-	}
+		cluster.Nodes[leader].Kill(t)
+		require.NoError(t, held.Release(ctx))
+		for _, next := range info.Waiters {
+			got := <-waiting
+			require.NoError(t, got.err)
+			require.Equal(t, next.Token, got.lock.Token())
+			require.NoError(t, got.lock.Release(ctx))
+		}
+	})
 }
 
 // TestWaitingAndLeadingOutlastOutages that are longer than the TTLs: who waits for a lock or a
 // leadership goes on, who has one is told of its loss, and Lead leads again.
 func TestWaitingAndLeadingOutlastOutages(t *testing.T) {
-	t.Parallel()
-	node := process.Dev(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	ns := func() *flotilla.Namespace { return node.Client(t).Namespace("default") }
-	held, err := ns().Locks.Acquire(ctx, "a", &flotilla.AcquireOptions{TTL: 3 * time.Second})
-	require.NoError(t, err)
-	waiting := make(chan error, 1)
-	waiter := ns()
-	go func() {
-		_, err := waiter.Locks.Acquire(ctx, "a", &flotilla.AcquireOptions{TTL: time.Second})
-		waiting <- err
-	}()
-	leading, over := make(chan uint64), make(chan error, 2)
-	for range 2 {
-		candidate := ns()
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		ns := func() *flotilla.Namespace { return node.Client(t).Namespace("default") }
+		held, err := ns().Locks.Acquire(ctx, "a", &flotilla.AcquireOptions{TTL: 3 * time.Second})
+		require.NoError(t, err)
+		waiting := make(chan error, 1)
+		waiter := ns()
 		go func() {
-			over <- candidate.Elections.Lead(ctx, "e", nil, &flotilla.CampaignOptions{TTL: time.Second}, func(ctx context.Context, l *flotilla.Leadership) error {
-				select {
-				case leading <- l.Token():
-				case <-ctx.Done():
-				}
-				<-ctx.Done()
-				return context.Cause(ctx)
-			})
+			_, err := waiter.Locks.Acquire(ctx, "a", &flotilla.AcquireOptions{TTL: time.Second})
+			waiting <- err
 		}()
-	}
-	before := <-leading
-	other := ns()
-	for _, name := range []string{"a", "e"} {
-		require.Eventually(t, func() bool {
-			info, err := other.Locks.Get(ctx, name)
-			return err == nil && info != nil && info.WaiterCount == 1
-		}, time.Minute, time.Millisecond)
-	}
+		leading, over := make(chan uint64), make(chan error, 2)
+		for range 2 {
+			candidate := ns()
+			go func() {
+				over <- candidate.Elections.Lead(ctx, "e", nil, &flotilla.CampaignOptions{TTL: time.Second}, func(ctx context.Context, l *flotilla.Leadership) error {
+					select {
+					case leading <- l.Token():
+					case <-ctx.Done():
+					}
+					<-ctx.Done()
+					return context.Cause(ctx)
+				})
+			}()
+		}
+		before := <-leading
+		other := ns()
+		for _, name := range []string{"a", "e"} {
+			require.Eventually(t, func() bool {
+				info, err := other.Locks.Get(ctx, name)
+				return err == nil && info != nil && info.WaiterCount == 1
+			}, time.Minute, time.Millisecond)
+		}
 
-	node.Kill(t)
-	late := ns()
-	go func() {
-		_, err := late.Locks.Acquire(ctx, "b", nil)
-		waiting <- err
-	}()
-	<-held.Lost() // by its own clock: the others' TTLs have passed long since
-	require.ErrorIs(t, held.Err(), flotilla.ErrLeaseNotFound)
-	select {
-	case err := <-waiting:
-		require.Fail(t, "the outage has ended a wait", "%v", err)
-	case err := <-over:
-		require.Fail(t, "the outage has ended a candidate", "%v", err)
-	default:
-	}
-	node.Start(t)
-	require.NoError(t, <-waiting)
-	require.NoError(t, <-waiting)
-	require.Greater(t, <-leading, before)
-	cancel()
-	for range 2 {
-		require.ErrorIs(t, <-over, context.Canceled)
-	}
+		node.Kill(t)
+		late := ns()
+		go func() {
+			_, err := late.Locks.Acquire(ctx, "b", nil)
+			waiting <- err
+		}()
+		<-held.Lost() // by its own clock: the others' TTLs have passed long since
+		require.ErrorIs(t, held.Err(), flotilla.ErrLeaseNotFound)
+		select {
+		case err := <-waiting:
+			require.Fail(t, "the outage has ended a wait", "%v", err)
+		case err := <-over:
+			require.Fail(t, "the outage has ended a candidate", "%v", err)
+		default:
+		}
+		node.Start(t)
+		require.NoError(t, <-waiting)
+		require.NoError(t, <-waiting)
+		require.Greater(t, <-leading, before)
+		cancel()
+		for range 2 {
+			require.ErrorIs(t, <-over, context.Canceled)
+		}
+	})
 }

@@ -9,32 +9,34 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // TestNodeOnAnothersData does not take the other's place, which would remove that one from the cluster.
 func TestNodeOnAnothersData(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 3, "--data-shards", "1")
-	c.WaitReplicated(t, 0, 3, time.Minute)
-	c.Nodes[1].Stop(t)
-	c.Nodes[2].Stop(t)
-	said := c.Refused(t, "--node-name", "n2", "--data-dir", c.Nodes[2].DataDir, "--join", c.PeerAddress(0))
-	require.Contains(t, said, "is that of node n3, and n2 is another node")
-	require.Contains(t, said, "--node-name n3")
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 3, "--data-shards", "1")
+		c.WaitReplicated(t, 0, 3, time.Minute)
+		c.Nodes[1].Stop(t)
+		c.Nodes[2].Stop(t)
+		said := c.Refused(t, "--node-name", "n2", "--data-dir", c.Nodes[2].DataDir, "--join", c.PeerAddress(0))
+		require.Contains(t, said, "is that of node n3, and n2 is another node")
+		require.Contains(t, said, "--node-name n3")
 
-	c.Nodes[1].Start(t)
-	c.Nodes[2].Start(t, "--node-name", "n4")
-	require.Eventually(t, func() bool {
-		status := c.Status(0)
-		return status != nil && status.NodeState("n4") != "" && len(status.Nodes) == 3 && strings.Contains(c.Nodes[2].Output(), "was=n3 is=n4")
-	}, time.Minute, 10*time.Millisecond, "under a name that is free it is renamed, and says so")
+		c.Nodes[1].Start(t)
+		c.Nodes[2].Start(t, "--node-name", "n4")
+		require.Eventually(t, func() bool {
+			status := c.Status(0)
+			return status != nil && status.NodeState("n4") != "" && len(status.Nodes) == 3 && strings.Contains(c.Nodes[2].Output(), "was=n3 is=n4")
+		}, time.Minute, 10*time.Millisecond, "under a name that is free it is renamed, and says so")
 
-	etcd := t.TempDir()
-	require.NoError(t, os.MkdirAll(filepath.Join(etcd, "member", "snap"), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(etcd, "member", "snap", "db"), nil, 0o600))
-	require.Contains(t, c.Refused(t, "--data-dir", etcd, "--bootstrap"), "has the data of an etcd")
-	require.NoFileExists(t, filepath.Join(etcd, "identity.json"))
+		etcd := t.TempDir()
+		require.NoError(t, os.MkdirAll(filepath.Join(etcd, "member", "snap"), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(etcd, "member", "snap", "db"), nil, 0o600))
+		require.Contains(t, c.Refused(t, "--data-dir", etcd, "--bootstrap"), "has the data of an etcd")
+		require.NoFileExists(t, filepath.Join(etcd, "identity.json"))
+	})
 }
 
 // TestClockAnHourAhead is told before the node serves. Once it is set back, the nodes still find each other under new addresses.

@@ -8,24 +8,26 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 func TestLostOwnerCredentialIsRecovered(t *testing.T) {
-	t.Parallel()
-	node, elsewhere := process.Dev(t), process.NewHome(t)
-	wrong := elsewhere.Run(t, "operator", "recover", "--data-dir", elsewhere.Dir)
-	require.Equal(t, failed, wrong.Code)
-	require.Contains(t, wrong.Stderr, "is not the data directory of a node")
+	inprocess.Test(t, func(t *testing.T) {
+		node, elsewhere := process.Dev(t), process.NewHome(t)
+		wrong := elsewhere.Run(t, "operator", "recover", "--data-dir", elsewhere.Dir)
+		require.Equal(t, failed, wrong.Code)
+		require.Contains(t, wrong.Stderr, "is not the data directory of a node")
 
-	recovered := elsewhere.Run(t, "operator", "recover", "--data-dir", node.DataDir)
-	require.Zero(t, recovered.Code, recovered.Stderr)
-	require.Eventually(t, func() bool {
-		pending, err := filepath.Glob(filepath.Join(node.DataDir, "new-owner*"))
-		return err == nil && len(pending) == 0
-	}, time.Minute, 50*time.Millisecond)
-	owner := elsewhere.With("FLOTILLA_OPS_URL="+node.Info.OpsURL, "FLOTILLA_OPERATOR_TOKEN="+strings.TrimSpace(recovered.Stdout))
-	deleted := owner.Run(t, "operator", "delete", "bootstrap")
-	require.Zero(t, deleted.Code, deleted.Stderr)
-	require.Contains(t, owner.Run(t, "audit", "list").Stdout, strings.Split(recovered.Stdout, "_")[1])
+		recovered := elsewhere.Run(t, "operator", "recover", "--data-dir", node.DataDir)
+		require.Zero(t, recovered.Code, recovered.Stderr)
+		require.Eventually(t, func() bool {
+			pending, err := filepath.Glob(filepath.Join(node.DataDir, "new-owner*"))
+			return err == nil && len(pending) == 0
+		}, time.Minute, 50*time.Millisecond)
+		owner := elsewhere.With("FLOTILLA_OPS_URL="+node.Info.OpsURL, "FLOTILLA_OPERATOR_TOKEN="+strings.TrimSpace(recovered.Stdout))
+		deleted := owner.Run(t, "operator", "delete", "bootstrap")
+		require.Zero(t, deleted.Code, deleted.Stderr)
+		require.Contains(t, owner.Run(t, "audit", "list").Stdout, strings.Split(recovered.Stdout, "_")[1])
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -26,98 +27,99 @@ func operatorOf(t *testing.T, c *process.Cluster, node int) func(args string) pr
 // TestPlacementIsSteered drains a node under load, while the node that acts is killed; and refuses what
 // could not be done.
 func TestPlacementIsSteered(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 4, "--data-shards", "2")
-	c.WaitReplicated(t, 0, 3, time.Minute)
-	run := operatorOf(t, c, 2)
-	for _, tt := range []struct {
-		args string
-		code int
-		want string
-	}{
-		{args: "placement status", want: "◆ leads"},
-		{args: "placement drain nobody", code: notFound, want: "no such node"},
-		{args: "placement move-replica 99 n1 n2", code: notFound, want: "no such shard"},
-		{args: "placement move-replica 2 n1 n1", code: failed, want: "n1 has "},
-		{args: "placement replicas 2 4", code: failed, want: "choose an odd number"},
-		{args: "placement replicas 2 5", code: failed, want: "4 nodes could have a replica"},
-		{args: "placement status", want: "PROCESSOR"},
-		{args: "placement snapshot 2", want: "DURABLE"},
-		{args: "placement snapshot 99", code: notFound, want: "no such shard"},
-		{args: "placement snapshot two", code: usage, want: "two"},
-		{args: "placement explain x", code: usage, want: "TENANT/NAMESPACE"},
-		{args: "placement explain nobody/x", code: notFound, want: "namespace"},
-		{args: "placement pause maintenance", want: "placement is paused"},
-		{args: "placement drain n4", want: "n4 is drained"},
-		{args: "placement drain n3", code: failed, want: "start another node first"},
-		{args: "placement status", want: "operator:bootstrap: maintenance"},
-		{args: "placement plan", want: "its node is drained"},
-		{args: "placement operations", want: "drain n4"},
-	} {
-		result := run(tt.args)
-		require.Equal(t, tt.code, result.Code, "%s: stdout %s\nstderr %s", tt.args, result.Stdout, result.Stderr)
-		require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
-	}
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 4, "--data-shards", "2")
+		c.WaitReplicated(t, 0, 3, time.Minute)
+		run := operatorOf(t, c, 2)
+		for _, tt := range []struct {
+			args string
+			code int
+			want string
+		}{
+			{args: "placement status", want: "◆ leads"},
+			{args: "placement drain nobody", code: notFound, want: "no such node"},
+			{args: "placement move-replica 99 n1 n2", code: notFound, want: "no such shard"},
+			{args: "placement move-replica 2 n1 n1", code: failed, want: "n1 has "},
+			{args: "placement replicas 2 4", code: failed, want: "choose an odd number"},
+			{args: "placement replicas 2 5", code: failed, want: "4 nodes could have a replica"},
+			{args: "placement status", want: "PROCESSOR"},
+			{args: "placement snapshot 2", want: "DURABLE"},
+			{args: "placement snapshot 99", code: notFound, want: "no such shard"},
+			{args: "placement snapshot two", code: usage, want: "two"},
+			{args: "placement explain x", code: usage, want: "TENANT/NAMESPACE"},
+			{args: "placement explain nobody/x", code: notFound, want: "namespace"},
+			{args: "placement pause maintenance", want: "placement is paused"},
+			{args: "placement drain n4", want: "n4 is drained"},
+			{args: "placement drain n3", code: failed, want: "start another node first"},
+			{args: "placement status", want: "operator:bootstrap: maintenance"},
+			{args: "placement plan", want: "its node is drained"},
+			{args: "placement operations", want: "drain n4"},
+		} {
+			result := run(tt.args)
+			require.Equal(t, tt.code, result.Code, "%s: stdout %s\nstderr %s", tt.args, result.Stdout, result.Stderr)
+			require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
+		}
 
-	// Whoever acts is killed with the first replicas on their way.
-	ctx, stop := context.WithCancel(t.Context())
-	var written atomic.Int32
-	ended := make(chan error, 1)
-	go func() {
-		kv := c.Client(t, 2).Namespace("default").KV
-		for ctx.Err() == nil {
-			if _, err := kv.Put(ctx, "a", nil, nil); err != nil && !errors.Is(err, context.Canceled) {
-				ended <- err
-				return
+		// Whoever acts is killed with the first replicas on their way.
+		ctx, stop := context.WithCancel(t.Context())
+		var written atomic.Int32
+		ended := make(chan error, 1)
+		go func() {
+			kv := c.Client(t, 2).Namespace("default").KV
+			for ctx.Err() == nil {
+				if _, err := kv.Put(ctx, "a", nil, nil); err != nil && !errors.Is(err, context.Canceled) {
+					ended <- err
+					return
+				}
+				written.Add(1)
 			}
-			written.Add(1)
+			ended <- nil
+		}()
+		require.Equal(t, done, run("placement apply").Code)
+		before := placementOf(t, run)
+		acting := c.Nodes[before.acting()[1]-'1']
+		acting.Kill(t)
+		acting.Start(t)
+		result := run("placement drain n4 --wait")
+		require.Equal(t, done, result.Code, result.Stderr)
+		stop()
+		require.NoError(t, <-ended)
+		require.Positive(t, written.Load())
+		for _, n := range placementOf(t, run).Nodes {
+			if n.Name == "n4" {
+				require.Zero(t, n.Replicas)
+			} else {
+				require.Equal(t, 3, n.Replicas)
+			}
 		}
-		ended <- nil
-	}()
-	require.Equal(t, done, run("placement apply").Code)
-	before := placementOf(t, run)
-	acting := c.Nodes[before.acting()[1]-'1']
-	acting.Kill(t)
-	acting.Start(t)
-	result := run("placement drain n4 --wait")
-	require.Equal(t, done, result.Code, result.Stderr)
-	stop()
-	require.NoError(t, <-ended)
-	require.Positive(t, written.Load())
-	for _, n := range placementOf(t, run).Nodes {
-		if n.Name == "n4" {
-			require.Zero(t, n.Replicas)
-		} else {
-			require.Equal(t, 3, n.Replicas)
+		require.Contains(t, run("placement history").Stdout, "its node is drained")
+
+		// Then it is paused again. And one replica comes back by hand.
+		require.Eventually(t, func() bool { return strings.Contains(run("placement status").Stdout, "is paused since") }, time.Minute, 50*time.Millisecond)
+		require.Equal(t, done, run("placement resume").Code)
+		require.Equal(t, failed, run("placement apply").Code)
+		require.Equal(t, done, run("placement undrain n4").Code)
+		result = run("placement move-replica 2 n1 n4 --wait")
+		require.Equal(t, done, result.Code, result.Stderr)
+		require.Contains(t, run("placement explain "+c.Info.Tenant+"/default").Stdout, "should have 3 replicas")
+		require.Equal(t, done, run("placement pause").Code)
+		require.Equal(t, done, run("placement transfer-leader 2 n4 --wait").Code)
+		log := run("audit list -o json").Stdout
+		for _, act := range []string{"PausePlacement", "ApplyPlacement", "ResumePlacement", "DrainNode", "UndrainNode", "MoveReplica", "TransferLeader", "SnapshotShard"} {
+			require.Contains(t, log, `"act":"AdminService.`+act+`"`)
 		}
-	}
-	require.Contains(t, run("placement history").Stdout, "its node is drained")
 
-	// Then it is paused again. And one replica comes back by hand.
-	require.Eventually(t, func() bool { return strings.Contains(run("placement status").Stdout, "is paused since") }, time.Minute, 50*time.Millisecond)
-	require.Equal(t, done, run("placement resume").Code)
-	require.Equal(t, failed, run("placement apply").Code)
-	require.Equal(t, done, run("placement undrain n4").Code)
-	result = run("placement move-replica 2 n1 n4 --wait")
-	require.Equal(t, done, result.Code, result.Stderr)
-	require.Contains(t, run("placement explain "+c.Info.Tenant+"/default").Stdout, "should have 3 replicas")
-	require.Equal(t, done, run("placement pause").Code)
-	require.Equal(t, done, run("placement transfer-leader 2 n4 --wait").Code)
-	log := run("audit list -o json").Stdout
-	for _, act := range []string{"PausePlacement", "ApplyPlacement", "ResumePlacement", "DrainNode", "UndrainNode", "MoveReplica", "TransferLeader", "SnapshotShard"} {
-		require.Contains(t, log, `"act":"AdminService.`+act+`"`)
-	}
-
-	// A replica that cannot shorten its log is told apart from those that have.
-	c.Nodes[3].Kill(t)
-	require.Eventually(t, func() bool {
-		result = run("placement snapshot 2")
-		return strings.Contains(result.Stdout, "DURABLE") // until then the system shard may have no leader
-	}, time.Minute, 50*time.Millisecond)
-	require.Equal(t, failed, result.Code)
-	require.Regexp(t, `n4 +0 +0 +\S`, result.Stdout)
-	require.Contains(t, result.Stdout, "done")
-	require.Contains(t, result.Stderr, "not all replicas have done it")
+		// A replica that cannot shorten its log is told apart from those that have.
+		c.Nodes[3].Kill(t)
+		require.Eventually(t, func() bool {
+			result = run("placement snapshot 2")
+			return strings.Contains(result.Stdout, "DURABLE") // until then the system shard may have no leader
+		}, time.Minute, 50*time.Millisecond)
+		require.Equal(t, failed, result.Code)
+		require.Regexp(t, `n4 +0 +0 +\S`, result.Stdout)
+		require.Contains(t, result.Stdout, "done")
+		require.Contains(t, result.Stderr, "not all replicas have done it")
+	})
 }
 
 // placementMap is what placement status tells.

@@ -15,6 +15,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -28,67 +29,70 @@ func succeeds[T any](result T, err error) func(*testing.T) T {
 }
 
 func TestRepeatedRewindChangesNothing(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
-	p.put("in the backup", "", 0)
-	operate(t, dev, done, "backup create dev/default backups")
-	good := p.put("before the moment", "", 0)
-	at := time.Now()
-	rewind := "backup rewind dev/default backups --or-earlier --at "
-	first := operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano))
-	revision := p.put("after the rewind", "", 0)
-	operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano))
-	require.Len(t, p.values(0), 3)
-	require.Regexp(t, fmt.Sprintf(`moment: +\S+ \(revision %d\)\n +source: +its own history\n +lost: `, good), first)
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+		p.put("in the backup", "", 0)
+		operate(t, dev, done, "backup create dev/default backups")
+		good := p.put("before the moment", "", 0)
+		at := time.Now()
+		rewind := "backup rewind dev/default backups --or-earlier --at "
+		first := operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano))
+		revision := p.put("after the rewind", "", 0)
+		operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano))
+		require.Len(t, p.values(0), 3)
+		require.Regexp(t, fmt.Sprintf(`moment: +\S+ \(revision %d\)\n +source: +its own history\n +lost: `, good), first)
 
-	// A relative time is a little later on each run.
-	require.Contains(t, operate(t, dev, failed, rewind+at.Add(time.Microsecond).UTC().Format(time.RFC3339Nano)), "--again")
-	require.Len(t, p.values(0), 3)
+		// A relative time is a little later on each run.
+		require.Contains(t, operate(t, dev, failed, rewind+at.Add(time.Microsecond).UTC().Format(time.RFC3339Nano)), "--again")
+		require.Len(t, p.values(0), 3)
 
-	for i := range 2 {
-		operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", revision))
-		p.put(fmt.Sprint("later ", i), "", 0)
-	}
-	require.Len(t, p.values(0), 5)
+		for i := range 2 {
+			operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", revision))
+			p.put(fmt.Sprint("later ", i), "", 0)
+		}
+		require.Len(t, p.values(0), 5)
 
-	require.Regexp(t, `source: +the backup dev\.default\..*\n +earlier: `, operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano)+" --again"))
-	require.Len(t, p.values(0), 1)
+		require.Regexp(t, `source: +the backup dev\.default\..*\n +earlier: `, operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano)+" --again"))
+		require.Len(t, p.values(0), 1)
+	})
 }
 
 // TestMomentRightAfterARewindIsInTheHistory must not fall back to a backup from before that rewind.
 func TestMomentRightAfterARewindIsInTheHistory(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t)
-	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
-	p.put("in the backup", "", 0)
-	operate(t, dev, done, "backup create dev/default backups")
-	operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", p.put("after the backup", "", 0)))
-	at := time.Now()
-	p.put("after the moment", "", 0)
-	operate(t, dev, done, "backup rewind dev/default backups --or-earlier --at "+at.UTC().Format(time.RFC3339Nano))
-	require.Contains(t, p.values(0), "after the backup")
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+		p.put("in the backup", "", 0)
+		operate(t, dev, done, "backup create dev/default backups")
+		operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", p.put("after the backup", "", 0)))
+		at := time.Now()
+		p.put("after the moment", "", 0)
+		operate(t, dev, done, "backup rewind dev/default backups --or-earlier --at "+at.UTC().Format(time.RFC3339Nano))
+		require.Contains(t, p.values(0), "after the backup")
+	})
 }
 
 func TestDamagedBackupIsNotSkipped(t *testing.T) {
-	t.Parallel()
-	dev, place := process.Dev(t), t.TempDir()
-	p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
-	for _, key := range []string{"first", "second"} {
-		p.put(key, "", 0)
-		operate(t, dev, done, "backup create dev/default "+place)
-	}
-	folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
-	manifest := filepath.Join(folders[1], "manifest.json")
-	require.NoError(t, os.WriteFile(manifest, []byte("damaged"), 0o600))
-	for _, command := range []string{"backup rewind dev/default " + place, "backup restore " + place + " dev/copy"} {
-		require.Contains(t, operate(t, dev, failed, command), filepath.Base(folders[1])+"/manifest.json is damaged")
-	}
-	require.Len(t, p.values(0), 2)
-	operate(t, dev, done, "backup restore "+folders[0]+" dev/copy")
+	inprocess.Test(t, func(t *testing.T) {
+		dev, place := process.Dev(t), t.TempDir()
+		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+		for _, key := range []string{"first", "second"} {
+			p.put(key, "", 0)
+			operate(t, dev, done, "backup create dev/default "+place)
+		}
+		folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
+		manifest := filepath.Join(folders[1], "manifest.json")
+		require.NoError(t, os.WriteFile(manifest, []byte("damaged"), 0o600))
+		for _, command := range []string{"backup rewind dev/default " + place, "backup restore " + place + " dev/copy"} {
+			require.Contains(t, operate(t, dev, failed, command), filepath.Base(folders[1])+"/manifest.json is damaged")
+		}
+		require.Len(t, p.values(0), 2)
+		operate(t, dev, done, "backup restore "+folders[0]+" dev/copy")
 
-	require.NoError(t, os.Remove(manifest))
-	require.Contains(t, operate(t, dev, done, "backup rewind dev/default "+place), "skipped: "+filepath.Base(folders[1]))
+		require.NoError(t, os.Remove(manifest))
+		require.Contains(t, operate(t, dev, done, "backup rewind dev/default "+place), "skipped: "+filepath.Base(folders[1]))
+	})
 }
 
 // TestRewindRevivesNothingStale changes half of what a backup has, and rewinds to the backup. The unchanged half stays valid.

@@ -7,60 +7,62 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // TestShardsComeAndGo with the namespaces that are on them, and their numbers are never used again.
 func TestShardsComeAndGo(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 2, "--data-shards", "2")
-	run := operatorOf(t, c, 1)
-	kv := c.Client(t, 1).Namespace(c.Info.Namespace).KV
-	_, err := kv.Put(t.Context(), "key", []byte("value"), nil)
-	require.NoError(t, err)
-	where := func() string {
-		return regexp.MustCompile(`shard (\d+) should`).FindStringSubmatch(run("placement explain " + c.Info.Tenant + "/default").Stdout)[1]
-	}
-	home, other := where(), "3"
-	if home == other {
-		other = "2"
-	}
-	for _, tt := range []struct {
-		args string
-		code int
-		want string
-	}{
-		{args: "shard remove 99", code: notFound, want: "no such shard"},
-		{args: "shard remove 1", code: failed, want: "its own records"},
-		{args: "shard remove x", code: usage, want: "no number of a shard"},
-		{args: "shard add 0", code: usage, want: "greater than 0"},
-		{args: "shard add 2000", code: failed, want: "at most 1024"},
-		{args: "shard remove " + other + " --wait", want: "is taken away then"},
-		{args: "shard remove " + home, code: failed, want: "the last shard"},
-		{args: "shard add", want: "added: 4"},
-		{args: "placement move-namespace " + c.Info.Tenant + "/default " + other, code: failed, want: "there is no shard"},
-		{args: "placement move-namespace nonsense 4", code: usage, want: "TENANT/NAMESPACE"},
-		{args: "placement cancel-move " + c.Info.Tenant + "/default", code: failed, want: "is not moving"},
-		{args: "shard remove " + home + " --wait", want: "is taken away"},
-	} {
-		result := run(tt.args)
-		require.Equal(t, tt.code, result.Code, "%s: stdout %s\nstderr %s", tt.args, result.Stdout, result.Stderr)
-		require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
-	}
-	require.Equal(t, "4", where())
-	found, err := kv.Get(t.Context(), "key", nil)
-	require.NoError(t, err)
-	require.Equal(t, "value", string(found.Value))
-	require.Contains(t, run("placement history").Stdout, "took shard "+home+" away")
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 2, "--data-shards", "2")
+		run := operatorOf(t, c, 1)
+		kv := c.Client(t, 1).Namespace(c.Info.Namespace).KV
+		_, err := kv.Put(t.Context(), "key", []byte("value"), nil)
+		require.NoError(t, err)
+		where := func() string {
+			return regexp.MustCompile(`shard (\d+) should`).FindStringSubmatch(run("placement explain " + c.Info.Tenant + "/default").Stdout)[1]
+		}
+		home, other := where(), "3"
+		if home == other {
+			other = "2"
+		}
+		for _, tt := range []struct {
+			args string
+			code int
+			want string
+		}{
+			{args: "shard remove 99", code: notFound, want: "no such shard"},
+			{args: "shard remove 1", code: failed, want: "its own records"},
+			{args: "shard remove x", code: usage, want: "no number of a shard"},
+			{args: "shard add 0", code: usage, want: "greater than 0"},
+			{args: "shard add 2000", code: failed, want: "at most 1024"},
+			{args: "shard remove " + other + " --wait", want: "is taken away then"},
+			{args: "shard remove " + home, code: failed, want: "the last shard"},
+			{args: "shard add", want: "added: 4"},
+			{args: "placement move-namespace " + c.Info.Tenant + "/default " + other, code: failed, want: "there is no shard"},
+			{args: "placement move-namespace nonsense 4", code: usage, want: "TENANT/NAMESPACE"},
+			{args: "placement cancel-move " + c.Info.Tenant + "/default", code: failed, want: "is not moving"},
+			{args: "shard remove " + home + " --wait", want: "is taken away"},
+		} {
+			result := run(tt.args)
+			require.Equal(t, tt.code, result.Code, "%s: stdout %s\nstderr %s", tt.args, result.Stdout, result.Stderr)
+			require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
+		}
+		require.Equal(t, "4", where())
+		found, err := kv.Get(t.Context(), "key", nil)
+		require.NoError(t, err)
+		require.Equal(t, "value", string(found.Value))
+		require.Contains(t, run("placement history").Stdout, "took shard "+home+" away")
 
-	// Nodes that start again do not bring them back, and drop what they had of them.
-	for _, node := range c.Nodes {
-		node.Stop(t)
-		node.Start(t)
-	}
-	only := regexp.MustCompile(`SHARD +1 +4\n`)
-	require.Eventually(t, func() bool { return only.MatchString(run("placement status").Stdout) }, time.Minute, 50*time.Millisecond)
-	found, err = kv.Get(t.Context(), "key", nil)
-	require.NoError(t, err)
-	require.Equal(t, "value", string(found.Value))
+		// Nodes that start again do not bring them back, and drop what they had of them.
+		for _, node := range c.Nodes {
+			node.Stop(t)
+			node.Start(t)
+		}
+		only := regexp.MustCompile(`SHARD +1 +4\n`)
+		require.Eventually(t, func() bool { return only.MatchString(run("placement status").Stdout) }, time.Minute, 50*time.Millisecond)
+		found, err = kv.Get(t.Context(), "key", nil)
+		require.NoError(t, err)
+		require.Equal(t, "value", string(found.Value))
+	})
 }

@@ -34,17 +34,6 @@ type realProxy struct {
 	reloads func() int
 }
 
-func sbin(t *testing.T, name string) string {
-	t.Helper()
-	for _, path := range []string{name, "/usr/sbin/" + name} {
-		if found, err := exec.LookPath(path); err == nil {
-			return found
-		}
-	}
-	t.Skipf("%s is not installed", name)
-	return ""
-}
-
 func manualTemplate(t *testing.T, name string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/use/templates.md")
@@ -57,7 +46,7 @@ func manualTemplate(t *testing.T, name string) string {
 
 func newHAProxy(t *testing.T, home *process.Home, address string) realProxy {
 	t.Helper()
-	program, master := sbin(t, "haproxy"), process.FreeAddress(t)
+	program, master := process.Installed(t, "haproxy"), process.FreeAddress(t)
 	writeIn(t, home, "in", "global\n  maxconn 100\n"+strings.Replace(manualTemplate(t, "haproxy.cfg.tmpl"), "127.0.0.1:8000", address, 1))
 	masterLine := regexp.MustCompile(`master +(\d+)`)
 	return realProxy{
@@ -85,7 +74,7 @@ func newHAProxy(t *testing.T, home *process.Home, address string) realProxy {
 
 func newNginx(t *testing.T, home *process.Home, address string) realProxy {
 	t.Helper()
-	nginx := []string{sbin(t, "nginx"), "-p", home.Dir, "-c", "nginx.conf", "-e", "stderr"}
+	nginx := []string{process.Installed(t, "nginx"), "-p", home.Dir, "-c", "nginx.conf", "-e", "stderr"}
 	writeIn(t, home, "in", manualTemplate(t, "orders.conf.tmpl"))
 	writeIn(t, home, "nginx.conf", `daemon off; pid pid; error_log proxy.log notice; events {}
 http {
@@ -188,8 +177,9 @@ func keepCalling(t *testing.T, url string) (stop func() (requests int, failures 
 
 // Instances are replaced under load, and each closes its port once the proxy has let go of it. The proxy's own count of
 // reloads must be that of the changes to the list: changes that leave the list as it is lie between them.
-func TestProxiesServeOverATemplate(t *testing.T) {
+func TestIntegrationProxiesServeOverATemplate(t *testing.T) {
 	t.Parallel()
+	process.Integration(t)
 	for name, newProxy := range map[string]func(*testing.T, *process.Home, string) realProxy{"HAProxy": newHAProxy, "nginx": newNginx} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

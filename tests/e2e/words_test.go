@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -55,85 +56,88 @@ func TestWhatPeopleType(t *testing.T) {
 }
 
 func TestExportAndImport(t *testing.T) {
-	t.Parallel()
-	home := process.NewHome(t)
-	client := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t)
-	require.NoError(t, client.CreateNamespaces(t.Context(), "copy"))
-	kv, other := client.Namespace("default").KV, client.Namespace("copy").KV
-	want := map[string]string{"text": "zwölf\n", "bytes\xff": "\x00\xff", "empty": "", "a/1": "1"}
-	for key, value := range want {
-		_, err := kv.Put(t.Context(), key, []byte(value), nil)
-		require.NoError(t, err)
-	}
-	exported := home.Run(t, "kv", "export").Stdout
-	require.Equal(t, 4, strings.Count(exported, "\n"))
-	file := filepath.Join(home.Dir, "keys.jsonl")
-	utf16 := []byte("\xff\xfe")
-	for _, c := range `{"key": "k", "value": "utf16"}` {
-		utf16 = append(utf16, byte(c), 0)
-	}
-	for text, last := range map[string]string{
-		exported: "", "\ufeff" + strings.ReplaceAll(exported, "\n", "\r\n") + "\r\n": "", string(utf16): "utf16",
-		`{"key": "k", "value": "1"}` + "\n" + `{"key": "k", "value": "2"}`: "2",
-	} {
-		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
-		got := home.Run(t, "kv", "import", file, "--namespace", "copy")
-		require.Zero(t, got.Code, got.Stderr)
-		if last != "" {
-			found, err := other.Get(t.Context(), "k", nil)
+	inprocess.Test(t, func(t *testing.T) {
+		home := process.NewHome(t)
+		client := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t)
+		require.NoError(t, client.CreateNamespaces(t.Context(), "copy"))
+		kv, other := client.Namespace("default").KV, client.Namespace("copy").KV
+		want := map[string]string{"text": "zwölf\n", "bytes\xff": "\x00\xff", "empty": "", "a/1": "1"}
+		for key, value := range want {
+			_, err := kv.Put(t.Context(), key, []byte(value), nil)
 			require.NoError(t, err)
-			require.Equal(t, last, string(found.Value))
 		}
-	}
-	for key, value := range want {
-		found, err := other.Get(t.Context(), key, nil)
-		require.NoError(t, err)
-		require.Equal(t, value, string(found.Value))
-	}
-	for text, want := range map[string]string{
-		"key,value\na,1": "line 1: is no line of JSON", "{\"key\": \"a\", \"value\": \"\"}\n{\"name\": \"b\"}": `line 2: has no "key" (1 keys are written)`, `{"key": "a", "value": 5}`: "line 1", `{"key": "a"}`: `line 1: has no "value"`,
-		"{\"key\": \"g\", \"value\": \"Gr\xfc\xdfe\"}":       "line 1: is not in UTF-8: save the file as UTF-8",
-		`{"key": "a", "value": "1", "value_base64": "Mg=="}`: `line 1: has both "value" and "value_base64"`,
-		`{"key": "a", "key_base64": "YQ==", "value": "1"}`:   `line 1: has both "key" and "key_base64"`,
-	} {
-		got := home.RunWithInput(t, text, "kv", "import", "-")
-		require.Equal(t, usage, got.Code)
-		require.Contains(t, got.Stderr, want)
-	}
+		exported := home.Run(t, "kv", "export").Stdout
+		require.Equal(t, 4, strings.Count(exported, "\n"))
+		file := filepath.Join(home.Dir, "keys.jsonl")
+		utf16 := []byte("\xff\xfe")
+		for _, c := range `{"key": "k", "value": "utf16"}` {
+			utf16 = append(utf16, byte(c), 0)
+		}
+		for text, last := range map[string]string{
+			exported: "", "\ufeff" + strings.ReplaceAll(exported, "\n", "\r\n") + "\r\n": "", string(utf16): "utf16",
+			`{"key": "k", "value": "1"}` + "\n" + `{"key": "k", "value": "2"}`: "2",
+		} {
+			require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+			got := home.Run(t, "kv", "import", file, "--namespace", "copy")
+			require.Zero(t, got.Code, got.Stderr)
+			if last != "" {
+				found, err := other.Get(t.Context(), "k", nil)
+				require.NoError(t, err)
+				require.Equal(t, last, string(found.Value))
+			}
+		}
+		for key, value := range want {
+			found, err := other.Get(t.Context(), key, nil)
+			require.NoError(t, err)
+			require.Equal(t, value, string(found.Value))
+		}
+		for text, want := range map[string]string{
+			"key,value\na,1": "line 1: is no line of JSON", "{\"key\": \"a\", \"value\": \"\"}\n{\"name\": \"b\"}": `line 2: has no "key" (1 keys are written)`, `{"key": "a", "value": 5}`: "line 1", `{"key": "a"}`: `line 1: has no "value"`,
+			"{\"key\": \"g\", \"value\": \"Gr\xfc\xdfe\"}":       "line 1: is not in UTF-8: save the file as UTF-8",
+			`{"key": "a", "value": "1", "value_base64": "Mg=="}`: `line 1: has both "value" and "value_base64"`,
+			`{"key": "a", "key_base64": "YQ==", "value": "1"}`:   `line 1: has both "key" and "key_base64"`,
+		} {
+			got := home.RunWithInput(t, text, "kv", "import", "-")
+			require.Equal(t, usage, got.Code)
+			require.Contains(t, got.Stderr, want)
+		}
+	})
 }
 
 // TestImportOfAFileIsRefusedWhole, where a line of it cannot be taken.
 func TestImportOfAFileIsRefusedWhole(t *testing.T) {
-	t.Parallel()
-	home := process.NewHome(t)
-	kv := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t).Namespace("default").KV
-	file := filepath.Join(home.Dir, "keys.jsonl")
-	good := `{"key": "a", "value": "1", "mod_revision": 5}` + "\n"
-	require.NoError(t, os.WriteFile(file, []byte(good+"{\"key\": \"g\", \"value\": \"Gr\xfc\xdfe\"}\n"), 0o600))
-	got := home.Run(t, "kv", "import", file)
-	require.Equal(t, usage, got.Code)
-	require.Contains(t, got.Stderr, "line 2: is not in UTF-8: save the file as UTF-8")
-	count, err := kv.Count(t.Context(), flotilla.Prefix(""), nil)
-	require.NoError(t, err)
-	require.Zero(t, count)
+	inprocess.Test(t, func(t *testing.T) {
+		home := process.NewHome(t)
+		kv := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t).Namespace("default").KV
+		file := filepath.Join(home.Dir, "keys.jsonl")
+		good := `{"key": "a", "value": "1", "mod_revision": 5}` + "\n"
+		require.NoError(t, os.WriteFile(file, []byte(good+"{\"key\": \"g\", \"value\": \"Gr\xfc\xdfe\"}\n"), 0o600))
+		got := home.Run(t, "kv", "import", file)
+		require.Equal(t, usage, got.Code)
+		require.Contains(t, got.Stderr, "line 2: is not in UTF-8: save the file as UTF-8")
+		count, err := kv.Count(t.Context(), flotilla.Prefix(""), nil)
+		require.NoError(t, err)
+		require.Zero(t, count)
 
-	require.NoError(t, os.WriteFile(file, []byte(good), 0o600))
-	got = home.Run(t, "kv", "import", file)
-	require.Zero(t, got.Code, got.Stderr)
-	require.Empty(t, got.Stderr)
+		require.NoError(t, os.WriteFile(file, []byte(good), 0o600))
+		got = home.Run(t, "kv", "import", file)
+		require.Zero(t, got.Code, got.Stderr)
+		require.Empty(t, got.Stderr)
+	})
 }
 
 // TestImportTellsOfLeases: a key that would have gone by itself stays.
 func TestImportTellsOfLeases(t *testing.T) {
-	t.Parallel()
-	home := process.NewHome(t)
-	client := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t)
-	require.NoError(t, client.CreateNamespaces(t.Context(), "copy"))
-	require.Zero(t, home.Run(t, "kv", "put", "session", "eve", "--ttl", "1h").Code)
-	require.Zero(t, home.Run(t, "kv", "put", "stays", "1").Code)
-	exported := home.Run(t, "kv", "export").Stdout
-	require.Equal(t, 1, strings.Count(exported, `"lease":"`), exported)
-	got := home.RunWithInput(t, exported, "kv", "import", "-", "--namespace", "copy")
-	require.Zero(t, got.Code, got.Stderr)
-	require.Contains(t, got.Stderr, "1 of these keys had a lease")
+	inprocess.Test(t, func(t *testing.T) {
+		home := process.NewHome(t)
+		client := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t)
+		require.NoError(t, client.CreateNamespaces(t.Context(), "copy"))
+		require.Zero(t, home.Run(t, "kv", "put", "session", "eve", "--ttl", "1h").Code)
+		require.Zero(t, home.Run(t, "kv", "put", "stays", "1").Code)
+		exported := home.Run(t, "kv", "export").Stdout
+		require.Equal(t, 1, strings.Count(exported, `"lease":"`), exported)
+		got := home.RunWithInput(t, exported, "kv", "import", "-", "--namespace", "copy")
+		require.Zero(t, got.Code, got.Stderr)
+		require.Contains(t, got.Stderr, "1 of these keys had a lease")
+	})
 }

@@ -17,6 +17,7 @@
 package faultnet
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"runtime"
@@ -63,6 +64,8 @@ func (c Condition) String() string {
 // A Network is the links between nodes, and the relays in front of their ports.
 // Safe for concurrent use.
 type Network struct {
+	sockets Sockets
+
 	mu     sync.Mutex
 	links  map[[2]int]*link // from, to
 	open   map[*relayed]struct{}
@@ -75,7 +78,32 @@ type Network struct {
 // New makes a network of whole links, which ends with the test.
 func New(t *testing.T) *Network {
 	t.Helper()
-	n := &Network{links: make(map[[2]int]*link), open: make(map[*relayed]struct{})}
+	return NewOn(t, Loopback{})
+}
+
+// Sockets is the network underneath.
+type Sockets interface {
+	Listen(ctx context.Context, address string) (net.Listener, error)
+	Dial(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error)
+}
+
+// Loopback is the operating system's Sockets.
+type Loopback struct{}
+
+// Listen implements Sockets.
+func (Loopback) Listen(ctx context.Context, address string) (net.Listener, error) {
+	return new(net.ListenConfig).Listen(ctx, "tcp", address)
+}
+
+// Dial implements Sockets.
+func (Loopback) Dial(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error) {
+	return dialer.DialContext(ctx, "tcp", address)
+}
+
+// NewOn is New on other sockets.
+func NewOn(t *testing.T, sockets Sockets) *Network {
+	t.Helper()
+	n := &Network{sockets: sockets, links: make(map[[2]int]*link), open: make(map[*relayed]struct{})}
 	t.Cleanup(n.close)
 	return n
 }

@@ -1,6 +1,7 @@
 package faultnet
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -26,7 +27,7 @@ const (
 // other nodes should be told. It ends with the network.
 func (n *Network) Relay(t *testing.T, node int, target string) (address string) {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := n.sockets.Listen(t.Context(), "127.0.0.1:0")
 	require.NoError(t, err)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -63,7 +64,7 @@ func (n *Network) accept(conn net.Conn, to int, target string) {
 	}
 	n.open[r] = struct{}{}
 	n.work.Go(func() {
-		r.run(target)
+		r.run(n.sockets, target)
 		r.reset() // whatever is left of it
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -112,12 +113,14 @@ func (r *relayed) reset() {
 func resetConn(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0)
-		_ = tcp.Close()
+	}
+	if conn != nil {
+		_ = conn.Close()
 	}
 }
 
 // run relays until both sides have ended, or one was reset.
-func (r *relayed) run(target string) {
+func (r *relayed) run(sockets Sockets, target string) {
 	for _, l := range []*link{r.forth, r.back} {
 		c, changed := l.state()
 		if c.Reset {
@@ -131,7 +134,7 @@ func (r *relayed) run(target string) {
 			return
 		}
 	}
-	conn, err := (&net.Dialer{Timeout: dialTimeout}).Dial("tcp", target)
+	conn, err := sockets.Dial(context.Background(), &net.Dialer{Timeout: dialTimeout, LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}}, target)
 	if err != nil {
 		return // the node is down
 	}
@@ -187,7 +190,7 @@ func (r *relayed) pump(to, from net.Conn, over *link) {
 		switch {
 		case c.last == nil:
 		case errors.Is(c.last, io.EOF):
-			if tcp, ok := to.(*net.TCPConn); ok {
+			if tcp, ok := to.(interface{ CloseWrite() error }); ok {
 				_ = tcp.CloseWrite() // the other way may go on
 			}
 		default:

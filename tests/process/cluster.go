@@ -221,7 +221,7 @@ func (c *Cluster) EtcdEndpoints() []string {
 // test's cleanup closes it.
 func (c *Cluster) Client(t *testing.T, first int) *flotilla.Client {
 	t.Helper()
-	client, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(first), APIKey: c.Info.APIKey, AttemptsMax: 1000, TLS: c.TLS})
+	client, err := flotilla.New(flotilla.Config{URLs: c.APIURLs(first), APIKey: c.Info.APIKey, AttemptsMax: 1000, TLS: c.TLS, DialContext: Dial})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return client
@@ -255,7 +255,7 @@ type ClusterStatus struct {
 
 // Status asks a node, from 0, how the cluster is; nil if it does not answer.
 func (c *Cluster) Status(node int) *ClusterStatus {
-	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: c.TLS, DisableKeepAlives: true}}
+	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: c.TLS, DisableKeepAlives: true, DialContext: Dial}}
 	response, err := client.Get(c.OpsURL(node) + "/status")
 	if err != nil {
 		return nil
@@ -341,11 +341,11 @@ func (s *ClusterStatus) Replicated(voters int) bool {
 // Pause stops a node as SIGSTOP does, until Resume.
 func (p *Process) Pause(t *testing.T) {
 	t.Helper()
-	require.NoError(t, p.cmd.Process.Signal(syscall.SIGSTOP))
+	require.NoError(t, p.job.Signal(syscall.SIGSTOP))
 }
 
 // Resume lets a node go on that was paused.
 func (p *Process) Resume(t *testing.T) {
 	t.Helper()
-	require.NoError(t, p.cmd.Process.Signal(syscall.SIGCONT))
+	require.NoError(t, p.job.Signal(syscall.SIGCONT))
 }

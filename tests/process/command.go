@@ -1,6 +1,7 @@
 package process
 
 import (
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -12,22 +13,16 @@ import (
 
 // A Command is one of flotilla's that goes on until it is ended.
 type Command struct {
-	cmd   *exec.Cmd
-	out   *output
-	ended chan struct{} // closed once it has
+	job *job
+	out *output
 }
 
 // Launch starts a command and does not wait. It is killed at the end of the test.
 func (h *Home) Launch(t *testing.T, args ...string) *Command {
 	t.Helper()
-	c := &Command{cmd: h.command(t, args), out: newOutput(nil), ended: make(chan struct{})}
-	c.cmd.Stdout, c.cmd.Stderr = c.out, c.out
-	require.NoError(t, c.cmd.Start())
-	go func() {
-		_ = c.cmd.Wait() // how it ended is in ProcessState
-		close(c.ended)
-	}()
-	t.Cleanup(func() { _ = c.cmd.Process.Kill() })
+	c := &Command{out: newOutput(nil)}
+	c.job = start(t, Invocation{Home: h, Args: args, Stdout: c.out, Stderr: c.out})
+	t.Cleanup(func() { _ = c.job.Signal(os.Kill) })
 	return c
 }
 
@@ -46,30 +41,20 @@ func (c *Command) Await(t *testing.T, text string) (rest string) {
 // End asks the command to end, and returns its exit code.
 func (c *Command) End(t *testing.T) int {
 	t.Helper()
-	require.NoError(t, c.cmd.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, c.job.Signal(syscall.SIGTERM))
 	select {
-	case <-c.ended:
+	case <-c.job.exited:
 	case <-time.After(commandTimeout):
 		require.FailNow(t, "the command does not end", c.out.String())
 	}
-	return c.cmd.ProcessState.ExitCode()
+	return c.job.code
 }
 
 // Kill ends the command as kill -9 does, if it still runs, and waits until it has ended.
-func (c *Command) Kill() {
-	_ = c.cmd.Process.Kill() // it may have ended by itself
-	<-c.ended
-}
+func (c *Command) Kill() { c.job.kill() }
 
 // HasEnded reports whether the command has ended.
-func (c *Command) HasEnded() bool {
-	select {
-	case <-c.ended:
-		return true
-	default:
-		return false
-	}
-}
+func (c *Command) HasEnded() bool { return !c.job.running() }
 
 // EndWithTest has another program that a test starts end with the test binary, as nodes do. Call it before the start.
 func EndWithTest(cmd *exec.Cmd) { endWithParent(cmd) }

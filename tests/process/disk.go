@@ -55,7 +55,11 @@ func (d *disk) shutDown(t *testing.T) {
 func PowerOff(t *testing.T, nodes ...*Process) {
 	t.Helper()
 	for _, p := range nodes {
-		p.Pause(t) // or it would see errors of its disk, and exit by itself
+		if p.disk != nil {
+			p.Pause(t) // or it would see errors of its disk, and exit by itself
+		} else {
+			require.NoError(t, p.job.Signal(os.Kill))
+		}
 	}
 	for _, p := range nodes {
 		if p.disk != nil {

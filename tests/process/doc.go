@@ -5,6 +5,8 @@
 // way, also over a network that can be broken (tests/faultnet), and with nodes that
 // misbehave on request (shards/fault).
 //
+// Package inprocess runs the same tests without processes, through a Backend.
+//
 // A process that a test started never outlives it: the test's cleanup ends it,
 // and where the operating system can, so does the end of the test binary.
 //

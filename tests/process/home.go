@@ -2,7 +2,6 @@ package process
 
 import (
 	"bytes"
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -42,6 +41,20 @@ func (h *Home) With(env ...string) *Home {
 	return &Home{Dir: h.Dir, Env: append(append([]string{}, h.Env...), env...), Program: h.Program, tags: h.tags}
 }
 
+// Environ returns the environment of the home's commands. If a name occurs twice, the last value counts.
+func (h *Home) Environ() []string {
+	return append([]string{
+		"PATH=" + os.Getenv("PATH"),
+		"HOME=" + h.Dir,
+		"XDG_CONFIG_HOME=" + filepath.Join(h.Dir, "config"),
+		"GOMEMLIMIT=512MiB", // several run at the same time
+		"GORACE=halt_on_error=1",
+	}, h.Env...)
+}
+
+// IsOtherBuild reports whether the home runs another version, or a build with tags.
+func (h *Home) IsOtherBuild() bool { return h.Program != "" || h.tags != "" }
+
 func (h *Home) command(t *testing.T, args []string) *exec.Cmd {
 	t.Helper()
 	program := h.Program
@@ -49,14 +62,7 @@ func (h *Home) command(t *testing.T, args []string) *exec.Cmd {
 		program = programPath(t, h.tags)
 	}
 	cmd := exec.Command(program, args...)
-	cmd.Dir = h.Dir
-	cmd.Env = append([]string{
-		"PATH=" + os.Getenv("PATH"),
-		"HOME=" + h.Dir,
-		"XDG_CONFIG_HOME=" + filepath.Join(h.Dir, "config"),
-		"GOMEMLIMIT=512MiB", // several run at the same time
-		"GORACE=halt_on_error=1",
-	}, h.Env...)
+	cmd.Dir, cmd.Env = h.Dir, h.Environ()
 	endWithParent(cmd)
 	return cmd
 }
@@ -83,20 +89,14 @@ func (h *Home) RunWithInput(t *testing.T, input string, args ...string) Result {
 // Begin starts a command, and returns what waits for its end.
 func (h *Home) Begin(t *testing.T, input string, args ...string) (end func() Result) {
 	t.Helper()
-	cmd := h.command(t, args)
 	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &stdout, &stderr
-	require.NoError(t, cmd.Start())
-	watchdog := time.AfterFunc(commandTimeout, func() { _ = cmd.Process.Kill() })
+	command := start(t, Invocation{Home: h, Args: args, Stdin: strings.NewReader(input), Stdout: &stdout, Stderr: &stderr})
+	watchdog := time.AfterFunc(commandTimeout, command.kill)
 	return func() Result {
 		t.Helper()
 		defer watchdog.Stop()
-		err := cmd.Wait()
-		var exited *exec.ExitError
-		if err != nil && !errors.As(err, &exited) {
-			require.NoError(t, err)
-		}
-		result := Result{Stdout: stdout.String(), Stderr: stderr.String(), Code: cmd.ProcessState.ExitCode()}
+		<-command.exited
+		result := Result{Stdout: stdout.String(), Stderr: stderr.String(), Code: command.code}
 		require.GreaterOrEqual(t, result.Code, 0, "flotilla %s did not end by itself\n%s%s",
 			strings.Join(args, " "), result.Stdout, result.Stderr)
 		return result

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -58,10 +57,9 @@ type Process struct {
 
 	unread *os.File // it prints there instead of to out, if there is one
 
-	cmd    *exec.Cmd
-	out    *output
-	exited chan struct{}          // closed when cmd has ended
-	api    atomic.Pointer[string] // host:port of the API; nil while it does not serve
+	job *job
+	out *output
+	api atomic.Pointer[string] // host:port of the API; nil while it does not serve
 	// disk is its own file system, or nil.
 	disk *disk
 }
@@ -104,16 +102,12 @@ func (p *Process) Launch(t *testing.T, flags ...string) {
 	require.False(t, p.running(), "the node runs")
 	// A flag that is given twice has its last value.
 	args := append(slices.Clone(p.args), flags...)
-	p.cmd, p.out, p.exited = p.Home.command(t, args), newOutput(p.out), make(chan struct{})
-	p.cmd.Stdout, p.cmd.Stderr = p.out, p.out
+	p.out = newOutput(p.out)
+	call := Invocation{Home: p.Home, Args: args, Stdout: p.out, Stderr: p.out}
 	if p.unread != nil {
-		p.cmd.Stdout, p.cmd.Stderr = p.unread, p.unread
+		call.Stdout, call.Stderr = p.unread, p.unread
 	}
-	require.NoError(t, p.cmd.Start())
-	go func(cmd *exec.Cmd, exited chan struct{}) {
-		_ = cmd.Wait() // how it ended is in ProcessState
-		close(exited)
-	}(p.cmd, p.exited)
+	p.job = start(t, call)
 }
 
 // WaitReady waits for the ready line of a node that was launched.
@@ -121,8 +115,8 @@ func (p *Process) WaitReady(t *testing.T) {
 	t.Helper()
 	select {
 	case <-p.out.ready:
-	case <-p.exited:
-		require.FailNow(t, "the node ended before it was ready", "%s\n%s", p.cmd.ProcessState, p.out)
+	case <-p.job.exited:
+		require.FailNow(t, "the node ended before it was ready", "exit code %d\n%s", p.job.code, p.out)
 	case <-time.After(startTimeout):
 		p.endWithStacks()
 		require.FailNow(t, "the node is not ready", "%s", p.out)
@@ -150,17 +144,7 @@ func (p *Process) readInfo() error {
 	return nil
 }
 
-func (p *Process) running() bool {
-	if p.exited == nil {
-		return false
-	}
-	select {
-	case <-p.exited:
-		return false
-	default:
-		return true
-	}
-}
+func (p *Process) running() bool { return p.job.running() }
 
 // Kill ends the node as kill -9 does, and waits until it has ended.
 func (p *Process) Kill(t *testing.T) {
@@ -176,7 +160,7 @@ func (p *Process) Stop(t *testing.T) {
 	t.Helper()
 	p.signal(t, syscall.SIGTERM)
 	p.api.Store(nil)
-	require.Zero(t, p.cmd.ProcessState.ExitCode(), "%s\n%s", p.cmd.ProcessState, p.out)
+	require.Zero(t, p.job.code, "%s", p.out)
 	p.checkRaces(t)
 }
 
@@ -186,24 +170,24 @@ func (p *Process) End(t *testing.T, twice bool) (code int, took time.Duration) {
 	t.Helper()
 	began := time.Now()
 	if twice {
-		require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
+		require.NoError(t, p.job.Signal(syscall.SIGTERM))
 		require.Eventually(t, func() bool { // the first is not lost in the second
-			_ = p.cmd.Process.Signal(syscall.SIGTERM)
+			_ = p.job.Signal(syscall.SIGTERM)
 			return !p.running()
 		}, stopTimeout, 100*time.Millisecond)
 	}
 	p.signal(t, syscall.SIGTERM)
 	p.api.Store(nil)
-	return p.cmd.ProcessState.ExitCode(), time.Since(began)
+	return p.job.code, time.Since(began)
 }
 
 func (p *Process) signal(t *testing.T, signal os.Signal) {
 	t.Helper()
-	if err := p.cmd.Process.Signal(signal); !errors.Is(err, os.ErrProcessDone) {
+	if err := p.job.Signal(signal); !errors.Is(err, os.ErrProcessDone) {
 		require.NoError(t, err)
 	}
 	select {
-	case <-p.exited:
+	case <-p.job.exited:
 	case <-time.After(stopTimeout):
 		p.endWithStacks()
 		require.FailNow(t, "the node does not end", "%s\n%s", signal, p.out)
@@ -213,10 +197,12 @@ func (p *Process) signal(t *testing.T, signal os.Signal) {
 // endWithStacks ends a node, which may not do what it should, and has it print what
 // all its goroutines do.
 func (p *Process) endWithStacks() {
-	_ = p.cmd.Process.Signal(syscall.SIGQUIT)
-	_ = p.cmd.Process.Signal(syscall.SIGCONT) // it may be paused
+	if p.job.Signal(syscall.SIGQUIT) != nil {
+		return
+	}
+	_ = p.job.Signal(syscall.SIGCONT) // it may be paused
 	select {
-	case <-p.exited:
+	case <-p.job.exited:
 	case <-time.After(stopTimeout): // the cleanup ends it
 	}
 }
@@ -233,7 +219,7 @@ func (p *Process) checkRaces(t *testing.T) {
 func (p *Process) HasEnded() bool { return !p.running() }
 
 // PID is the number of the node's process.
-func (p *Process) PID() int { return p.cmd.Process.Pid }
+func (p *Process) PID() int { return p.job.PID() }
 
 // Output is what the node printed since its last start, or the end of it.
 func (p *Process) Output() string { return p.out.String() }
@@ -244,8 +230,7 @@ func (p *Process) cleanup(t *testing.T) {
 		if t.Failed() {
 			p.endWithStacks() // a node that hangs says where
 		}
-		_ = p.cmd.Process.Kill()
-		<-p.exited
+		p.job.kill()
 	}
 	if t.Failed() && p.out != nil {
 		t.Logf("output of the node on %s:\n%s", p.DataDir, p.out.all())
@@ -274,6 +259,5 @@ func (p *Process) dial(ctx context.Context, network, _ string) (net.Conn, error)
 	if address == nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 	}
-	var d net.Dialer
-	return d.DialContext(ctx, network, *address)
+	return Dial(ctx, network, *address)
 }

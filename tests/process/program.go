@@ -3,6 +3,7 @@ package process
 import (
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -102,7 +103,9 @@ func programPath(t *testing.T, tags string) string {
 	defer programs.mu.Unlock()
 	p, ok := programs.byTags[tags]
 	if !ok {
-		p.path, p.err = build(tags)
+		if p.err = readSources(); p.err == nil {
+			p.path, p.err = build(tags)
+		}
 		if programs.byTags == nil {
 			programs.byTags = make(map[string]program)
 		}
@@ -114,8 +117,28 @@ func programPath(t *testing.T, tags string) string {
 	return p.path
 }
 
-// build builds the program. It needs the lock of programs.
+// readSources lists the product's directories. That makes them inputs of Go's test cache, which cannot see what a
+// subprocess builds. The cache ignores files of other modules, so the Makefile runs nested modules with -count=1.
+func readSources() error {
+	for _, dir := range []string{"go.mod", "catalog", "gateway", "internal", "ops", "placement", "proto", "sdk/go", "shards", "tenancy"} {
+		err := filepath.WalkDir(filepath.Join(moduleRoot(), dir), func(_ string, entry fs.DirEntry, err error) error {
+			if err == nil && entry.Name() == "node_modules" {
+				return filepath.SkipDir
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// build builds the program, unless the Makefile has built it for the whole run. It needs the lock of programs.
 func build(tags string) (path string, err error) {
+	if built := os.Getenv("FLOTILLA_PROGRAM"); built != "" && tags == "" && !raceDetector {
+		return built, nil
+	}
 	if programs.dir == "" {
 		if programs.dir, err = os.MkdirTemp("", "flotilla-program-"); err != nil {
 			return "", err

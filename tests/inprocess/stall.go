@@ -1,0 +1,49 @@
+package inprocess
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"regexp"
+	"runtime"
+	"time"
+)
+
+// stallCheckInterval is in real time.
+const stallCheckInterval = 2 * time.Second
+
+var (
+	busy       = regexp.MustCompile(`(?m)^goroutine \d+ \[(running|runnable|syscall|GC |preempted|semacquire).*synctest bubble`)
+	notDurable = regexp.MustCompile(`^goroutine \d+ \[[^(\]]*synctest bubble`)
+)
+
+// watchForStalls exits the process if the bubble can make no progress: none of its goroutines runs, but some wait in a way
+// that stops the fake clock. It looks at goroutine states and not at elapsed time, so load cannot trigger it.
+func watchForStalls() (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		stacks := make([]byte, 32<<20)
+		for stalled := 0; ; {
+			select {
+			case <-done:
+				return
+			case <-time.After(stallCheckInterval):
+			}
+			all := stacks[:runtime.Stack(stacks, true)]
+			if stalled++; busy.Match(all) {
+				stalled = 0
+			}
+			if stalled == 2 {
+				fmt.Fprintln(os.Stderr, "The fake clock has stopped, because these goroutines are not durably blocked:")
+				for stack := range bytes.SplitSeq(all, []byte("\n\n")) {
+					if notDurable.Match(stack) {
+						fmt.Fprintf(os.Stderr, "\n%s\n", stack)
+					}
+				}
+				fmt.Fprintf(os.Stderr, "\nAll goroutines:\n\n%s\n", all)
+				os.Exit(1)
+			}
+		}
+	}()
+	return func() { close(done) }
+}
