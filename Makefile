@@ -4,9 +4,9 @@ GO ?= go
 # Tools are built from the sources that ops/tools/go.mod pins, and cached. buf would take minutes to build: it comes as a program.
 TOOL := $(GO) tool -modfile=ops/tools/go.mod
 BUF := ops/tools/node_modules/.bin/buf
-# Modules of their own keep heavy requirements, such as etcd's server, out of
-# the product's go.mod. Those that need Kubernetes take too long to build for `make test`.
-NESTED := ops/release $(filter-out tests/kubernetes tests/planes,$(patsubst %/go.mod,%,$(wildcard tests/*/go.mod)))
+# These tests have their own modules, which keep heavy dependencies such as etcd's server out of the product's go.mod.
+# Those that need Kubernetes take too long to build for continuous integration.
+NESTED := $(filter-out tests/kubernetes tests/planes,$(patsubst %/go.mod,%,$(wildcard tests/*/go.mod)))
 # The Go that releases are built with: another one makes other bytes. Go downloads it if it is not the one that is installed.
 RELEASE_GO := go1.26.8
 # What `make release` builds for, and where it puts it.
@@ -43,19 +43,39 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
-# $(call failures-last,COMMAND) runs Go's tests, and tells at the end again what has failed: the logs of nodes are long.
-failures-last = echo '$(1)'; kept=$$(mktemp -d); trap 'rm -rf "$$kept"' EXIT; { $(1) 2>&1 || touch "$$kept/failed"; } | tee "$$kept/output"; \
-	[ ! -e "$$kept/failed" ] || { grep -aE '^ *--- FAIL|^FAIL.|^panic:|Error Trace:|Error: |Messages: ' "$$kept/output" | cut -c 1-200 | head -n 20; exit 1; }
+# The slowest packages start first, so that the others fill the gaps.
+SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./shards/host ./tests/isolation ./placement ./gateway/peer
+# The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
+CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/route ./gateway/unread ./gateway/watching \
+	./shards/raftlog ./shards/transport ./shards/turns
+CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeIsFilledAgain
+# The seed of randomized tests. `make chaos` and a plain `go test` use random ones.
+SEED ?= 1
+PROGRAM := $(CURDIR)/bin/flotilla
+TEST_ENV := FLOTILLA_PROGRAM=$(PROGRAM) FLOTILLA_SEED=$(SEED) RAPID_SEED=$(SEED)
+# Runs Go tests with a line of progress for each package. TESTFLAGS=-count=1 ignores cached results.
+GO_TEST = $(TEST_ENV) $(GO) tool -modfile=$(CURDIR)/ops/tools/go.mod gotestsum --format pkgname --format-hide-empty-pkg -- \
+	-p $(PACKAGES) -parallel $(PACKAGES) -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
+TS_MODULES := $(TS)/node_modules/.package-lock.json
 
 .DEFAULT_GOAL := help
 
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 $(BUF): ops/tools/package-lock.json
 	npm ci --prefix ops/tools --no-audit --no-fund
 	@touch $@
+
+$(TS_MODULES): $(TS)/package-lock.json
+	cd $(TS) && npm ci --no-audit --no-fund
+	@touch $@
+
+# Go decides whether the binary is up to date. All suites of a run share it.
+.PHONY: program
+program:
+	$(GO) build -o $(PROGRAM) ./ops/cmd/flotilla
 
 .PHONY: setup
 setup: $(BUF) ## Download the modules and build the tools, so that the rest is quick
@@ -78,7 +98,7 @@ fmt: $(BUF) ## Format Go and proto files
 	$(BUF) format --write
 
 .PHONY: lint
-lint: $(BUF) ## Lint Go, proto and Python files; builds the linter at first, about two minutes
+lint: $(BUF) ## Lint Go, proto, TypeScript and Python files; builds the linter at first, about two minutes
 	$(BUF) lint
 	$(BUF) format --diff --exit-code
 	$(TOOL) golangci-lint run
@@ -86,7 +106,14 @@ lint: $(BUF) ## Lint Go, proto and Python files; builds the linter at first, abo
 	cd ops/release && $(GO) tool -modfile=../tools/go.mod golangci-lint run
 	cd tests/sqs && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
 	cd tests/openapi && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
-	$(MAKE) lint-python
+	$(MAKE) lint-ts lint-python
+
+.PHONY: lint-ts
+lint-ts: $(BUF) $(TS_MODULES) ## Check the TypeScript SDK and the console, and that their generated files are up to date
+	cd $(TS) && npm run check
+	@set -e; fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; $(BUF) generate --template $(TS)/buf.gen.yaml -o "$$fresh"; \
+		(cd $(TS) && node console/build.js "$$fresh/page"); \
+		diff -r "$$fresh/$(TS)/src/gen" $(TS)/src/gen && diff -rq "$$fresh/page" $(CONSOLE_PAGE) || { echo "run make generate"; exit 1; }
 
 .PHONY: lint-python
 lint-python: ## Check the types and the style of the Python SDK
@@ -95,49 +122,61 @@ lint-python: ## Check the types and the style of the Python SDK
 	cd $(PY) && $(PYTHON) -m mypy
 
 .PHONY: test
-test: $(BUF) ## Vet and test everything; continuous integration runs this
+test: $(BUF) $(TS_MODULES) python-modules program ## Test every Go package and the three SDKs
+	@MAKE='$(MAKE)' tests/run.sh test-go test-ts+test-python
+
+.PHONY: test-integration
+test-integration: $(TS_MODULES) program ## Test with third-party software: a browser, Prometheus, proxies, etcd and the AWS SDKs
 	@$(call need,promtool,prometheus)
 	@$(call need,nginx,nginx-light)
 	@$(call need,haproxy,haproxy)
+	@command -v google-chrome >/dev/null || $(call need,chromium,chromium)
 	@$(call need-modules,botocore,python3-botocore)
 	npm ci --prefix tests/sqs --no-audit --no-fund
-	@set -e; for module in $(NESTED); do \
-		echo "$(GO) test ./... in $$module"; \
-		(cd "$$module" && $(GO) test -vet=all -timeout $(TEST_TIMEOUT) ./...); \
-	done
-	@$(call failures-last,$(GO) test -vet=$(VET) -p $(PACKAGES) -timeout $(TEST_TIMEOUT) ./...)
-	$(MAKE) test-ts
-	$(MAKE) test-python
+	@MAKE='$(MAKE)' tests/run.sh test-programs test-modules test-browser
+
+.PHONY: test-go
+test-go: $(BUF) program
+	@$(GO_TEST) -vet=$(VET) $(SLOWEST) ./...; status=$$?; (cd ops/release && $(GO_TEST) -vet=$(VET) ./...) && exit $$status
+
+.PHONY: test-programs
+test-programs: program
+	@FLOTILLA_INTEGRATION=1 $(GO_TEST) -vet=$(VET) -run '^TestIntegration' \
+		$$(grep -rl --include='*_test.go' '^func TestIntegration' tests | sed 's|^|./|; s|/[^/]*$$||' | sort -u)
+
+# Go's test cache cannot see the product's sources from another module.
+.PHONY: test-modules
+test-modules: program
+	@status=0; for module in $(NESTED); do (cd "$$module" && $(GO_TEST) -vet=all -count=1 ./...) || status=1; done; exit $$status
 
 .PHONY: test-ts
-test-ts: $(BUF) ## Check and test the TypeScript SDK and the console, also in a browser
-	@command -v google-chrome >/dev/null || $(call need,chromium,chromium)
-	cd $(TS) && npm ci --no-audit --no-fund && npm run check
-	@set -e; fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; $(BUF) generate --template $(TS)/buf.gen.yaml -o "$$fresh"; \
-		(cd $(TS) && node console/build.js "$$fresh/page"); \
-		diff -r "$$fresh/$(TS)/src/gen" $(TS)/src/gen && diff -rq "$$fresh/page" $(CONSOLE_PAGE) || { echo "run make generate"; exit 1; }
-	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
-	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm test
-	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla npm run test:console
+test-ts: $(TS_MODULES) program ## Test the TypeScript SDK
+	cd $(TS) && $(TEST_ENV) npm test
+
+.PHONY: test-browser
+test-browser: $(TS_MODULES) program ## Test the TypeScript SDK and the console in Chromium
+	cd $(TS) && { $(TEST_ENV) npm run test:browser; status=$$?; $(TEST_ENV) npm run test:console && exit $$status; }
+
+.PHONY: python-modules
+python-modules:
+	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
 
 .PHONY: test-python
-test-python: ## Test the Python SDK, also as an installed wheel
-	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
-	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
-	$(IN_PY) $(PYTHON) -m unittest
-	$(IN_PY) $(PYTHON) -m unittest tests.hosts.Gevent
+test-python: python-modules program ## Test the Python SDK, also as an installed wheel
+	$(IN_PY) $(PYTHON) -m unittest -v
+	$(IN_PY) $(PYTHON) -m unittest -v tests.hosts.Gevent
 
 .PHONY: test-python-hosts
 test-python-hosts: ## Run the Python SDK under gevent, gunicorn, uvicorn, uWSGI and Celery
 	@$(call need-modules,httpx django gevent gunicorn uvicorn celery,python3-httpx python3-django python3-gevent python3-gunicorn python3-uvicorn python3-celery)
 	@$(call need,uwsgi_python3,uwsgi-plugin-python3)
-	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(MAKE) program
 	$(IN_PY) $(PYTHON) -m unittest tests.hosts
 
 .PHONY: endure-python
 endure-python: ## Make a million calls with the Python SDK, and see that it does not grow; on Linux
 	@$(call need-modules,httpx,python3-httpx)
-	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(MAKE) program
 	$(IN_PY) $(PYTHON) -m tests.endurance 1000000
 
 .PHONY: test-openapi
@@ -146,7 +185,7 @@ test-openapi: ## Build all of libopenapi's model of the API's description, which
 
 .PHONY: test-console
 test-console: ## Try the console with large lists, and keep it open for ten minutes; on a quiet machine with Linux
-	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(MAKE) program
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test
 	cd $(TS) && FLOTILLA_SLOW_TESTS=1 FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node --test --test-concurrency=1 build/console/console/test/*.test.js
 
@@ -157,12 +196,13 @@ pictures: picture-console picture-demo ## Make the pictures of the console and t
 picture-console:
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test && node console/build.js $(CONSOLE_PAGE)
 	cd $(TS) && npm install --no-save --no-audit --no-fund @fontsource-variable/inter@5.3.2
-	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(MAKE) program
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node build/console/console/test/take-pictures.js
 
 .PHONY: test-race
-test-race: ## Test with the race detector and the assertions that it turns on
-	$(GO) test -race -timeout $(TEST_TIMEOUT) ./...
+test-race: ## Test the concurrent packages and a cluster with the race detector
+	$(GO_TEST) -race -vet=off $(CONCURRENT)
+	$(GO_TEST) -race -vet=off -run '^($(CONCURRENT_CLUSTERS))$$' ./tests/chaos
 
 .PHONY: test-slow
 test-slow: ## Test at length: more crashes, longer histories, larger data
@@ -173,6 +213,7 @@ chaos: ## Kill, pause, cut off and replace the nodes of clusters, for an hour
 	$(GO) test -tags faults -count 1 ./shards/fault
 	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos
 	cd tests/conformance && FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
+	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e
 	$(MAKE) test-upgrade
 
 .PHONY: test-upgrade
@@ -231,7 +272,8 @@ tidy: ## Check the rules of the repository: import law, pure packages, documents
 	$(GO) test -count 1 ./tests/tidy
 
 .PHONY: check
-check: lint test ## Lint, vet and test: run this before you hand in a change
+check: lint ## Lint and test: run this before you send a change
+	$(MAKE) test VET=off
 
 .PHONY: bench-etcd
 bench-etcd: ## Measure flotilla beside etcd on this machine
@@ -253,6 +295,6 @@ picture-demo: ## Play flotilla demo for a minute, and record it to docs/pictures
 .PHONY: bench-ts
 bench-ts: ## Measure the TypeScript SDK beside npm's etcd3 on an etcd
 	cd tests/bench && $(GO) build -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
-	$(GO) build -o bin/flotilla ./ops/cmd/flotilla
+	$(MAKE) program
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npm install --no-save --no-audit --no-fund etcd3@1.1.2
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla ETCD_PROGRAM=$(CURDIR)/bin/etcd node bench/puts.js

@@ -42,9 +42,18 @@ func (n *devNode) start() error {
 	if n.dir, err = os.MkdirTemp("", "flotilla-example"); err != nil {
 		return err
 	}
-	binary := filepath.Join(n.dir, "flotilla")
-	if out, err := exec.Command("go", "build", "-o", binary, "../../ops/cmd/flotilla").CombinedOutput(); err != nil {
-		return fmt.Errorf("build the node: %w: %s", err, out)
+	// Listing the server's sources makes them inputs of the test cache.
+	for _, dir := range []string{"go.mod", "catalog", "gateway", "internal", "ops", "placement", "proto", "shards", "tenancy"} {
+		if err := filepath.WalkDir("../../"+dir, func(_ string, _ os.DirEntry, err error) error { return err }); err != nil {
+			return err
+		}
+	}
+	binary := os.Getenv("FLOTILLA_PROGRAM") // the Makefile builds it once for all tests
+	if binary == "" {
+		binary = filepath.Join(n.dir, "flotilla")
+		if out, err := exec.Command("go", "build", "-o", binary, "../../ops/cmd/flotilla").CombinedOutput(); err != nil {
+			return fmt.Errorf("build the node: %w: %s", err, out)
+		}
 	}
 	data := filepath.Join(n.dir, "data")
 	n.process = exec.Command(binary, "dev", "--data-dir", data, "--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0")

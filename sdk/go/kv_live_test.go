@@ -3,6 +3,8 @@ package flotilla_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -24,7 +26,10 @@ func liveText(l *flotilla.Live) (text string) {
 // before it is there again.
 func TestLiveEntriesAreThoseOfTheServer(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed, err := strconv.ParseUint(os.Getenv("FLOTILLA_SEED"), 10, 64)
+	if err != nil {
+		seed = rand.Uint64()
+	}
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
 	ns := wholeNamespace("live")

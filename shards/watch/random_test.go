@@ -30,7 +30,7 @@ func TestRandomWatchesSeeExactlyWhatHappened(t *testing.T) {
 	if text := os.Getenv("FLOTILLA_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err)
-		first, runs = seed, 1
+		first = seed
 	}
 	for i := range runs {
 		seed := first + uint64(i)

@@ -2,7 +2,6 @@ package docs
 
 import (
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -21,14 +20,10 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 
 const root = "../.."
 
-// TestTheManual types the commands of each page.
-func TestTheManual(t *testing.T) {
+// TestIntegrationManual types the commands of each page.
+func TestIntegrationManual(t *testing.T) {
 	t.Parallel()
-	// Go tells again what an earlier run has told until something changes that the test has read. What it runs is built from
-	// all of these.
-	for _, room := range []string{"catalog", "gateway", "ops", "placement", "proto", "sdk", "shards", "tenancy"} {
-		require.NoError(t, filepath.WalkDir(filepath.Join(root, room), func(_ string, _ fs.DirEntry, err error) error { return err }))
-	}
+	process.Integration(t)
 	written, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
 	for _, path := range append(written, filepath.Join(root, "README.md")) {

@@ -58,12 +58,12 @@ type watched struct {
 	http *http.Client
 }
 
-// TestQueriesAgainstACluster has Prometheus scrape three nodes with TLS and backups, and a tenant at work. It runs each query of the
+// TestIntegrationQueries has Prometheus scrape three nodes with TLS and backups, and a tenant at work. It runs each query of the
 // dashboards and rules, and then kills nodes.
-func TestQueriesAgainstACluster(t *testing.T) {
+func TestIntegrationQueries(t *testing.T) {
 	t.Parallel()
-	dependOnSources(t)
-	installed(t, "prometheus")
+	process.Integration(t)
+	process.Installed(t, "prometheus")
 	certs := process.Certificates(t, 3)
 	c := &watched{Cluster: process.NewCluster(t, 3, "--cert-dir", certs, "--data-shards", "2", "--backup-to", t.TempDir())}
 	c.http = &http.Client{Transport: &http.Transport{TLSClientConfig: c.TLS.Clone()}}

@@ -16,9 +16,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestPrometheusScrapesWhatIsRegistered, by the manual's configuration, for as long as it is.
-func TestPrometheusScrapesWhatIsRegistered(t *testing.T) {
+// TestIntegrationPrometheusDiscovery: Prometheus scrapes a registered instance, by the manual's configuration, for as long as it is.
+func TestIntegrationPrometheusDiscovery(t *testing.T) {
 	t.Parallel()
+	process.Integration(t)
 	node, dir := process.Dev(t), t.TempDir()
 	exporter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprintln(w, "orders_total 7") }))
 	defer exporter.Close()

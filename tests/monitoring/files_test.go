@@ -2,7 +2,6 @@ package monitoring
 
 import (
 	"encoding/json"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,24 +36,9 @@ func write(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-// dependOnSources has Go run a test again when the code changes that the test builds its nodes from.
-func dependOnSources(t *testing.T) {
-	t.Helper()
-	for _, room := range []string{"catalog", "gateway", "ops", "placement", "shards", "tenancy"} {
-		require.NoError(t, filepath.WalkDir(filepath.Join(root, room), func(_ string, _ fs.DirEntry, err error) error { return err }))
-	}
-}
-
-func installed(t *testing.T, program string) string {
-	t.Helper()
-	path, err := exec.LookPath(program)
-	require.NoError(t, err, "install Prometheus, which these tests need: apt-get install --no-install-recommends prometheus")
-	return path
-}
-
 func promtool(t *testing.T, args ...string) {
 	t.Helper()
-	output, err := exec.CommandContext(t.Context(), installed(t, "promtool"), args...).CombinedOutput()
+	output, err := exec.CommandContext(t.Context(), process.Installed(t, "promtool"), args...).CombinedOutput()
 	require.NoError(t, err, "%s", output)
 }
 
@@ -113,8 +97,9 @@ func dashboards(t *testing.T) (all []dashboard) {
 	return all
 }
 
-func TestRulesAreValid(t *testing.T) {
+func TestIntegrationRulesAreValid(t *testing.T) {
 	t.Parallel()
+	process.Integration(t)
 	promtool(t, "check", "rules", "--lint-fatal", deployed+"/alerts.yaml")
 	for _, a := range alerts(t) {
 		require.Contains(t, []string{"warning", "critical"}, a.Labels["severity"], a.Alert)

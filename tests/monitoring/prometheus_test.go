@@ -40,7 +40,7 @@ func runPrometheus(t *testing.T, config string) *prometheus {
 	promtool(t, "check", "config", config)
 
 	address := process.FreeAddress(t)
-	cmd := exec.CommandContext(t.Context(), installed(t, "prometheus"),
+	cmd := exec.CommandContext(t.Context(), process.Installed(t, "prometheus"),
 		"--config.file", config, "--storage.tsdb.path", filepath.Join(filepath.Dir(config), "data"), "--web.listen-address", address)
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output

@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // A scenario is an entry of testdata/alerts.yaml, which explains the fields.
@@ -23,10 +25,11 @@ type scenario struct {
 	Fires  []string
 }
 
-// TestAlertsFireWhenTheyShould runs promtool on two healthy clusters, of which each scenario changes one. Exactly the
+// TestIntegrationAlertsFire runs promtool on two healthy clusters, of which each scenario changes one. Exactly the
 // alerts that the scenario lists must fire, so each scenario also shows that all others stay quiet.
-func TestAlertsFireWhenTheyShould(t *testing.T) {
+func TestIntegrationAlertsFire(t *testing.T) {
 	t.Parallel()
+	process.Integration(t)
 	var file struct {
 		Node, Tenant map[string]string
 		Scenarios    []scenario

@@ -138,7 +138,7 @@ func (e endpoint) bridge(t *testing.T, program, script string) client {
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = errors.Join(input.Close(), cmd.Wait()) }) // the test's context has killed it
 	port, err := bufio.NewReader(output).ReadString('\n')
-	require.NoError(t, err, "%s has ended: `make test` installs what it needs", script)
+	require.NoError(t, err, "%s has ended: `make test-integration` installs what it needs", script)
 	return func(t *testing.T, action string, params obj) (int, obj) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1:"+strings.TrimSpace(port)+"/"+action, bytes.NewReader(encoded(t, params)))

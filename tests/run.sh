@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Runs test suites, which are make targets, and ends with a summary that names each skipped and failed test.
+# Each argument is a stage. The suites of a stage are joined by "+" and run at the same time.
+# A failure stops nothing, and nothing is retried.
+set -uo pipefail
+
+logs=$(mktemp -d) || exit
+trap 'rm -rf "$logs"' EXIT
+
+run() {
+	local began=$SECONDS result=ok
+	"${MAKE:-make}" --no-print-directory "$1" 2>&1 | tee "$logs/$1.log" || result=FAILED
+	printf '%-7s %-22s %4d s\n' "$result" "$1" $((SECONDS - began)) >>"$logs/results"
+}
+
+# list TITLE EXPRESSION... prints the test names that sed expressions find in the logs.
+list() {
+	local title=$1 names
+	shift
+	names=$(LC_ALL=C sed -E 's/\x1b\[[0-9;]*m//g' "$logs"/*.log | LC_ALL=C sed -nE "${@/#/-e}" | sort -u)
+	printf '\n%s: %d\n' "$title" "$(grep -c . <<<"$names")"
+	[ -z "$names" ] || printf '%s\n' "$names"
+}
+
+started=0
+for stage in "$@"; do
+	for suite in ${stage//+/ }; do
+		printf '\n==> %s\n' "$suite"
+		run "$suite" &
+		started=$((started + 1))
+	done
+	wait
+done
+
+# The expressions match gotestsum, node --test and Python's unittest.
+printf '\n==> Summary (%d s)\n' $SECONDS
+list Skipped 's/^=== SKIP: (.*) \(.*/  \1/p' 's/^ *﹣ (.*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(test\w+ \(.*\)) \.\.\. skipped.*/  Python: \1/p'
+list Failed 's/^=== FAIL: (.*) \(.*/  \1/p' 's/^ *✖ ([^ ].*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(FAIL|ERROR): (\w+ \(.*\)).*/  Python: \2/p'
+echo
+cat "$logs/results"
+[ "$(grep -c '^ok' "$logs/results")" = "$started" ]
