@@ -97,7 +97,7 @@ func (s *store) openSegments(names []string) (found []*segment, err error) {
 		if other := s.segments[g.number]; other != nil {
 			return nil, &DamagedError{File: s.dir.path(name), Reason: "it has the number of " + other.name()}
 		}
-		if g.file, g.size, err = s.dir.open(name); err != nil {
+		if err := g.open(s.dir); err != nil {
 			return nil, err
 		}
 		s.segments[g.number], found = g, append(found, g)
@@ -108,7 +108,7 @@ func (s *store) openSegments(names []string) (found []*segment, err error) {
 
 // replay applies the batches of a segment, which is the active one if it has any.
 func (s *store) replay(g *segment, found *scanned) error {
-	content := make([]byte, g.size)
+	content := make([]byte, g.size.Load())
 	if err := g.read(content, 0); err != nil {
 		return err
 	}
@@ -122,13 +122,13 @@ func (s *store) replay(g *segment, found *scanned) error {
 		}
 		found.lastAt = s.tail
 		s.tail += wholeBlocks(batchHeaderBytes + int64(len(records)))
-		found.last = content[found.lastAt:min(s.tail, g.size)]
+		found.last = content[found.lastAt:min(s.tail, g.size.Load())]
 		if s.active == nil {
 			s.active, s.full = g, max(s.sizes.segment, checkpointShare*s.tail)
 		}
 	}
 	found.torn = s.active != nil && startsBatch(content, s.tail, g.salt)
-	for at := s.tail + blockBytes; at < g.size; at += blockBytes { // J2
+	for at := s.tail + blockBytes; at < g.size.Load(); at += blockBytes { // J2
 		if _, ok := recordsAt(content, at, g.salt); ok {
 			return &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("the write at byte %d is corrupt, and complete writes follow it", s.tail)}
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync/atomic"
 )
 
 // A segment is a file of batches. Its name has its number and its salt.
@@ -13,8 +14,8 @@ type segment struct {
 	number uint32
 	salt   uint64
 	file
-	// size is that of the file, which may be more than was written in this use of it.
-	size int64
+	// size is that of the file, which may be more than was written in this use of it. Readers check it while the writer grows the file.
+	size atomic.Int64
 }
 
 const segmentNameFormat = "%010d-%016x.log"
@@ -29,19 +30,27 @@ func parseSegmentName(name string) (g *segment, ok bool) {
 }
 
 // newSegment makes one that has no batch, of a file that was given up if there is one. Its name is not durable yet.
-func newSegment(dir directory, number uint32, spare *segment) (g *segment, err error) {
+func newSegment(dir directory, number uint32, spare *segment) (*segment, error) {
 	var salt [8]byte
 	rand.Read(salt[:]) // it never fails
-	g = &segment{number: number, salt: binary.LittleEndian.Uint64(salt[:])}
+	g := &segment{number: number, salt: binary.LittleEndian.Uint64(salt[:])}
 	if spare == nil {
-		g.file, g.size, err = dir.open(g.name())
-		return g, err
+		return g, g.open(dir)
 	}
-	g.file, g.size = spare.file, spare.size
+	g.file = spare.file
+	g.size.Store(spare.size.Load())
 	if err := dir.rename(spare.name(), g.name()); err != nil {
 		return nil, errors.Join(err, spare.Close())
 	}
 	return g, nil
+}
+
+// open opens the segment's file, which is created if it is missing.
+func (g *segment) open(dir directory) error {
+	f, size, err := dir.open(g.name())
+	g.file = f
+	g.size.Store(size)
+	return err
 }
 
 // read fills a buffer from an offset on.
@@ -58,13 +67,13 @@ func (g *segment) write(b *batch, offset, grow int64) (next int64, err error) {
 	if next = offset + size; next > math.MaxUint32 {
 		return 0, fmt.Errorf("write %s: %d bytes more would make it larger than 4 GiB", g.name(), size)
 	}
-	if next > g.size {
+	if next > g.size.Load() {
 		size = max(size, grow)
 	}
 	if _, err := g.WriteAt(b.seal(g.salt, size), offset); err != nil {
 		return 0, err
 	}
-	g.size = max(g.size, offset+size)
+	g.size.Store(max(g.size.Load(), offset+size))
 	return next, nil
 }
 

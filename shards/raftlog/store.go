@@ -242,7 +242,7 @@ func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, 
 func (s *store) segmentOf(id replicaID, r *replica, index uint64) (*segment, error) {
 	p := r.places[index-r.first]
 	g := s.segments[p.segment]
-	if g == nil || int64(p.offset)+int64(p.size) > g.size {
+	if g == nil || int64(p.offset)+int64(p.size) > g.size.Load() {
 		return nil, &DamagedError{File: s.segmentPath(p.segment), Reason: fmt.Sprintf("it is missing or cut off, and had entry %d of shard %d", index, id.shard)}
 	}
 	return g, nil

@@ -76,7 +76,7 @@ func (s *store) tidyOnce() error {
 		case needed == 0: // J3
 			delete(s.segments, number)
 			s.spares = append(s.spares, g)
-		case 2*needed < g.size && (sparse == nil || number < sparse.number):
+		case 2*needed < g.size.Load() && (sparse == nil || number < sparse.number):
 			sparse = g
 		}
 	}
@@ -115,7 +115,7 @@ func (s *store) prepareNext(number uint32) error {
 
 // fits reports whether a file is about as large as a segment: a single batch can make one much larger. Used again, that
 // would be less than half needed as soon as it is sealed, and its entries would be moved for ever.
-func (s *store) fits(g *segment) bool { return g.size <= s.sizes.segment+s.sizes.segment/3 }
+func (s *store) fits(g *segment) bool { return g.size.Load() <= s.sizes.segment+s.sizes.segment/3 }
 
 // removeSpare removes one that is not worth keeping.
 func (s *store) removeSpare() error {
