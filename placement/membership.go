@@ -73,10 +73,19 @@ func (m *Membership) Join(ctx context.Context, node Joining) (*internalv1.Direct
 		return nil, err
 	}
 	doorbell := &doorbell{hello: m.hello, self: m.self, answers: make(map[string]*internalv1.HelloResponse)}
+	committed := false
 	for range joinAttemptsMax {
 		records, err := m.catalog.Records(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("the cluster's records cannot be read: %w", err)
+		}
+		if committed {
+			// The node has no liveness lease yet, so it may be marked dead again. Joining once more would never
+			// end over slow links. The placement loop marks it active when its lease appears.
+			if err := m.admitKnown(ctx, records.Directory.GetNodes()[node.NodeID], &node, doorbell); err != nil {
+				return nil, err
+			}
+			return records.Directory, nil
 		}
 		change, err := m.admit(ctx, records, &node, doorbell)
 		if err != nil {
@@ -89,6 +98,7 @@ func (m *Membership) Join(ctx context.Context, node Joining) (*internalv1.Direct
 		if err != nil && !errors.Is(err, catalog.ErrConflict) {
 			return nil, fmt.Errorf("the node cannot be written down: %w", err)
 		}
+		committed = err == nil
 	}
 	return nil, errors.New("others change the cluster at the same time: try again")
 }
