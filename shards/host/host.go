@@ -194,10 +194,16 @@ func proposerID() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// Stop lets the commands in line go their way for at most as long as ctx
+// stopGrace is how long Stop waits for the workers even if its context has ended.
+// The engine clears its fields without a lock when it closes, so nothing may be calling it then.
+const stopGrace = 250 * time.Millisecond
+
+// Stop lets the commands in line go their way for as long as ctx
 // lasts, then stops the replicas. No accepted command is lost: each was
 // answered, or its caller was told that its outcome is unknown.
 func (h *Host) Stop(ctx context.Context) error {
+	grace := time.NewTimer(stopGrace)
+	defer grace.Stop()
 	h.stop()
 	h.mu.Lock()
 	h.ended = true
@@ -215,6 +221,10 @@ func (h *Host) Stop(ctx context.Context) error {
 	case <-drained:
 	case <-ctx.Done():
 		err = fmt.Errorf("stop the shards: %w", context.Cause(ctx))
+		select {
+		case <-drained:
+		case <-grace.C:
+		}
 	}
 	h.node.Close() // ends what still waits
 	<-drained
