@@ -12,7 +12,7 @@ func TestOnlyTheOwnerCanReadNewFiles(t *testing.T) {
 	t.Parallel()
 	dir, err := makeDirectory(vfs.Default, t.TempDir())
 	require.NoError(t, err)
-	defer dir.Close()
+	defer func() { require.NoError(t, dir.Close()) }()
 	f, _, err := dir.open("new")
 	require.NoError(t, err)
 	require.NoError(t, f.Close())
