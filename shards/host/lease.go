@@ -96,7 +96,7 @@ func (h *Host) proposeExpiry(
 			count(response.GetSent())
 		}
 		s.metrics.expiredLeases.Add(float64(response.GetLeases()))
-		if now := s.clock.NowMS(); response.GetLeases() > 0 && now > due {
+		if now := s.clock.NowMS(); response.GetLeases() > 0 && now >= due {
 			s.metrics.leaseDelay.Observe(float64(now-due) / 1000)
 		}
 		if r.Err == nil && response.GetMore() && leasesMax > 0 {
