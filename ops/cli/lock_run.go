@@ -84,6 +84,9 @@ func (o *holdOptions) run(ctx context.Context, env *Env, signals <-chan os.Signa
 		told := time.AfterFunc(tellWaitingAfter, func() { o.tellWaiting(ctx, env, ns, what) })
 		defer told.Stop()
 		held, err = take(ctx, ns)
+		if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) && exitCode(err) == exitFailed {
+			return fmt.Errorf("%w: %w", errNotRun, err) // --wait expired before the first response
+		}
 		return err
 	})
 	if came != nil && err == nil {

@@ -76,8 +76,9 @@ func TestLockRunsCommands(t *testing.T) {
 
 	held, err := ns.Locks.Acquire(t.Context(), "reports", nil)
 	require.NoError(t, err)
-	for _, wait := range []string{"0s", "10ms"} {
-		require.Equal(t, 5, home.Run(t, "lock", "reports", "--wait", wait, "--", "true").Code)
+	for _, wait := range []string{"0s", "1ns", "1ms", "10ms"} {
+		got := home.Run(t, "lock", "reports", "--wait", wait, "--", "true")
+		require.Equal(t, 5, got.Code, "--wait %s: %s", wait, got.Stderr)
 	}
 	waiting := home.Begin(t, "", "lock", "reports", "--", "flotilla-is-not-here")
 	require.Eventually(t, func() bool {
