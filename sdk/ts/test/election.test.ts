@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { createClient, LostError } from "@flotilla/client";
+import { LostError } from "@flotilla/client";
 import { client, node } from "./node.js";
 import { Relay } from "./relay.js";
+import { shortTtlMs } from "./timing.js";
 
 describe("an election", () => {
   it("tells all who leads", async () => {
@@ -23,7 +24,7 @@ describe("an election", () => {
 
   it("has another one lead when the leader is cut off, who comes back after it", async () => {
     const relay = await Relay.start(node.url);
-    const far = createClient({ url: relay.url, apiKey: node.apiKey });
+    const far = node.client(relay.url);
     let terms = 0;
     let begin = () => {};
     const begun = new Promise<void>((resolve) => {
@@ -42,7 +43,7 @@ describe("an election", () => {
         }
         return "done";
       },
-      { ttlMs: 1500 },
+      { ttlMs: shortTtlMs },
     );
     await begun;
     const next = await client.elections.campaign("worker", "near");

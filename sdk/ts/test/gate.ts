@@ -1,8 +1,9 @@
 import { Code, ConnectError, type Interceptor, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { type Client, type ClientOptions, createClient, type FailureReason } from "@flotilla/client";
-import type { DevNode } from "@flotilla/client/testing";
 import { ErrorInfoSchema, Reason } from "../dist/gen/flotilla/v1/error_pb.js";
+import type { Account } from "./server.js";
+import { patienceMs } from "./timing.js";
 
 type Refusal = Exclude<FailureReason, "UNREACHABLE" | "TIMEOUT" | "CLOSED">;
 
@@ -18,7 +19,7 @@ export class Gate {
   #closed = new AbortController();
   #wake = () => {};
 
-  constructor(node: DevNode, options: Pick<ClientOptions, "onStateChange"> = {}) {
+  constructor(node: Account, options: Pick<ClientOptions, "onStateChange"> = {}) {
     const authorize: Interceptor = (next) => (request) => {
       request.header.set("Authorization", `Bearer ${node.apiKey}`);
       return next(request);
@@ -32,7 +33,7 @@ export class Gate {
           return { ...response, message: this.#heard(method.name, response.message) };
         }),
     };
-    this.client = createClient({ transport, ...options });
+    this.client = createClient({ transport, timeoutMs: patienceMs, ...options });
   }
 
   /** Refuses all calls, or those of some methods, also those under way. */

@@ -2,11 +2,11 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { describe, it } from "node:test";
 import { promisify } from "node:util";
-import { createClient } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import { client, node } from "./node.js";
 import { all, refused } from "./refused.js";
 import { Relay } from "./relay.js";
+import { eventually } from "./timing.js";
 
 function ended(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => (signal.aborted ? resolve() : signal.addEventListener("abort", () => resolve(), { once: true })));
@@ -96,7 +96,7 @@ describe("a lock", () => {
   it("is known to be lost at once by whom it is taken from, and by nobody else", async () => {
     const memory = createMemoryClient();
     const relay = await Relay.start(node.url);
-    const far = createClient({ url: relay.url, apiKey: node.apiKey });
+    const far = node.client(relay.url);
     for (const one of [client, far, memory]) {
       const options = { permits: 3, ttlMs: 600_000 };
       const held = [await one.locks.acquire("apart", options), await one.locks.acquire("apart", options)] as const;
@@ -116,7 +116,7 @@ describe("a lock", () => {
 
   it("is known to be lost soon after its first wait was cut off", { timeout: 100_000 }, async (t) => {
     const relay = await Relay.start(node.url);
-    const far = createClient({ url: relay.url, apiKey: node.apiKey });
+    const far = node.client(relay.url);
     t.after(async () => {
       far.close();
       await relay.stop();
@@ -146,7 +146,7 @@ describe("a lock", () => {
       await client.locks.acquire("kept", { ttlMs: 600_000 });
       const lost = await client.locks.acquire("taken", { ttlMs: 600_000 });
       await client.locks.forceRelease("taken");
-      const busy = setInterval(() => lost.signal.aborted && clearInterval(busy), 1);`;
+      const busy = setInterval(() => lost.signal.aborted && clearInterval(busy), 20);`;
     await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], { timeout: 60_000 });
   });
 
@@ -166,16 +166,17 @@ describe("a lock", () => {
   });
 
   it("keeps others out for its least time, however soon it is released", async () => {
+    await client.locks.run("long", async () => {}, { atLeastMs: 600_000, ttlMs: 600_000 });
+    await refused(client.locks.tryAcquire("long"), "LOCK_HELD");
     const began = performance.now();
-    const job = client.locks.run("short", async () => performance.now(), { atLeastMs: 1500, ttlMs: 60_000 });
-    const held = await job;
-    await refused(client.locks.tryAcquire("short"), "LOCK_HELD");
+    await client.locks.run("short", async () => {}, { atLeastMs: 1500, ttlMs: 60_000 });
     const next = await client.locks.acquire("short");
-    assert.ok(performance.now() - held >= 1400, "the time is over");
+    assert.ok(performance.now() - began >= 1500, "the time is over");
     assert.ok(performance.now() - began < 30_000, "it does not take the whole lease");
     await next.release();
     const long = await client.locks.acquire("short", { atLeastMs: 1 });
-    while (performance.now() < began + 1600) {}
+    const acquired = performance.now();
+    await eventually(() => performance.now() > acquired + 1);
     await long.release();
     await (await client.locks.tryAcquire("short")).release();
   });

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { createClient, type Live } from "@flotilla/client";
+import type { Live } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
@@ -43,7 +43,7 @@ describe("live entries", () => {
 
   it("take what was missed in an outage, also if the changes are not kept any more", async () => {
     const relay = await Relay.start(node.url);
-    const far = createClient({ url: relay.url, apiKey: node.apiKey });
+    const far = node.client(relay.url);
     await client.kv.put("o/a", "1");
     await client.kv.put("o/b", "1");
     const live = await far.kv.live({ prefix: "o/" });

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { createClient, type Lock, LockHeldError, LostError } from "@flotilla/client";
+import { type Lock, LockHeldError, LostError } from "@flotilla/client";
 import { client, node } from "./node.js";
 import { Relay } from "./relay.js";
+import { eventually, shortTtlMs, throughout } from "./timing.js";
 
 /** ended waits until a signal does. */
 function ended(signal: AbortSignal): Promise<void> {
@@ -11,12 +12,11 @@ function ended(signal: AbortSignal): Promise<void> {
 
 describe("a lease", () => {
   it("keeps its keys until it is released", async () => {
-    const lease = await client.leases.hold(1000);
+    const lease = await client.leases.hold(shortTtlMs);
     await client.kv.put("worker", "here", { lease: lease.id });
-    const start = performance.now();
-    while (performance.now() - start < 2500) {
+    await throughout(2.5 * shortTtlMs, async () => {
       assert.equal((await client.kv.get("worker"))?.lease, lease.id, "it is kept alive for longer than it lasts by itself");
-    }
+    });
     assert.deepEqual((await client.leases.get(lease.id)).keys, ["worker"]);
     await lease.release();
     assert.equal(await client.kv.get("worker"), undefined);
@@ -40,7 +40,7 @@ describe("a lock", () => {
           inside--;
         }),
       );
-      while ((await client.locks.get("one")).waiters !== i + 1) {}
+      await eventually(async () => (await client.locks.get("one")).waiters === i + 1);
     }
     await first.release();
     await Promise.all(others);
@@ -57,8 +57,8 @@ describe("a lock", () => {
 
   it("is told to be lost while the server cannot be reached", async () => {
     const relay = await Relay.start(node.url);
-    const far = createClient({ url: relay.url, apiKey: node.apiKey });
-    const lock = await far.locks.acquire("far", { ttlMs: 2000 });
+    const far = node.client(relay.url);
+    const lock = await far.locks.acquire("far", { ttlMs: shortTtlMs });
     const next: Promise<Lock> = client.locks.acquire("far");
     relay.lead("http://127.0.0.1:1");
     relay.cut();
@@ -75,7 +75,7 @@ describe("a lock", () => {
     const lock = await client.locks.acquire("busy");
     const controller = new AbortController();
     const waiting = client.locks.acquire("busy", { signal: controller.signal });
-    while ((await client.locks.get("busy")).waiters !== 1) {}
+    await eventually(async () => (await client.locks.get("busy")).waiters === 1);
     controller.abort(new Error("enough"));
     await assert.rejects(waiting, /enough/);
     assert.equal((await client.locks.get("busy")).waiters, 0);

@@ -1,17 +1,42 @@
+// Gives a test file its own tenant on the node that run.ts has started. A file that runs alone starts a node itself.
 import { after, before } from "node:test";
-import type { Client } from "@flotilla/client";
-import { DevNode } from "@flotilla/client/testing";
+import { type Client, createClient } from "@flotilla/client";
+import { type Account, createTenant, type Server, sharedDirVariable, startServer } from "./server.js";
+import { patienceMs } from "./timing.js";
 
-/** The node of a file's tests, and a client of it, from the first test on. */
-export let node: DevNode;
+export interface Tenant extends Account {
+  /** Creates a client of the tenant, optionally through a proxy. */
+  client(url?: string): Client;
+}
+
+/** The file's tenant and a client of it. Both are set before the first test. */
+export let node: Tenant;
 export let client: Client;
 
+let dataDir: string;
+let own: Server | undefined;
+/** Keeps the process running while a test waits only for background work of the SDK, such as the loss of a lock. */
+let keepAlive: NodeJS.Timeout | undefined;
+
+/** newTenant creates another tenant, for a test that needs an empty tenant or special limits. */
+export async function newTenant(limits?: Record<string, number>): Promise<Tenant> {
+  const account = await createTenant(dataDir, limits);
+  return { ...account, client: (url = account.url) => createClient({ ...account, url, timeoutMs: patienceMs }) };
+}
+
 before(async () => {
-  node = await DevNode.start();
+  dataDir = process.env[sharedDirVariable] ?? "";
+  if (dataDir === "") {
+    own = await startServer();
+    dataDir = own.dataDir;
+  }
+  node = await newTenant();
   client = node.client();
+  keepAlive = setInterval(() => {}, patienceMs);
 });
 
 after(async () => {
-  client.close();
-  await node.stop();
+  clearInterval(keepAlive);
+  client?.close(); // unset if the setup failed
+  await own?.stop();
 });

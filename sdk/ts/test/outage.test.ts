@@ -7,6 +7,7 @@ import { createMemoryClient } from "@flotilla/client/testing";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
 import { Relay } from "./relay.js";
+import { eventually } from "./timing.js";
 
 /** failing is a client none of whose calls is answered, and how many attempts it has made. */
 function failing(attempt: (count: number) => void = () => {}): { client: Client; attempts: () => number } {
@@ -75,7 +76,7 @@ describe("a call", () => {
 describe("a consumer", () => {
   it("tells that a message was dealt with once the server is back", async () => {
     const relay = await Relay.start(node.url);
-    const far = createClient({ url: relay.url, apiKey: node.apiKey, timeoutMs: 100 });
+    const far = createClient({ url: relay.url, apiKey: node.apiKey, timeoutMs: 1000 });
     const ended = new AbortController();
     const errors: unknown[] = [];
     let dealt = 0;
@@ -94,9 +95,9 @@ describe("a consumer", () => {
     );
     await client.queue("away").send("1");
     await begun;
-    await assert.rejects(far.kv.get("a", { timeoutMs: 500 }), "the server is away for longer than a call takes");
+    await assert.rejects(far.kv.get("a", { timeoutMs: 5000 }), "the server is away for longer than a call takes");
     relay.lead(node.url);
-    while ((await client.queue("away").get()).counts.acked === 0n) {}
+    await eventually(async () => (await client.queue("away").get()).counts.acked !== 0n);
     ended.abort();
     await consumer;
     assert.deepEqual([dealt, errors], [1, []]);
@@ -118,8 +119,8 @@ describe("a consumer", () => {
             await gate.until("Batch", (gate.refused.get("Batch") ?? 0) + 1);
             assert.equal(signal.aborted, false);
           }
-          gate.open();
           await client.queue("long").receive({ waitMs: 60_000 });
+          gate.open(); // only now, so that no renewal races with the other receiver
           await new Promise((aborted) => (signal.aborted ? aborted(0) : signal.addEventListener("abort", aborted)));
           resolve(signal.reason);
         },

@@ -108,7 +108,7 @@ describe("to receive", () => {
 describe("a queue's dead letters", () => {
   it("are sent back", async () => {
     const queue = client.queue("orders");
-    const settings = { deliveriesMax: 1, deadLetterQueue: "orders-dead", visibilityMs: 5000, messagesMax: 1000n };
+    const settings = { deliveriesMax: 1, deadLetterQueue: "orders-dead", visibilityMs: 500_000, messagesMax: 1000n };
     await queue.set(settings);
     await queue.send("poison");
     await (await queue.receive())[0]?.nack();

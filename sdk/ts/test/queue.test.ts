@@ -3,6 +3,7 @@ import { describe, it, mock } from "node:test";
 import { LostError, type Message } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import { client } from "./node.js";
+import { eventually, shortTtlMs, throughout } from "./timing.js";
 
 describe("a queue", () => {
   it("delivers messages until they are acknowledged", async () => {
@@ -32,6 +33,7 @@ describe("a queue", () => {
     const consumer = queue.consume(
       async (message) => {
         most = Math.max(most, ++together);
+        await eventually(() => most >= 7); // the first messages may arrive one by one
         await new Promise((resolve) => setImmediate(resolve));
         together--;
         if (message.deliveries === 1 && Number(message.text()) % 10 === 0) {
@@ -87,13 +89,12 @@ describe("a queue", () => {
     await queue.consume(
       async () => {
         deliveries++;
-        const start = performance.now();
-        while (performance.now() - start < 2500) {
+        await throughout(2.5 * shortTtlMs, async () => {
           assert.deepEqual(await queue.receive(), []);
-        }
+        });
         ended.abort();
       },
-      { signal: ended.signal, visibilityMs: 1000 },
+      { signal: ended.signal, visibilityMs: shortTtlMs },
     );
     assert.equal(deliveries, 1);
     assert.equal(await queue.purge({ remove: true }), 0n);
@@ -152,7 +153,7 @@ describe("a queue", () => {
       },
       {
         signal: ended.signal,
-        visibilityMs: 1000,
+        visibilityMs: shortTtlMs,
         backoffMs: (count) => {
           if (count === thrown.length) {
             throw new Error("of the program's own pauses");

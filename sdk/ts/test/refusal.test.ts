@@ -4,6 +4,7 @@ import type { Client, Schema } from "@flotilla/client";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
 import { all, refused } from "./refused.js";
+import { shortTtlMs } from "./timing.js";
 
 /** Lasts is something that goes on: a change is made, and seen by what was there before. */
 interface Lasts {
@@ -68,7 +69,7 @@ const kinds: Readonly<Record<string, Lasts>> = {
   "a registration whose lease is lost": {
     method: "GrantLease",
     begin: async (far, name) => {
-      await far.registry.register({ service: name, address: "a", port: 1 }, { ttlMs: 1000 });
+      await far.registry.register({ service: name, address: "a", port: 1 }, { ttlMs: shortTtlMs });
       return () => seen(client.registry.watch(name), (instances) => instances.length === 1);
     },
   },

@@ -1,10 +1,12 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { createServer, type Server } from "node:http";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect } from "node:net";
 import { describe, it } from "node:test";
-import { createClient, type Instance, pick } from "@flotilla/client";
+import { type Instance, pick } from "@flotilla/client";
 import { client, node } from "./node.js";
 import { all, refused } from "./refused.js";
+import { eventually } from "./timing.js";
 
 function ended(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => (signal.aborted ? resolve() : signal.addEventListener("abort", () => resolve(), { once: true })));
@@ -99,11 +101,13 @@ async function serve(name: string): Promise<{ server: Server; port: number }> {
 describe("a cache of services", () => {
   it("brings requests to instances, past one that is gone", async () => {
     const { server, port } = await serve("seven");
-    const gone = await serve("gone");
-    await new Promise((resolve) => gone.server.close(resolve));
+    // Nothing listens on the local port of a connection, and no other process is assigned that port meanwhile.
+    const reserved = connect(port, "127.0.0.1").unref();
+    await once(reserved, "connect");
+    const closedPort = (reserved.address() as AddressInfo).port;
     const registrations = [
       await client.registry.register({ service: "web", address: "127.0.0.1", port }),
-      await client.registry.register({ service: "web", address: "127.0.0.1", port: gone.port }),
+      await client.registry.register({ service: "web", address: "127.0.0.1", port: closedPort }),
     ];
     using services = client.registry.cache();
     for (let i = 0; i < 20; i++) {
@@ -116,17 +120,16 @@ describe("a cache of services", () => {
     for (const registration of registrations) {
       await registration.release();
     }
+    reserved.destroy();
     await new Promise((resolve) => server.close(resolve));
   });
 
   it("answers from memory, and keeps up", async () => {
-    const far = createClient({ url: node.url, apiKey: node.apiKey });
+    const far = node.client();
     const services = far.registry.cache({ zone: "a" });
     assert.equal(await services.pick("kept"), undefined);
     const registration = await client.registry.register({ service: "kept", address: "10.0.0.7", port: 80 });
-    while ((await services.pick("kept")) === undefined) {
-      await new Promise((resolve) => setImmediate(resolve));
-    }
+    await eventually(async () => (await services.pick("kept")) !== undefined);
     assert.equal((await services.instances("kept"))[0]?.address, "10.0.0.7");
     services.close();
     await refused(services.instances("kept"), "CLOSED");

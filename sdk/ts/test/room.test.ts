@@ -1,18 +1,12 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { describe, it } from "node:test";
-import { promisify } from "node:util";
 import { create, type DescMessage, type MessageShape } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { type ChangeBatch, type Client, createClient, type FlotillaError } from "@flotilla/client";
-import { DevNode } from "@flotilla/client/testing";
 import { Reason } from "../dist/gen/flotilla/v1/error_pb.js";
 import { type WatchCreate, type WatchManyResponseSchema, WatchResponseSchema } from "../dist/gen/flotilla/v1/watch_pb.js";
-import { client, node } from "./node.js";
+import { client, newTenant, node } from "./node.js";
 
 type Watch = AsyncGenerator<ChangeBatch, void, undefined>;
 
@@ -167,12 +161,7 @@ describe("watches near a limit", () => {
   });
 
   it("begin on a server that counts those that have left", { timeout: 120_000 }, async () => {
-    const dataDir = await mkdtemp(join(tmpdir(), "flotilla-"));
-    const small = await DevNode.start({ dataDir });
-    const program = process.env["FLOTILLA_PROGRAM"] ?? "flotilla";
-    const args = ["tenant", "create", "small", "--limit", "watches_max=20", "--data-dir", dataDir, "-o", "json"];
-    const { stdout } = await promisify(execFile)(program, args);
-    const far = createClient({ url: small.url, apiKey: JSON.parse(stdout).secret });
+    const far = (await newTenant({ watches_max: 20 })).client();
     const interrupted = (error: FlotillaError) => assert.fail(error);
     let watches = await Promise.all(numbers(20).map((i) => begin(far, `real/${i}/`, interrupted)));
     for (const i of numbers(3, 20)) {
@@ -183,7 +172,5 @@ describe("watches near a limit", () => {
     await Promise.all(["21", "22"].flatMap((i) => numbers(10).map((j) => far.kv.put(`real/${i}/${j}/a`, j))));
     assert.deepEqual(await seen, [...numbers(10), ...numbers(10)]);
     far.close();
-    await small.stop();
-    await rm(dataDir, { recursive: true, force: true });
   });
 });

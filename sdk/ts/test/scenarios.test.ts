@@ -16,6 +16,7 @@ import {
 import { createMemoryClient } from "@flotilla/client/testing";
 import { client } from "./node.js";
 import { all } from "./refused.js";
+import { eventually } from "./timing.js";
 
 /** The scenarios that each SDK has to do alike: see there. */
 const dir = join(import.meta.url.replace("file://", ""), "../../../scenarios");
@@ -193,7 +194,7 @@ class Typist {
       }
       case "line":
         this.#lines.set(options["as"] ?? "", ns.locks.acquire(name));
-        while ((await ns.locks.get(name)).waiters === 0) {}
+        await eventually(async () => (await ns.locks.get(name)).waiters !== 0);
         return "waits";
       case "got":
         return this.#keep({ as: name }, (await this.#lines.get(name)) as Lock, "held");

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { createClient, FlotillaError, type Instance, json, type Schema } from "@flotilla/client";
+import { FlotillaError, type Instance, json, type Schema } from "@flotilla/client";
 import { client, node } from "./node.js";
 import { Relay } from "./relay.js";
+import { shortTtlMs } from "./timing.js";
 
 async function next<T>(states: AsyncGenerator<T>, wanted: (state: T) => boolean): Promise<T> {
   for (;;) {
@@ -34,8 +35,8 @@ describe("a service", () => {
 
   it("registers again after an outage, and not once another one has its id", async () => {
     const relay = await Relay.start(node.url);
-    const far = createClient({ url: relay.url, apiKey: node.apiKey });
-    const registration = await far.registry.register({ service: "far", id: "1", address: "a", port: 1 }, { ttlMs: 1000 });
+    const far = node.client(relay.url);
+    const registration = await far.registry.register({ service: "far", id: "1", address: "a", port: 1 }, { ttlMs: shortTtlMs });
     const states = client.registry.watch("far");
     relay.lead("http://127.0.0.1:1");
     relay.cut();

@@ -3,6 +3,7 @@ import { describe, it, mock } from "node:test";
 import { type ClientState, createClient } from "@flotilla/client";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
+import { shortTtlMs } from "./timing.js";
 
 /** States are those that a client has told, one after the other. */
 class States {
@@ -93,7 +94,7 @@ describe("the state of a client", () => {
   it("tells what holds up a registration alone", async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
-    const registration = await gate.client.registry.register({ service: "held-up", address: "a", port: 1 }, { ttlMs: 1000 });
+    const registration = await gate.client.registry.register({ service: "held-up", address: "a", port: 1 }, { ttlMs: shortTtlMs });
     gate.refuse("QUOTA_EXCEEDED", ["KeepAlive", "GrantLease"]);
     assert.equal((await states.next()).error?.reason, "QUOTA_EXCEEDED");
     await gate.client.kv.get("a");

@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { it } from "node:test";
+import { flags } from "./server.js";
 
 it("leaves no node behind when a program ends by an error", { timeout: 60_000 }, async () => {
   const program = `
     import { DevNode } from "@flotilla/client/testing";
-    const node = await DevNode.start();
+    const node = await DevNode.start({ flags: ${JSON.stringify(flags)} });
     process.stdout.write(node.url);
     throw new Error("of the program");`;
   const url = await new Promise<string>((resolve) => {

@@ -7,7 +7,10 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { AccessError, type Client, CompactedError, createClient } from "@flotilla/client";
 import { DevNode } from "@flotilla/client/testing";
+import { newTenant } from "./node.js";
 import { Relay } from "./relay.js";
+import { flags } from "./server.js";
+import { eventually, shortTtlMs } from "./timing.js";
 
 /** begun starts a watch, and waits until it shows what follows. */
 async function begun(client: Client, prefix: string, count: number): Promise<{ seen: Promise<string[]>; interruptions: () => number }> {
@@ -33,7 +36,7 @@ async function begun(client: Client, prefix: string, count: number): Promise<{ s
 describe("a watch", () => {
   it("shows each change once, over cut connections and a server that is killed", async () => {
     const dataDir = await mkdtemp(join(tmpdir(), "flotilla-"));
-    let node = await DevNode.start({ dataDir });
+    let node = await DevNode.start({ dataDir, flags });
     const relay = await Relay.start(node.url);
     const client = createClient({ url: relay.url, apiKey: node.apiKey, timeoutMs: 60_000 });
     const changes = 300;
@@ -45,7 +48,7 @@ describe("a watch", () => {
       }
       if (i === 150) {
         await node.kill();
-        node = await DevNode.start({ dataDir });
+        node = await DevNode.start({ dataDir, flags });
         relay.lead(node.url);
       }
       await client.kv.put(`n/${i % 7}`, String(i));
@@ -63,9 +66,9 @@ describe("a watch", () => {
     const wrong = createServer((_, response) => response.writeHead(404).end());
     await new Promise<void>((resolve) => wrong.listen(0, "127.0.0.1", resolve));
     const elsewhere = `http://127.0.0.1:${(wrong.address() as AddressInfo).port}`;
-    const node = await DevNode.start();
+    const node = await newTenant();
     const relay = await Relay.start(node.url);
-    const client = createClient({ url: relay.url, apiKey: node.apiKey });
+    const client = node.client(relay.url);
     const reasons: string[] = [];
     const interrupted = (error: Error) => {
       reasons.push(error.message);
@@ -82,9 +85,7 @@ describe("a watch", () => {
       },
     });
     const next = changes.next();
-    while (!reasons.some((reason) => reason.includes("not Flotilla"))) {
-      await new Promise((resolve) => setImmediate(resolve));
-    }
+    await eventually(() => reasons.some((reason) => reason.includes("not Flotilla")));
     const direct = node.client();
     await direct.kv.put("a", "1");
     assert.equal((await next).value?.entry?.text(), "1");
@@ -96,12 +97,11 @@ describe("a watch", () => {
       one.close();
     }
     await relay.stop();
-    await node.stop();
     await new Promise((resolve) => wrong.close(resolve));
   });
 
   it("ends as its reader wants, and says what it cannot show", async () => {
-    const node = await DevNode.start();
+    const node = await newTenant();
     const client = node.client();
     const controller = new AbortController();
     for await (const _ of client.kv.watch("a", { signal: controller.signal, began: () => controller.abort() })) {
@@ -125,31 +125,32 @@ describe("a watch", () => {
     const endless = client.kv.watch("a", {}).next();
     client.close();
     await assert.rejects(endless, /closed/);
-    await node.stop();
   });
 });
 
 describe("a token that ends", () => {
   it("is replaced by another one in the middle of a watch, which shows everything once", async () => {
-    const node = await DevNode.start();
+    const node = await newTenant();
     const server = node.client();
     let tokens = 0;
     const page = createClient({
       url: node.url,
       tokenProvider: async () => {
         tokens++;
-        return (await server.tenant.token({ ttlMs: 1000 })).token;
+        return (await server.tenant.token({ ttlMs: shortTtlMs })).token;
       },
     });
     const { seen } = await begun(page, "n/", 40);
     const written: string[] = [];
-    for (let i = 0; tokens < 4; i++) {
-      if (written.length < 39) {
+    await eventually(async () => {
+      const i = written.length;
+      if (i < 39) {
         await server.kv.put("n/a", String(i));
         written.push(`put n/a ${i}`);
       }
       await page.kv.get("n/a");
-    }
+      return tokens >= 4;
+    }, shortTtlMs / 15);
     while (written.length < 40) {
       await server.kv.put("n/a", "last");
       written.push("put n/a last");
@@ -157,11 +158,10 @@ describe("a token that ends", () => {
     assert.deepEqual(await seen, written);
     page.close();
     server.close();
-    await node.stop();
   });
 
   it("is replaced by another one, though it ended before the watch began", async () => {
-    await using node = await DevNode.start();
+    const node = await newTenant();
     using server = node.client();
     let tokens = 0;
     const tokenProvider = async () => (++tokens === 1 ? "an.ended.token" : (await server.tenant.token()).token);
@@ -175,7 +175,7 @@ describe("a token that ends", () => {
   });
 
   it("comes again slowly when its token has run out, and tells that in the end", async () => {
-    await using node = await DevNode.start();
+    const node = await newTenant();
     using server = node.client();
     const { token } = await server.tenant.token({ ttlMs: 1000 });
     using page = createClient({ url: node.url, token });

@@ -103,11 +103,13 @@ describe("watches of one client", () => {
     const tally = new Tally();
     const count = 150;
     const watches: AsyncGenerator<ChangeBatch, void, undefined>[] = [];
-    mock.timers.enable({ apis: ["setTimeout"] }); // or one that begins slowly would not be waited for
+    // Postpone all timers, so that the client waits for a watch that starts slowly. Mock timers could not clear the previous test's timers.
+    const start = setTimeout;
+    const postponed = mock.method(globalThis, "setTimeout", (run: () => void) => start(run, 3_600_000).unref());
     for (const i of numbers(count)) {
       watches.push(await begin(tally.client, `turn/${i}/`));
     }
-    mock.timers.reset();
+    postponed.mock.restore();
     assert.ok(tally.openMax <= 3, `${tally.openMax} streams were open, and one of them is to take the place of another`);
     assert.ok(tally.beginnings < 1.5 * count ** 1.5, `${tally.beginnings} beginnings`);
     const seen = Promise.all(watches.map((watch) => texts(watch, 1)));

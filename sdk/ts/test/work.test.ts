@@ -4,6 +4,7 @@ import { AccessError, createClient, LostError, type Partition, permanent } from 
 import { createMemoryClient } from "@flotilla/client/testing";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
+import { eventually, shortTtlMs } from "./timing.js";
 
 describe("a work group", () => {
   it("divides partitions among workers, each of which has one owner", async () => {
@@ -21,11 +22,7 @@ describe("a work group", () => {
         { partitions: 8, worker: name, signal },
       );
     const shares = () => ["a", "b"].map((name) => [...owners.values()].filter((owner) => owner === name).length);
-    const settled = async (...wanted: number[]) => {
-      while (String(shares()) !== String(wanted)) {
-        await new Promise((resolve) => setImmediate(resolve));
-      }
-    };
+    const settled = (...wanted: number[]) => eventually(() => String(shares()) === String(wanted));
     const first = new AbortController();
     const second = new AbortController();
     const a = worker("a", first.signal);
@@ -51,12 +48,12 @@ describe("a work group", () => {
     const calls: string[] = [];
     const work = async ({ group, progress }: Partition, signal: AbortSignal) => {
       calls.push(group);
-      const working = setInterval(progress, 10);
+      const working = setInterval(progress, 100);
       await new Promise((resolve) => (signal.aborted ? resolve(0) : signal.addEventListener("abort", resolve)));
       clearInterval(working);
     };
     const groups = ["progress/asked", "progress/changed"];
-    const asked = { partitions: 1, progressWithinMs: 1000 };
+    const asked = { partitions: 1, progressWithinMs: 2 * shortTtlMs }; // a report times out after an eighth of this
     await Promise.all(groups.map((group) => workGroups.set(group, asked)));
     const running = Promise.all(groups.map((group) => workGroups.run(group, work, { signal: ended.signal })));
     const reports = (count: number) => gate.until("ReportProgress", (gate.answered.get("ReportProgress") ?? 0) + count, gate.answered);
