@@ -1,7 +1,7 @@
 import type { CallOptions } from "./connection.js";
 import { either, whenEnded } from "./ending.js";
 import { FlotillaError, fromCall, invalid, report } from "./errors.js";
-import type { Lasting } from "./lasting.js";
+import { failureOf, type Lasting } from "./lasting.js";
 import type { Message } from "./message.js";
 import { isPermanent } from "./permanent.js";
 import type { Queue } from "./queue.js";
@@ -113,7 +113,7 @@ class Consumer {
   async #receiveUntil(end: AbortSignal, lasting: Lasting): Promise<void> {
     void this.#learn();
     // A request whose answer was lost is made again as it was: so its messages come at once, and not after their time.
-    let request: { requestId: string; max: number; asked: number } | undefined;
+    let request: { requestId: string; max: number; asked: number; unknown?: boolean } | undefined;
     while (!end.aborted) {
       const free = this.#free();
       if (free <= 0) {
@@ -145,7 +145,13 @@ class Consumer {
         if (end.aborted) {
           return;
         }
-        request = fromCall(failure).outcomeUnknown ? request : undefined;
+        // An attempt that fails during an outage does not show whether an earlier attempt received messages.
+        const error = fromCall(failure);
+        if (request && (error.outcomeUnknown || (request.unknown && failureOf(error) === "outage"))) {
+          request.unknown = true;
+        } else {
+          request = undefined;
+        }
         await lasting.outlast(failure, end);
       }
     }

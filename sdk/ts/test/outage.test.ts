@@ -105,6 +105,23 @@ describe("a consumer", () => {
     await relay.stop();
   });
 
+  it("repeats a receive whose response was lost, even if later attempts cannot connect", async (t) => {
+    using memory = createMemoryClient();
+    const queue = memory.queue("lost-response");
+    await queue.send("1");
+    const inner = queue as unknown as { receiveOnce(options: unknown, requestId: string): Promise<unknown> };
+    const receive = inner.receiveOnce.bind(inner);
+    const failures = [true, false, false].map((outcomeUnknown) => new FlotillaError("outage", { reason: "UNREACHABLE", outcomeUnknown }));
+    const ids = new Set<string>();
+    t.mock.method(inner, "receiveOnce", (options: unknown, requestId: string) => {
+      ids.add(requestId);
+      return failures.length > 0 ? Promise.reject(failures.shift()) : receive(options, requestId);
+    });
+    const ended = new AbortController();
+    await queue.consume(() => ended.abort(), { signal: ended.signal, concurrency: 1 });
+    assert.equal(ids.size, 1, "only the first request ID returns the messages of the lost response");
+  });
+
   it("that is cut off goes on until others have its message, or the queue's own time is over", async () => {
     const visibilityMs = 600;
     await client.queue("long").set({ visibilityMs: 600_000 });
