@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import flotilla
 from flotilla import txn
 
-from .rig import PATIENCE, new_namespace, node
+from .rig import NAMESPACE, PATIENCE, node
 from .test_scenarios import done
 
 PARTS = 10
@@ -72,13 +72,13 @@ def usage():
 
 
 async def endure(calls):
-    options = {"namespace": new_namespace(), "timeout": PATIENCE}
+    options = {"api_key": node().new_tenant(), "namespace": NAMESPACE, "timeout": PATIENCE}
     share = calls / PARTS / CALLERS / 2
     names = [f"caller-{number}" for number in range(CALLERS)]
     made, began, samples = 0, time.monotonic(), []
     print("   calls  seconds  blocks  files  threads  resident KiB")
-    async with flotilla.AsyncClient(node().url, node().api_key, **options) as modern:
-        with flotilla.Client(node().url, node().api_key, **options) as blocking, ThreadPoolExecutor(CALLERS) as pool:
+    async with flotilla.AsyncClient(node().url, **options) as modern:
+        with flotilla.Client(node().url, **options) as blocking, ThreadPoolExecutor(CALLERS) as pool:
             for _ in range(PARTS):
                 with blocking.queue("jobs").consume(lambda message: None):
                     made += sum(pool.map(lambda name: finish(call(blocking, name, share)), names))

@@ -1,6 +1,6 @@
 """The blocking client under gevent, web servers and Celery.
 
-`make test-python-hosts` runs all these tests. `make test-python` runs only the class Gevent.
+`make test-python-hosts` runs all these tests. `make test-integration` runs only the class Gevent.
 """
 
 import contextlib

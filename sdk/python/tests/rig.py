@@ -3,6 +3,7 @@
 import atexit
 import contextlib
 import functools
+import http.client
 import itertools
 import json
 import os
@@ -22,6 +23,10 @@ ROOT = PROJECT.parents[1]
 PROGRAM = os.environ.get("FLOTILLA_PROGRAM", str(ROOT / "bin" / "flotilla"))
 # How long a test waits for something that has to happen. Only a test that fails takes this long.
 PATIENCE = 60
+# The TTL for tests that must outlast one on the server's clock. A renewal can be four seconds late before it expires.
+SHORT_TTL = 6
+# Not "default", so that a test fails if the client does not send its namespace.
+NAMESPACE = "test"
 
 _numbers = itertools.count()
 
@@ -50,15 +55,30 @@ class Node:
         log, data = self._directory / "log", self._directory / "data"
         ports = [word for port in ("api", "ops", "etcd") for word in (f"--listen-{port}", "127.0.0.1:0")]
         with log.open("w") as output:
-            command = [PROGRAM, "dev", "--data-dir", data, *ports]
+            command = [PROGRAM, "dev", "--data-dir", data, "--data-shards", "1", *ports]
             # The developer's own commands must not learn of this node.
             home = {**os.environ, "HOME": str(self._directory), "XDG_CONFIG_HOME": str(self._directory)}
             self._process = subprocess.Popen(command, env=home, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         eventually(lambda: "flotilla is ready" in log.read_text() or self._process.poll() is not None, "ready")
         assert self._process.poll() is None, log.read_text()
         info = json.loads((data / "dev.json").read_text())
-        self.url, self.api_key = info["api_url"], info["api_key"]
+        self.url = info["api_url"]
+        self._ops_address = info["ops_url"].removeprefix("http://")
+        self._operator_token = Path(info["operator_file"]).read_text().strip()
         self.port = int(self.url.rpartition(":")[2])
+
+    def new_tenant(self):
+        """Create a tenant with the namespaces "default" and NAMESPACE, and return its API key."""
+        request = {"tenants": [{"name": f"test-{next(_numbers)}", "plan": "unlimited"}]}
+        headers = {"Authorization": f"Bearer {self._operator_token}", "Content-Type": "application/json"}
+        with contextlib.closing(http.client.HTTPConnection(self._ops_address, timeout=PATIENCE)) as connection:
+            connection.request("POST", "/flotilla.admin.v1.AdminService/CreateTenants", json.dumps(request), headers)
+            response = json.load(connection.getresponse())
+        api_key = response.get("results", [{}])[0].get("secret")
+        assert api_key, f"cannot create a tenant: {response}"
+        with flotilla.Client(self.url, api_key, timeout=PATIENCE) as client:
+            client.create_namespace(NAMESPACE)
+        return api_key
 
     def kill(self):
         self.port = None
@@ -81,20 +101,15 @@ class Node:
 
 @functools.cache
 def node():
+    """Return the node that all tests of a run share."""
     return Node()
 
 
-def new_namespace():
-    name = f"test-{next(_numbers)}"
-    with flotilla.Client(node().url, node().api_key, timeout=PATIENCE) as client:
-        client.create_namespace(name)
-    return name
-
-
 class Relay:
-    """Passes connections on to the node."""
+    """Passes connections on to a node."""
 
-    def __init__(self):
+    def __init__(self, target):
+        self._target = target
         self.silent = False  # nothing passes, and no connection ends
         self.lose_answer_to = None  # the connection ends instead of answering the next request with these bytes
         self.fail_from = None  # from the first request with these bytes on, every request ends its connection
@@ -131,7 +146,7 @@ class Relay:
 
     def _serve(self, near):
         with near, socket.socket() as far, contextlib.suppress(OSError):
-            if port := node().port:
+            if port := self._target.port:
                 far.connect(("127.0.0.1", port))
                 doomed = threading.Event()
                 answers = threading.Thread(target=self._pass, args=(far, near, doomed, False), daemon=True)
@@ -164,18 +179,22 @@ def _shut(open_socket):
 
 
 class Case(unittest.TestCase):
-    """Each test has a namespace of its own, and `client` for it."""
+    """Each test has its own tenant, and `client` for a namespace of that tenant."""
 
     def setUp(self):
-        self.namespace = new_namespace()
+        self.use(node())
+
+    def use(self, server):
+        """Run the rest of the test as a new tenant of a node."""
+        self.node, self.api_key, self.namespace = server, server.new_tenant(), NAMESPACE
         self.client = self.connect()
 
     def connect(self, url=None, api_key=None, **options):
         options = {"namespace": self.namespace, "timeout": PATIENCE, **options}
-        return self.closing(flotilla.Client(url or node().url, api_key or node().api_key, **options))
+        return self.closing(flotilla.Client(url or self.node.url, api_key or self.api_key, **options))
 
     def relay(self):
-        return self.closing(Relay())
+        return self.closing(Relay(self.node))
 
     def closing(self, thing):
         self.addCleanup(thing.close)
@@ -194,8 +213,9 @@ class Case(unittest.TestCase):
 
     def outlive(self, seconds):
         """Return once that much time has passed by the server's clock."""
-        self.client.kv.put("clock", "", ttl=seconds)
-        eventually(lambda: self.client.kv.get("clock") is None)
+        revision = self.client.kv.put("clock", "", ttl=seconds)
+        with self.client.kv.watch("clock", from_revision=revision + 1) as changes:
+            self.assertIsNone(changes.poll(seconds + PATIENCE).entry)
 
     @contextlib.contextmanager
     def refused(self, kind, reason):
@@ -204,4 +224,4 @@ class Case(unittest.TestCase):
         self.assertEqual(caught.exception.reason, reason, caught.exception)
 
     def environment(self, **more):
-        return {**os.environ, "FLOTILLA_API_URL": node().url, "FLOTILLA_API_KEY": node().api_key, **more}
+        return {**os.environ, "FLOTILLA_API_URL": self.node.url, "FLOTILLA_API_KEY": self.api_key, **more}

@@ -16,7 +16,7 @@ def asynchronous(test):
 
     async def run(self):
         self.line = self.relay()
-        client = flotilla.AsyncClient(self.line.url, node().api_key, namespace=self.namespace, timeout=PATIENCE)
+        client = flotilla.AsyncClient(self.line.url, self.api_key, namespace=self.namespace, timeout=PATIENCE)
         async with client:
             await test(self, client)
         await soon(lambda: len(asyncio.all_tasks()) <= 2)  # this one, and the one that waits for it
@@ -77,7 +77,7 @@ class Asyncio(Case):
         gate = await client.locks.acquire("book", ttl=3600)
         readers = [asyncio.create_task(client.locks.acquire("book", shared=True, ttl=3600)) for _ in range(50)]
         while (await client.locks.get("book")).waiter_count < len(readers):
-            pass
+            await asyncio.sleep(0.02)
         await gate.release()
         self.assertEqual(len({lock.token for lock in await asyncio.gather(*readers)}), len(readers))
 
@@ -110,7 +110,7 @@ class Asyncio(Case):
 
     def test_a_client_belongs_to_one_event_loop(self):
         async def use_on_two_loops():
-            async with flotilla.AsyncClient(node().url, node().api_key, timeout=PATIENCE) as client:
+            async with flotilla.AsyncClient(node().url, self.api_key, timeout=PATIENCE) as client:
                 await client.kv.get("a")
                 with self.assertRaisesRegex(RuntimeError, "another event loop"):
                     await asyncio.to_thread(asyncio.run, client.kv.get("a"))

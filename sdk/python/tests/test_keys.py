@@ -181,7 +181,7 @@ class BadInput(Case):
         for key in ["", "secret\r\nx: y", "sécret"]:
             with self.subTest(key), self.assertRaisesRegex(ValueError, "^api_key: must be an API key or a token"):
                 flotilla.Client(node().url, key)
-        self.assertNotIn(node().api_key, repr(self.client))
+        self.assertNotIn(self.api_key, repr(self.client))
 
     def test_mistakes_end_calls_and_what_would_last(self):
         stranger, lost = self.connect(api_key="flk_wrong"), self.client.namespace("missing")

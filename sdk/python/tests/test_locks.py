@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import flotilla
 
-from .rig import PATIENCE, Case, eventually
+from .rig import PATIENCE, SHORT_TTL, Case, eventually
 
 
 class Locks(Case):
@@ -25,20 +25,16 @@ class Locks(Case):
         self.assertEqual(list(self.client.leases.ids()), [])
 
     def test_a_lock_outlives_its_ttl(self):
-        def survives():  # a machine that stalls loses the lock rightly, and then this tries again
-            lock = self.client.locks.acquire("reports", ttl=1)
-            self.outlive(2)
+        with self.client.locks.acquire("reports", ttl=SHORT_TTL) as lock:
+            self.outlive(2 * SHORT_TTL)
             holders = [holder.token for info in self.client.locks.scan() for holder in info.holders]
-            held = lock.held
-            lock.release()
-            return held and holders == [lock.token]
-
-        eventually(survives)
+            self.assertEqual(holders, [lock.token])
+            self.assertTrue(lock.held)
 
     def test_a_holder_that_is_cut_off_knows_before_the_next_one_holds(self):
         relay = self.relay()
         with self.refused(flotilla.LostError, "LEASE_NOT_FOUND"):
-            with self.connect(relay.url).locks.acquire("reports", ttl=6) as lock:
+            with self.connect(relay.url).locks.acquire("reports", ttl=SHORT_TTL) as lock:
                 relay.silent = True
                 with self.client.locks.acquire("reports", wait=PATIENCE, ttl=PATIENCE):
                     self.assertFalse(lock.held)

@@ -4,18 +4,23 @@ import base64
 import json
 import queue
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
 
 import flotilla
 
-from .rig import PATIENCE, Case, eventually, node
+from .rig import PATIENCE, Case, Node, eventually, node
 
 
 class Outages(Case):
     def test_all_that_lasts_goes_on_after_the_server_is_killed(self):
+        own = Node()
+        self.addCleanup(own.kill)
+        self.use(own)
         client = self.connect(self.relay().url)
         jobs, done, errors = client.queue("jobs"), Counter(), []
         begun, go_on = threading.Event(), threading.Event()
@@ -41,7 +46,7 @@ class Outages(Case):
         with ThreadPoolExecutor(2) as pool:
             waiting = pool.submit(client.locks.acquire, "reports", ttl=3600, wait=2 * PATIENCE)
             [waiter] = eventually(lambda: client.locks.get("reports").waiters)
-            with node().down():
+            with self.node.down():
                 go_on.set()  # the acknowledgement has to wait for the server
                 adding = pool.submit(client.kv.add, "n")
                 self.assertTrue(brief.wait_lost(PATIENCE))
@@ -118,12 +123,13 @@ class Outages(Case):
             if not unknown or relay.requests > 1:
                 self.assertEqual(caught.exception.outcome_unknown, unknown)
 
-        def surely_not_applied():  # on a machine that stalls, the time may be over before the refusal is seen
-            with self.assertRaises(flotilla.UnavailableError) as caught:
-                self.connect(self.refusing_url(), timeout=0.2).kv.put("a", "")
-            return not caught.exception.outcome_unknown
-
-        eventually(surely_not_applied)
+    def test_a_change_that_never_had_a_connection_was_not_applied(self):
+        # The deadline passes once the third attempt has failed. A real timeout could interrupt an attempt instead.
+        credential = mock.Mock(return_value=self.api_key)  # called once per attempt
+        clock = mock.Mock(monotonic=lambda: time.monotonic() + (PATIENCE if credential.call_count >= 3 else 0))
+        with mock.patch("flotilla._calls.time", clock), self.assertRaises(flotilla.UnavailableError) as caught:
+            self.connect(self.refusing_url(), credential).kv.put("a", "")
+        self.assertFalse(caught.exception.outcome_unknown)
 
     def test_calls_and_watches_go_on_to_the_next_server(self):
         relay = self.relay()
@@ -155,7 +161,7 @@ class Outages(Case):
         self.assertEqual((caught.exception.retry_after, caught.exception.outcome_unknown), (3600, False))
 
     def test_the_credential_is_asked_for_each_time(self):
-        keys = [node().api_key]
+        keys = [self.api_key]
         client = self.connect(api_key=keys.pop)
         client.kv.get("a")
         with self.refused(flotilla.AccessError, "UNAUTHENTICATED"):

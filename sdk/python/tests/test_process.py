@@ -1,14 +1,11 @@
-"""Whole programs: forks, signals, and the package as users install it."""
+"""Whole programs: forks, signals, and the generated code."""
 
 import re
-import shutil
 import signal
 import subprocess
 import sys
 import textwrap
-from pathlib import Path
 
-import flotilla
 from flotilla import _wire
 
 from .rig import PATIENCE, PROJECT, ROOT, Case, eventually
@@ -175,29 +172,3 @@ class Package(Case):
         known = [(name, int(number)) for name, number in declared if int(number) < len(_wire.REASONS)]
         self.assertGreater(len(known), 50)
         self.assertEqual([(_wire.REASONS[number], number) for _, number in known], known)
-
-    def test_the_programs_of_the_readme_run_from_an_installed_wheel(self):
-        outside = self.directory()
-
-        def run(*command):
-            environment = self.environment()
-            environment.pop("PYTHONPATH", None)
-            done = subprocess.run(command, cwd=outside, env=environment, text=True, capture_output=True, timeout=300)
-            self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-            return done.stdout
-
-        shutil.copytree(PROJECT, outside / "source", ignore=shutil.ignore_patterns(".*", "__pycache__"))
-        run(sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", ".", "source")
-        shutil.rmtree(outside / "source")
-        run(sys.executable, "-m", "venv", "--without-pip", "--system-site-packages", "venv")
-        python = outside / "venv" / "bin" / "python"
-        wheel = f"flotilla_client-{flotilla.__version__}-py3-none-any.whl"
-        run(python, "-m", "pip", "install", "--no-index", "--no-compile", "--disable-pip-version-check", wheel)
-        installed = Path(run(python, "-c", "import flotilla; print(flotilla.__file__)").strip())
-        self.assertIn(outside.resolve(), installed.resolve().parents)
-        self.assertTrue(installed.with_name("py.typed").exists())
-
-        # The first block is a program by itself. The others go on from it, and comments say what they print.
-        first, *others = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.DOTALL)
-        for program in (first, "\n".join(["import flotilla", "client = flotilla.Client()", *others])):
-            self.assertEqual(run(python, "-c", program).splitlines(), re.findall(r"print\(.*  # (.*)", program))

@@ -8,7 +8,7 @@ from datetime import timedelta
 import flotilla
 from flotilla import txn
 
-from .rig import PATIENCE, Case, eventually
+from .rig import PATIENCE, SHORT_TTL, Case, eventually
 
 
 class Queues(Case):
@@ -81,24 +81,21 @@ class Queues(Case):
         self.assertTrue(letter.reason.startswith("PermanentError: éé"))
 
     def test_a_message_is_kept_for_longer_than_its_visibility(self):
-        def kept():  # a machine that stalls loses the message rightly, and then this tries again
-            self.jobs.purge()
-            self.jobs.send("slow")
-            seen, go_on = queue.Queue(), threading.Event()
+        self.jobs.send("slow")
+        seen, go_on = queue.Queue(), threading.Event()
 
-            def handle(message):
-                seen.put(message)
-                go_on.wait()
+        def handle(message):
+            seen.put(message)
+            go_on.wait()
 
-            with self.jobs.consume(handle, visibility=1, on_error=lambda error, message: None):
-                try:
-                    message = seen.get(timeout=PATIENCE)
-                    self.outlive(2)
-                finally:
-                    go_on.set()
-            return seen.empty() and not message.cancelled
-
-        eventually(kept)
+        with self.jobs.consume(handle, visibility=SHORT_TTL):
+            try:
+                message = seen.get(timeout=PATIENCE)
+                self.outlive(2 * SHORT_TTL)
+            finally:
+                go_on.set()
+        self.assertTrue(seen.empty())
+        self.assertFalse(message.cancelled)
 
     def test_a_handler_hears_that_its_message_is_lost(self):
         errors = []

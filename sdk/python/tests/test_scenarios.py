@@ -9,7 +9,7 @@ from datetime import timedelta
 import flotilla
 from flotilla import QueueSettings, txn
 
-from .rig import PATIENCE, ROOT, new_namespace, node
+from .rig import NAMESPACE, PATIENCE, ROOT, node
 
 OPTIONS = """
     if at start end limit from count ttl lease fence permits dedup unique until priority group delay every type expect
@@ -29,7 +29,7 @@ class Scenarios(unittest.TestCase):
         self.assertTrue(files)
         for path in files:
             with self.subTest(path.name):
-                client = kind(node().url, node().api_key, namespace=new_namespace(), timeout=PATIENCE)
+                client = kind(node().url, node().new_tenant(), namespace=NAMESPACE, timeout=PATIENCE)
                 asyncio.run(asyncio.wait_for(self.follow(path, client), 2 * PATIENCE))
 
     async def follow(self, path, client):

@@ -1,0 +1,39 @@
+"""Builds and installs the wheel, which requires build, setuptools, wheel and pip. `make test-integration` runs this."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import flotilla
+
+from .rig import PROJECT, Case
+
+
+class Wheel(Case):
+    def test_the_programs_of_the_readme_run_from_an_installed_wheel(self):
+        outside = self.directory()
+
+        def run(*command):
+            environment = self.environment()
+            environment.pop("PYTHONPATH", None)
+            done = subprocess.run(command, cwd=outside, env=environment, text=True, capture_output=True, timeout=300)
+            self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+            return done.stdout
+
+        shutil.copytree(PROJECT, outside / "source", ignore=shutil.ignore_patterns(".*", "__pycache__"))
+        run(sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", ".", "source")
+        shutil.rmtree(outside / "source")
+        run(sys.executable, "-m", "venv", "--without-pip", "--system-site-packages", "venv")
+        python = outside / "venv" / "bin" / "python"
+        wheel = f"flotilla_client-{flotilla.__version__}-py3-none-any.whl"
+        run(python, "-m", "pip", "install", "--no-index", "--no-compile", "--disable-pip-version-check", wheel)
+        installed = Path(run(python, "-c", "import flotilla; print(flotilla.__file__)").strip())
+        self.assertIn(outside.resolve(), installed.resolve().parents)
+        self.assertTrue(installed.with_name("py.typed").exists())
+
+        # The first block is a program by itself. The others go on from it, and comments say what they print.
+        first, *others = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.DOTALL)
+        for program in (first, "\n".join(["import flotilla", "client = flotilla.Client()", *others])):
+            self.assertEqual(run(python, "-c", program).splitlines(), re.findall(r"print\(.*  # (.*)", program))
