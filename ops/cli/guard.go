@@ -223,9 +223,9 @@ const (
 	// killedMax is how long it is waited for processes that were killed: they do nothing more,
 	// but may take a while to go.
 	killedMax = time.Second
-	// lookEvery is how often it is looked whether those that were asked to end have: nobody
-	// tells of the end of others' children.
-	lookEvery = 10 * time.Millisecond
+	// lookEvery and lookEveryMax bound the interval between checks for remaining processes. The guard must poll,
+	// because it is notified only when its own children exit.
+	lookEvery, lookEveryMax = 10 * time.Millisecond, 200 * time.Millisecond
 )
 
 // endDescendants ends all that comes from this process, by force after the grace.
@@ -235,8 +235,10 @@ func endDescendants(grace time.Duration) {
 	left := descendants()
 	signalAll(left, syscall.SIGTERM)
 	signalAll(left, syscall.SIGCONT)
-	for until := time.Now().Add(grace); len(left) > 0 && time.Now().Before(until); left = descendants() {
-		<-look.C
+	// Listing all processes is expensive, so the checks become rarer while a command takes its time.
+	for began := time.Now(); len(left) > 0 && time.Since(began) < grace; left = descendants() {
+		waited := time.Since(began)
+		<-time.After(min(lookEvery+waited/4, lookEveryMax, grace-waited))
 	}
 	for until := time.Now().Add(killedMax); len(left) > 0 && time.Now().Before(until); left = descendants() {
 		signalAll(left, syscall.SIGKILL) // those too that were started meanwhile
