@@ -65,8 +65,8 @@ func write(t *testing.T, content rows) string {
 	require.NoError(t, db.Update(func(tx *bolt.Tx) error {
 		for bucket, of := range content {
 			b, err := tx.CreateBucketIfNotExists([]byte(bucket))
-			for name, value := range of {
-				err = errors.Join(err, b.Put([]byte(name), value))
+			for _, name := range slices.Sorted(maps.Keys(of)) { // bbolt takes quadratic time for any other order
+				err = errors.Join(err, b.Put([]byte(name), of[name]))
 			}
 			if err != nil {
 				return err
