@@ -149,7 +149,7 @@ linters:
     rules:
       # That function is the test itself, as with synctest.Test.
       - linters: [thelper]
-        source: 'inprocess\.Test\('
+        source: '(inprocess|fakeclock)\.Test\('
       # Tests build their own contexts and odd values, write files as they
       # like, and share tables.
       - path: _test\.go$|^tests/

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/plan"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -349,37 +350,38 @@ func (c *cluster) unsettled(on *testNode, names []string) string {
 // A cluster of one node becomes one of three by itself, moves off a node that
 // dies onto one that is free, and takes a wiped node back under its name.
 func TestClusterGrowsAndHeals(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	n1 := c.bootstrap(2, 3, 4)
-	require.NoError(t, n1.catalog.CreateTenant(c.ctx(), "t"))
-	_, err := n1.catalog.CreateNamespaces(c.ctx(), "t", []string{"a"}, tenancy.Limits{}.WithDefaults())
-	require.NoError(t, err)
-	n2 := c.join(c.open(nodeID(2), "n2", "", nil), n1)
-	n3 := c.join(c.open(nodeID(3), "n3", "", nil), n2)
-	c.settled(n3, "n1", "n2", "n3")
-	require.Eventually(t, func() bool {
-		leads := map[string]int{}
-		for _, placed := range n2.directory.Records().GetPlacements() {
-			leads[placed.GetLeaderNodeId()]++
-		}
-		return len(leads) == 3 && leads[""] == 0
-	}, waitMax, waitTick, "each node leads something")
-	for id, placed := range n2.directory.Records().GetPlacements() {
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		n1 := c.bootstrap(2, 3, 4)
+		require.NoError(t, n1.catalog.CreateTenant(c.ctx(), "t"))
+		_, err := n1.catalog.CreateNamespaces(c.ctx(), "t", []string{"a"}, tenancy.Limits{}.WithDefaults())
+		require.NoError(t, err)
+		n2 := c.join(c.open(nodeID(2), "n2", "", nil), n1)
+		n3 := c.join(c.open(nodeID(3), "n3", "", nil), n2)
+		c.settled(n3, "n1", "n2", "n3")
 		require.Eventually(t, func() bool {
-			leader, _ := n1.host.Leader(shards.ShardID(id))
-			return leader == placed.GetLeaderNodeId()
-		}, waitMax, waitTick, "shard %d is led by who should", id)
-	}
+			leads := map[string]int{}
+			for _, placed := range n2.directory.Records().GetPlacements() {
+				leads[placed.GetLeaderNodeId()]++
+			}
+			return len(leads) == 3 && leads[""] == 0
+		}, waitMax, waitTick, "each node leads something")
+		for id, placed := range n2.directory.Records().GetPlacements() {
+			require.Eventually(t, func() bool {
+				leader, _ := n1.host.Leader(shards.ShardID(id))
+				return leader == placed.GetLeaderNodeId()
+			}, waitMax, waitTick, "shard %d is led by who should", id)
+		}
 
-	n1.kill()
-	n4 := c.join(c.open(nodeID(4), "n4", "", nil), n2)
-	c.settled(n4, "n2", "n3", "n4")
+		n1.kill()
+		n4 := c.join(c.open(nodeID(4), "n4", "", nil), n2)
+		c.settled(n4, "n2", "n3", "n4")
 
-	n2.kill()
-	wiped := c.join(c.open(nodeID(5), "n2", "", nil), n3)
-	c.settled(wiped, "n2", "n3", "n4")
-	require.Equal(t, internalv1.NodeState_NODE_STATE_REMOVED, wiped.directory.Node(n2.id).GetState())
-	_, err = wiped.catalog.Route(c.ctx(), "t", "a")
-	require.NoError(t, err)
+		n2.kill()
+		wiped := c.join(c.open(nodeID(5), "n2", "", nil), n3)
+		c.settled(wiped, "n2", "n3", "n4")
+		require.Equal(t, internalv1.NodeState_NODE_STATE_REMOVED, wiped.directory.Node(n2.id).GetState())
+		_, err = wiped.catalog.Route(c.ctx(), "t", "a")
+		require.NoError(t, err)
+	})
 }

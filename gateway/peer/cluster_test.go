@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"sync"
 	"testing"
@@ -17,6 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/peer"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/traces"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/internal/memnet"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -34,10 +35,11 @@ func (markers) MarkReplica(shards.ShardID, uint64) error     { return nil }
 func (markers) UnmarkReplica(shards.ShardID, uint64) error   { return nil }
 func (markers) DistrustReplica(shards.ShardID, uint64) error { return nil }
 
-// cluster is nodes of real shards that reach each other over loopback.
+// cluster is nodes of real shards that reach each other over networks in memory.
 type cluster struct {
 	t       *testing.T
 	network shardstest.Network
+	sockets *memnet.Host
 	// tracing is of all nodes; nil is none.
 	tracing *traces.Tracer
 
@@ -90,7 +92,7 @@ func newCluster(t *testing.T) *cluster {
 
 func newTracedCluster(t *testing.T, tracing *traces.Tracer) *cluster {
 	t.Helper()
-	c := &cluster{t: t, tracing: tracing, nodes: make(map[string]*node)}
+	c := &cluster{t: t, sockets: new(memnet.Network).Host(time.Millisecond), tracing: tracing, nodes: make(map[string]*node)}
 	n1, n2, n3 := c.start("00000000-0000-4000-8000-000000000001"), c.start("00000000-0000-4000-8000-000000000002"), c.start("00000000-0000-4000-8000-000000000003")
 	require.NoError(t, n1.host.StartReplica(shards.ReplicaSpec{Shard: shard, Replica: 1, First: true}))
 	require.NoError(t, n1.host.WaitReady(c.ctx()))
@@ -120,7 +122,7 @@ func (c *cluster) start(id string) *node {
 		st, markers{}, prometheus.NewRegistry(), slog.New(slog.DiscardHandler), func(err error) { c.t.Errorf("halted: %v", err) })
 	require.NoError(c.t, err)
 	server := peer.NewServer(peer.ServerConfig{Local: host, Tracing: c.tracing, DrainMax: 200 * time.Millisecond}, prometheus.NewRegistry())
-	listener, err := new(net.ListenConfig).Listen(c.t.Context(), "tcp", "127.0.0.1:0")
+	listener, err := c.sockets.Listen(c.t.Context(), "127.0.0.1:0")
 	require.NoError(c.t, err)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) })
@@ -144,7 +146,7 @@ func (c *cluster) start(id string) *node {
 
 // join gives a node its pool and its router.
 func (c *cluster) join(n *node) *node {
-	n.pool = peer.NewPool(c.t.Context(), peer.PoolConfig{Address: c.address})
+	n.pool = peer.NewPool(c.t.Context(), peer.PoolConfig{Address: c.address, Dial: c.sockets.Dial})
 	c.t.Cleanup(n.pool.Close)
 	cfg := route.RouterConfig{NodeID: n.id, Remote: n.pool, Directory: c, Tracing: c.tracing}
 	if n.host != nil {
@@ -166,7 +168,7 @@ func (c *cluster) tell(only string) {
 
 func (c *cluster) leader() *node {
 	c.t.Helper()
-	for deadline := time.Now().Add(waitMax); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(waitMax); time.Now().Before(deadline); <-time.After(time.Millisecond) {
 		for _, n := range c.nodes {
 			if n.host != nil && n.host.Leads(shard) {
 				return n
@@ -206,160 +208,164 @@ func read(ctx context.Context, r *route.Router, key string, c shards.Consistency
 // What is written through one node is read through any other, also through one
 // that has no replicas.
 func TestAnyNodeServesAnyShard(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	edge := c.join(&node{id: "edge"})
-	for i, n := range c.nodes {
-		revision, err := put(c.ctx(), n.router, "key-"+i, "")
-		require.NoError(t, err)
-		for _, other := range c.nodes {
-			got, err := read(c.ctx(), other.router, "key-"+i, shards.Linearizable)
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		edge := c.join(&node{id: "edge"})
+		for i, n := range c.nodes {
+			revision, err := put(c.ctx(), n.router, "key-"+i, "")
 			require.NoError(t, err)
-			require.Equal(t, revision, got.GetKv().GetModRevision())
+			for _, other := range c.nodes {
+				got, err := read(c.ctx(), other.router, "key-"+i, shards.Linearizable)
+				require.NoError(t, err)
+				require.Equal(t, revision, got.GetKv().GetModRevision())
+			}
 		}
-	}
-	_, err := read(c.ctx(), edge.router, "key-edge", shards.Serializable)
-	require.NoError(t, err)
-	response, err := edge.router.Query(c.ctx(), shard, 7, shards.Linearizable, &internalv1.NamespaceStateRequest{})
-	require.NoError(t, err)
-	state, ok := response.(*internalv1.NamespaceState)
-	require.True(t, ok)
-	require.Equal(t, uint64(len(c.nodes)), state.GetKeys())
+		_, err := read(c.ctx(), edge.router, "key-edge", shards.Serializable)
+		require.NoError(t, err)
+		response, err := edge.router.Query(c.ctx(), shard, 7, shards.Linearizable, &internalv1.NamespaceStateRequest{})
+		require.NoError(t, err)
+		state, ok := response.(*internalv1.NamespaceState)
+		require.True(t, ok)
+		require.Equal(t, uint64(len(c.nodes)), state.GetKeys())
+	})
 }
 
 // Writers and readers on nodes that live on notice nothing of the end of the
 // leader's.
 func TestCallersOutliveTheLeader(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	edge := c.join(&node{id: "edge"})
-	leader := c.leader()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitMax)
-	defer cancel()
-	const writes = 60
-	half := make(chan struct{})
-	var callers sync.WaitGroup
-	for _, n := range c.nodes {
-		if n == leader {
-			continue
-		}
-		callers.Go(func() {
-			for i := range writes {
-				if i == writes/2 && n == edge {
-					close(half)
-				}
-				key := fmt.Sprintf("%s/%d", n.id, i)
-				one, cancel := context.WithTimeout(ctx, waitMax)
-				if _, err := put(one, n.router, key, key); err != nil {
-					t.Errorf("put %s: %v", key, err)
-				}
-				if got, err := read(one, n.router, key, shards.Linearizable); err != nil || got.GetKv() == nil {
-					t.Errorf("get %s: %v, %v", key, got, err)
-				}
-				cancel()
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		edge := c.join(&node{id: "edge"})
+		leader := c.leader()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*waitMax)
+		defer cancel()
+		const writes = 60
+		half := make(chan struct{})
+		var callers sync.WaitGroup
+		for _, n := range c.nodes {
+			if n == leader {
+				continue
 			}
-		})
-	}
-	<-half
-	c.network.Cut(leader.id, true)
-	leader.stop()
-	callers.Wait()
-	response, err := edge.router.Query(c.ctx(), shard, 7, shards.Linearizable, &internalv1.NamespaceStateRequest{})
-	require.NoError(t, err)
-	state, ok := response.(*internalv1.NamespaceState)
-	require.True(t, ok)
-	require.Equal(t, uint64(3*writes), state.GetKeys(), "each write took effect once")
-	require.Equal(t, uint64(3*writes+1), state.GetRevision())
+			callers.Go(func() {
+				for i := range writes {
+					if i == writes/2 && n == edge {
+						close(half)
+					}
+					key := fmt.Sprintf("%s/%d", n.id, i)
+					one, cancel := context.WithTimeout(ctx, waitMax)
+					if _, err := put(one, n.router, key, key); err != nil {
+						t.Errorf("put %s: %v", key, err)
+					}
+					if got, err := read(one, n.router, key, shards.Linearizable); err != nil || got.GetKv() == nil {
+						t.Errorf("get %s: %v, %v", key, got, err)
+					}
+					cancel()
+				}
+			})
+		}
+		<-half
+		c.network.Cut(leader.id, true)
+		leader.stop()
+		callers.Wait()
+		response, err := edge.router.Query(c.ctx(), shard, 7, shards.Linearizable, &internalv1.NamespaceStateRequest{})
+		require.NoError(t, err)
+		state, ok := response.(*internalv1.NamespaceState)
+		require.True(t, ok)
+		require.Equal(t, uint64(3*writes), state.GetKeys(), "each write took effect once")
+		require.Equal(t, uint64(3*writes+1), state.GetRevision())
+	})
 }
 
 // A watch on a node without replicas shows every change once, in order, over the
 // end of the node that serves it.
 func TestWatchOutlivesTheNodeThatServesIt(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	edge := c.join(&node{id: "edge"})
-	ctx, cancel := context.WithTimeout(t.Context(), 3*waitMax)
-	defer cancel()
-	const writes = 300
-	serving := c.nodes["00000000-0000-4000-8000-000000000001"]
-	c.tell(serving.id)
-	began, seen := make(chan struct{}), make(chan error, 1)
-	go func() {
-		next := uint64(2)
-		for a, err := range edge.router.Watch(ctx, shard, watch.Owner{Tenant: "t", Namespace: 7}, watch.Spec{From: 2}) {
-			if err != nil {
-				seen <- err
-				return
-			}
-			if a.Created {
-				close(began)
-			}
-			for _, e := range a.Events {
-				if uint64(e.Revision) != next {
-					seen <- fmt.Errorf("revision %d instead of %d", e.Revision, next)
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		edge := c.join(&node{id: "edge"})
+		ctx, cancel := context.WithTimeout(t.Context(), 3*waitMax)
+		defer cancel()
+		const writes = 300
+		serving := c.nodes["00000000-0000-4000-8000-000000000001"]
+		c.tell(serving.id)
+		began, seen := make(chan struct{}), make(chan error, 1)
+		go func() {
+			next := uint64(2)
+			for a, err := range edge.router.Watch(ctx, shard, watch.Owner{Tenant: "t", Namespace: 7}, watch.Spec{From: 2}) {
+				if err != nil {
+					seen <- err
 					return
 				}
-				if next++; next == writes+2 {
-					seen <- nil
-					return
+				if a.Created {
+					close(began)
+				}
+				for _, e := range a.Events {
+					if uint64(e.Revision) != next {
+						seen <- fmt.Errorf("revision %d instead of %d", e.Revision, next)
+						return
+					}
+					if next++; next == writes+2 {
+						seen <- nil
+						return
+					}
 				}
 			}
+		}()
+		<-began
+		c.tell("")
+		for i := range writes {
+			if i == writes/3 {
+				c.network.Cut(serving.id, true)
+				serving.stop()
+			}
+			_, err := put(ctx, edge.router, fmt.Sprint(i), fmt.Sprint("r", i))
+			require.NoError(t, err)
 		}
-	}()
-	<-began
-	c.tell("")
-	for i := range writes {
-		if i == writes/3 {
-			c.network.Cut(serving.id, true)
-			serving.stop()
-		}
-		_, err := put(ctx, edge.router, fmt.Sprint(i), fmt.Sprint("r", i))
-		require.NoError(t, err)
-	}
-	require.NoError(t, <-seen)
+		require.NoError(t, <-seen)
+	})
 }
 
 // A watch on this node's replica goes on elsewhere when that is dropped.
 func TestWatchOutlivesItsReplica(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	n1, n2 := c.nodes["00000000-0000-4000-8000-000000000001"], c.nodes["00000000-0000-4000-8000-000000000002"]
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitMax)
-	defer cancel()
-	const writes = 100
-	began, seen := make(chan struct{}), make(chan error, 1)
-	go func() {
-		next := uint64(2)
-		for a, err := range n2.router.Watch(ctx, shard, watch.Owner{Tenant: "t", Namespace: 7}, watch.Spec{}) {
-			if err != nil {
-				seen <- err
-				return
-			}
-			if a.Created {
-				close(began)
-			}
-			for _, e := range a.Events {
-				if uint64(e.Revision) != next {
-					seen <- fmt.Errorf("revision %d instead of %d", e.Revision, next)
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		n1, n2 := c.nodes["00000000-0000-4000-8000-000000000001"], c.nodes["00000000-0000-4000-8000-000000000002"]
+		ctx, cancel := context.WithTimeout(t.Context(), 2*waitMax)
+		defer cancel()
+		const writes = 100
+		began, seen := make(chan struct{}), make(chan error, 1)
+		go func() {
+			next := uint64(2)
+			for a, err := range n2.router.Watch(ctx, shard, watch.Owner{Tenant: "t", Namespace: 7}, watch.Spec{}) {
+				if err != nil {
+					seen <- err
 					return
 				}
-				if next++; next == writes+2 {
-					seen <- nil
-					return
+				if a.Created {
+					close(began)
+				}
+				for _, e := range a.Events {
+					if uint64(e.Revision) != next {
+						seen <- fmt.Errorf("revision %d instead of %d", e.Revision, next)
+						return
+					}
+					if next++; next == writes+2 {
+						seen <- nil
+						return
+					}
 				}
 			}
+		}()
+		<-began
+		for i := range writes {
+			if i == writes/2 {
+				require.NoError(t, c.leader().host.RemoveReplica(c.ctx(), shard, 2))
+				require.NoError(t, n2.host.DropReplica(c.ctx(), shard, 2))
+			}
+			_, err := put(ctx, n1.router, fmt.Sprint(i), "")
+			require.NoError(t, err)
 		}
-	}()
-	<-began
-	for i := range writes {
-		if i == writes/2 {
-			require.NoError(t, c.leader().host.RemoveReplica(c.ctx(), shard, 2))
-			require.NoError(t, n2.host.DropReplica(c.ctx(), shard, 2))
-		}
-		_, err := put(ctx, n1.router, fmt.Sprint(i), "")
-		require.NoError(t, err)
-	}
-	require.NoError(t, <-seen)
-	_, err := put(ctx, n2.router, "last", "")
-	require.NoError(t, err, "and so do its writers")
+		require.NoError(t, <-seen)
+		_, err := put(ctx, n2.router, "last", "")
+		require.NoError(t, err, "and so do its writers")
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -14,27 +15,28 @@ import (
 // A node without replicas names the leader that the replicas know, whichever of them it asks,
 // and none if they know none.
 func TestNodesWithoutReplicasNameTheLeader(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	kv := route.NewKV(c.join(&node{id: "edge"}).router, oneNamespace{}, nil)
-	leader := func() string {
-		ctx := tenancy.NewContext(c.ctx(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
-		_, leader, err := kv.StateAndLeader(ctx, "default", shards.Serializable)
-		require.NoError(t, err)
-		return leader
-	}
-	for _, id := range c.Hosts(shard) {
-		c.tell(id)
-		require.Eventually(t, func() bool { return leader() == c.leader().id }, waitMax, 10*time.Millisecond, "by node %s", id)
-	}
-	c.tell("")
-	last := c.nodes[c.Hosts(shard)[0]]
-	c.tell(last.id)
-	for _, n := range c.nodes {
-		if n.host != nil && n != last {
-			c.network.Cut(n.id, true)
-			n.stop()
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		kv := route.NewKV(c.join(&node{id: "edge"}).router, oneNamespace{}, nil)
+		leader := func() string {
+			ctx := tenancy.NewContext(c.ctx(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
+			_, leader, err := kv.StateAndLeader(ctx, "default", shards.Serializable)
+			require.NoError(t, err)
+			return leader
 		}
-	}
-	require.Eventually(t, func() bool { return leader() == "" }, waitMax, 10*time.Millisecond, "two of three are gone")
+		for _, id := range c.Hosts(shard) {
+			c.tell(id)
+			require.Eventually(t, func() bool { return leader() == c.leader().id }, waitMax, 10*time.Millisecond, "by node %s", id)
+		}
+		c.tell("")
+		last := c.nodes[c.Hosts(shard)[0]]
+		c.tell(last.id)
+		for _, n := range c.nodes {
+			if n.host != nil && n != last {
+				c.network.Cut(n.id, true)
+				n.stop()
+			}
+		}
+		require.Eventually(t, func() bool { return leader() == "" }, waitMax, 10*time.Millisecond, "two of three are gone")
+	})
 }

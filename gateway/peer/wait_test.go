@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -68,89 +69,92 @@ func await(ctx context.Context, r *route.Router, token uint64) error {
 // TestWaitersHearThroughAnyNode has callers of all nodes, also of one without replicas, wait
 // for a lock. Each has it when it is his turn, also after the leader has changed.
 func TestWaitersHearThroughAnyNode(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	edge := c.join(&node{id: "edge"})
-	ctx, cancel := context.WithTimeout(t.Context(), 4*waitMax)
-	defer cancel()
-	leader := c.leader()
-	var through []*node
-	for _, n := range c.nodes {
-		if n != leader {
-			through = append(through, n, n)
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		edge := c.join(&node{id: "edge"})
+		ctx, cancel := context.WithTimeout(t.Context(), 4*waitMax)
+		defer cancel()
+		leader := c.leader()
+		var through []*node
+		for _, n := range c.nodes {
+			if n != leader {
+				through = append(through, n, n)
+			}
 		}
-	}
-	holder := lineUp(ctx, t, edge.router, 1)
-	require.NoError(t, await(ctx, edge.router, holder), "it is free")
+		holder := lineUp(ctx, t, edge.router, 1)
+		require.NoError(t, await(ctx, edge.router, holder), "it is free")
 
-	type turn struct {
-		token uint64
-		err   error
-	}
-	var order []uint64
-	turns := make(chan turn, len(through))
-	for i, n := range through {
-		token := lineUp(ctx, t, n.router, int64(2+i))
-		order = append(order, token)
-		go func() { turns <- turn{token, await(ctx, n.router, token)} }()
-	}
-	for i, token := range order {
-		if i == len(order)/2 {
-			c.network.Cut(leader.id, true)
-			leader.stop()
+		type turn struct {
+			token uint64
+			err   error
 		}
-		require.NoError(t, release(ctx, edge.router, holder))
-		got := <-turns
-		require.NoError(t, got.err)
-		require.Equal(t, token, got.token)
-		holder = token
-	}
-	require.ErrorIs(t, await(ctx, edge.router, order[0]), mvcc.ErrFencingTokenStale, "it was released")
+		var order []uint64
+		turns := make(chan turn, len(through))
+		for i, n := range through {
+			token := lineUp(ctx, t, n.router, int64(2+i))
+			order = append(order, token)
+			go func() { turns <- turn{token, await(ctx, n.router, token)} }()
+		}
+		for i, token := range order {
+			if i == len(order)/2 {
+				c.network.Cut(leader.id, true)
+				leader.stop()
+			}
+			require.NoError(t, release(ctx, edge.router, holder))
+			got := <-turns
+			require.NoError(t, got.err)
+			require.Equal(t, token, got.token)
+			holder = token
+		}
+		require.ErrorIs(t, await(ctx, edge.router, order[0]), mvcc.ErrFencingTokenStale, "it was released")
+	})
 }
 
 // TestPlacesInLineComeAlong: callers of another node who had waited at a former leader are not the last ones again.
 func TestPlacesInLineComeAlong(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	edge, leader, ctx := c.join(&node{id: "edge"}), c.leader(), c.ctx()
-	holder := lineUp(ctx, t, edge.router, 1)
-	asked, err := machine.OpOf(&flotillav1.AwaitMessagesRequest{}).Call(&flotillav1.AwaitMessagesRequest{Queue: "q"})
-	require.NoError(t, err)
-	now, told := time.Now(), make(chan int, 4)
-	for _, waited := range []int{1, 4, 3, 2} {
-		require.NoError(t, edge.pool.Await(leader.id, shard, &shards.Wait{
-			Tenant: "t", Namespace: 7, Call: asked, Since: now.Add(-time.Duration(waited) * time.Hour),
-			Done: func(_ *internalv1.CallAnswer, err error) {
-				if err == nil {
-					told <- waited
-				}
-			},
-		}, ""))
-	}
-	require.NoError(t, await(ctx, edge.router, holder)) // so the leader has those before
-	_, err = call(ctx, edge.router, &flotillav1.SendMessagesRequest{Queue: "q", RequestId: "s", Messages: []*flotillav1.NewMessage{{}, {}, {}, {}}})
-	require.NoError(t, err)
-	for _, waited := range []int{4, 3, 2, 1} {
-		require.Equal(t, waited, <-told)
-	}
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		edge, leader, ctx := c.join(&node{id: "edge"}), c.leader(), c.ctx()
+		holder := lineUp(ctx, t, edge.router, 1)
+		asked, err := machine.OpOf(&flotillav1.AwaitMessagesRequest{}).Call(&flotillav1.AwaitMessagesRequest{Queue: "q"})
+		require.NoError(t, err)
+		now, told := time.Now(), make(chan int, 4)
+		for _, waited := range []int{1, 4, 3, 2} {
+			require.NoError(t, edge.pool.Await(leader.id, shard, &shards.Wait{
+				Tenant: "t", Namespace: 7, Call: asked, Since: now.Add(-time.Duration(waited) * time.Hour),
+				Done: func(_ *internalv1.CallAnswer, err error) {
+					if err == nil {
+						told <- waited
+					}
+				},
+			}, ""))
+		}
+		require.NoError(t, await(ctx, edge.router, holder)) // so the leader has those before
+		_, err = call(ctx, edge.router, &flotillav1.SendMessagesRequest{Queue: "q", RequestId: "s", Messages: []*flotillav1.NewMessage{{}, {}, {}, {}}})
+		require.NoError(t, err)
+		for _, waited := range []int{4, 3, 2, 1} {
+			require.Equal(t, waited, <-told)
+		}
+	})
 }
 
 // TestWaiterThatGivesUp is told at once, and nobody else is.
 func TestWaiterThatGivesUp(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	edge := c.join(&node{id: "edge"})
-	ctx := c.ctx()
-	for i, n := range []*node{c.leader(), edge} {
-		holder, second := lineUp(ctx, t, n.router, int64(1+2*i)), lineUp(ctx, t, n.router, int64(2+2*i))
-		short, cancel := context.WithCancel(ctx)
-		over, other := make(chan error, 1), make(chan error, 1)
-		go func() { over <- await(short, n.router, second) }()
-		go func() { other <- await(ctx, n.router, second) }()
-		cancel()
-		require.ErrorIs(t, <-over, context.Canceled)
-		require.NoError(t, release(ctx, n.router, holder))
-		require.NoError(t, <-other)
-		require.NoError(t, release(ctx, n.router, second))
-	}
+	fakeclock.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		edge := c.join(&node{id: "edge"})
+		ctx := c.ctx()
+		for i, n := range []*node{c.leader(), edge} {
+			holder, second := lineUp(ctx, t, n.router, int64(1+2*i)), lineUp(ctx, t, n.router, int64(2+2*i))
+			short, cancel := context.WithCancel(ctx)
+			over, other := make(chan error, 1), make(chan error, 1)
+			go func() { over <- await(short, n.router, second) }()
+			go func() { other <- await(ctx, n.router, second) }()
+			cancel()
+			require.ErrorIs(t, <-over, context.Canceled)
+			require.NoError(t, release(ctx, n.router, holder))
+			require.NoError(t, <-other)
+			require.NoError(t, release(ctx, n.router, second))
+		}
+	})
 }

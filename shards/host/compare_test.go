@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -79,61 +80,62 @@ func TestReplicaOfAnotherHistoryServesNothing(t *testing.T) {
 		"more, of later terms":    {writes: 60, termsSince: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			g := newGroup(t, host.Config{})
-			n1, n2, n3 := g.three()
-			g.keepHistory(n1)
-			g.put([]*host.Host{n1}, "base", "1")
-			require.NoError(t, n2.Current(g.ctx(), dataShard))
-			var restore []func()
-			for _, id := range []string{"01", "02"} {
-				g.stop(id)
-				restore = append(restore, g.keepDir(id))
-			}
-			n1, n2 = g.again("01", 1), g.again("02", 2)
-			g.changeLeader([]*host.Host{n1, n2, n3}, tt.termsBefore)
-			for i := range 20 {
-				g.put([]*host.Host{n1, n2, n3}, fmt.Sprintf("order/%d", i), "paid")
-			}
-			require.NoError(t, n3.Current(g.ctx(), dataShard))
-			for _, id := range []string{"03", "01", "02"} {
-				g.stop(id)
-			}
-			for _, back := range restore {
-				back()
-			}
+			fakeclock.Test(t, func(t *testing.T) {
+				g := newGroup(t, host.Config{})
+				n1, n2, n3 := g.three()
+				g.keepHistory(n1)
+				g.put([]*host.Host{n1}, "base", "1")
+				require.NoError(t, n2.Current(g.ctx(), dataShard))
+				var restore []func()
+				for _, id := range []string{"01", "02"} {
+					g.stop(id)
+					restore = append(restore, g.keepDir(id))
+				}
+				n1, n2 = g.again("01", 1), g.again("02", 2)
+				g.changeLeader([]*host.Host{n1, n2, n3}, tt.termsBefore)
+				for i := range 20 {
+					g.put([]*host.Host{n1, n2, n3}, fmt.Sprintf("order/%d", i), "paid")
+				}
+				require.NoError(t, n3.Current(g.ctx(), dataShard))
+				for _, id := range []string{"03", "01", "02"} {
+					g.stop(id)
+				}
+				for _, back := range restore {
+					back()
+				}
 
-			n1, n2 = g.again("01", 1), g.again("02", 2)
-			g.changeLeader([]*host.Host{n1, n2}, tt.termsSince)
-			for i := range tt.writes {
-				g.put([]*host.Host{n1, n2}, fmt.Sprintf("invoice/%d", i), "new")
-			}
-			n3 = g.again("03", 3)
-			require.Eventually(t, func() bool {
-				ctx, cancel := context.WithTimeout(g.ctx(), time.Second)
-				defer cancel()
-				_ = n3.Current(ctx, dataShard) // as anybody who reads asks for
-				status, _ := n3.ShardStatus(dataShard)
-				return status.Verdict == shards.VerdictOutvoted
-			}, waitMax, 10*time.Millisecond)
-			for _, c := range []shards.Consistency{shards.Linearizable, shards.Serializable} {
-				_, err := n3.Query(g.ctx(), dataShard, 10, c, &flotillav1.GetRequest{Key: []byte("order/1")})
-				require.ErrorAs(t, err, new(*shards.NotLeaderError))
-			}
-			for _, h := range []*host.Host{n1, n2} {
-				// A replica that hears only from the third one rejects reads until it compares again. That can begin at any
-				// moment, so a verdict from before the read proves nothing.
-				var response proto.Message
-				var err error
+				n1, n2 = g.again("01", 1), g.again("02", 2)
+				g.changeLeader([]*host.Host{n1, n2}, tt.termsSince)
+				for i := range tt.writes {
+					g.put([]*host.Host{n1, n2}, fmt.Sprintf("invoice/%d", i), "new")
+				}
+				n3 = g.again("03", 3)
 				require.Eventually(t, func() bool {
-					response, err = h.Query(g.ctx(), dataShard, 10, shards.Linearizable, &flotillav1.GetRequest{Key: []byte("invoice/0")})
-					return !errors.As(err, new(*shards.DifferError))
+					ctx, cancel := context.WithTimeout(g.ctx(), time.Second)
+					defer cancel()
+					_ = n3.Current(ctx, dataShard) // as anybody who reads asks for
+					status, _ := n3.ShardStatus(dataShard)
+					return status.Verdict == shards.VerdictOutvoted
 				}, waitMax, 10*time.Millisecond)
-				require.NoError(t, err)
-				got, ok := response.(*flotillav1.GetResponse)
-				require.True(t, ok)
-				require.Equal(t, "new", string(got.GetKv().GetValue()))
-			}
+				for _, c := range []shards.Consistency{shards.Linearizable, shards.Serializable} {
+					_, err := n3.Query(g.ctx(), dataShard, 10, c, &flotillav1.GetRequest{Key: []byte("order/1")})
+					require.ErrorAs(t, err, new(*shards.NotLeaderError))
+				}
+				for _, h := range []*host.Host{n1, n2} {
+					// A replica that hears only from the third one rejects reads until it compares again. That can begin at any
+					// moment, so a verdict from before the read proves nothing.
+					var response proto.Message
+					var err error
+					require.Eventually(t, func() bool {
+						response, err = h.Query(g.ctx(), dataShard, 10, shards.Linearizable, &flotillav1.GetRequest{Key: []byte("invoice/0")})
+						return !errors.As(err, new(*shards.DifferError))
+					}, waitMax, 10*time.Millisecond)
+					require.NoError(t, err)
+					got, ok := response.(*flotillav1.GetResponse)
+					require.True(t, ok)
+					require.Equal(t, "new", string(got.GetKv().GetValue()))
+				}
+			})
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -87,27 +88,29 @@ func TestOnlyADivergedReplicaIsSetAside(t *testing.T) {
 	for _, writes := range []int{0, 20} {
 		for _, diverge := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%d writes since, diverged %v", writes, diverge), func(t *testing.T) {
-				t.Parallel()
-				g := newGroup(t, host.Config{})
-				g.leaveThirdBehind(diverge, writes)
-				// Its state was never flushed, so that everything is only in its log.
-				n3 := g.start("03")
-				require.NoError(t, g.members["03"].store.Shard(uint64(dataShard)).Destroy())
-				value, ok := g.setAside(n3)
-				require.Equal(t, diverge, ok)
-				require.Equal(t, diverge, value == "acknowledged")
+				fakeclock.Test(t, func(t *testing.T) {
+					g := newGroup(t, host.Config{})
+					g.leaveThirdBehind(diverge, writes)
+					// Its state was never flushed, so that everything is only in its log.
+					n3 := g.start("03")
+					require.NoError(t, g.members["03"].store.Shard(uint64(dataShard)).Destroy())
+					value, ok := g.setAside(n3)
+					require.Equal(t, diverge, ok)
+					require.Equal(t, diverge, value == "acknowledged")
+				})
 			})
 		}
 	}
 }
 
 func TestReplicaIsKeptWhileNobodyCanBeAsked(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	g.leaveThirdBehind(true, 1)
-	g.stop("02") // the first has no quorum, so it may not know what was committed
-	err := g.start("03").SetAside(g.ctx(), dataShard, 3, []string{nodeID("01"), nodeID("02")}, func(host.Diverged) error { return nil })
-	require.ErrorContains(t, err, "no member that is up to date responds")
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		g.leaveThirdBehind(true, 1)
+		g.stop("02") // the first has no quorum, so it may not know what was committed
+		err := g.start("03").SetAside(g.ctx(), dataShard, 3, []string{nodeID("01"), nodeID("02")}, func(host.Diverged) error { return nil })
+		require.ErrorContains(t, err, "no member that is up to date responds")
+	})
 }
 
 // The third node returns when the others have compacted their logs, and no longer know their history at its last entry.
@@ -115,26 +118,27 @@ func TestSnapshotOverwritesNoDivergedReplica(t *testing.T) {
 	t.Parallel()
 	for _, diverge := range []bool{false, true} {
 		t.Run(fmt.Sprint("diverged ", diverge), func(t *testing.T) {
-			t.Parallel()
-			g := newGroup(t, host.Config{SnapshotEntries: 64})
-			n1, n2 := g.leaveThirdBehind(diverge, beyondHistory)
-			require.Eventually(t, func() bool { return min(n1.FirstLogIndex(dataShard), n2.FirstLogIndex(dataShard)) > 100 }, waitMax, 10*time.Millisecond)
-			n3 := g.again("03", 3)
-			if !diverge {
-				require.NoError(t, n3.WaitReady(g.ctx()))
-				require.Equal(t, fmt.Sprint(beyondHistory-1), g.get(n3, "since"))
-				return
-			}
-			require.Eventually(t, func() bool {
-				status, _ := n3.ShardStatus(dataShard)
-				return status.Verdict == shards.VerdictOutvoted
-			}, waitMax, 10*time.Millisecond)
-			value, _ := g.setAside(n3)
-			require.Equal(t, "acknowledged", value)
+			fakeclock.Test(t, func(t *testing.T) {
+				g := newGroup(t, host.Config{SnapshotEntries: 64})
+				n1, n2 := g.leaveThirdBehind(diverge, beyondHistory)
+				require.Eventually(t, func() bool { return min(n1.FirstLogIndex(dataShard), n2.FirstLogIndex(dataShard)) > 100 }, waitMax, 10*time.Millisecond)
+				n3 := g.again("03", 3)
+				if !diverge {
+					require.NoError(t, n3.WaitReady(g.ctx()))
+					require.Equal(t, fmt.Sprint(beyondHistory-1), g.get(n3, "since"))
+					return
+				}
+				require.Eventually(t, func() bool {
+					status, _ := n3.ShardStatus(dataShard)
+					return status.Verdict == shards.VerdictOutvoted
+				}, waitMax, 10*time.Millisecond)
+				value, _ := g.setAside(n3)
+				require.Equal(t, "acknowledged", value)
 
-			g.stop("03") // the verdict is forgotten
-			value, _ = g.setAside(g.start("03"))
-			require.Equal(t, "acknowledged", value)
+				g.stop("03") // the verdict is forgotten
+				value, _ = g.setAside(g.start("03"))
+				require.Equal(t, "acknowledged", value)
+			})
 		})
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -152,6 +153,7 @@ func (g *group) put(hosts []*host.Host, key, value string) {
 			}
 		}
 		require.NoError(g.t, ctx.Err())
+		<-time.After(time.Millisecond)
 	}
 }
 
@@ -169,195 +171,203 @@ func (g *group) get(h *host.Host, key string) string {
 }
 
 func TestGroupGrowsAndEveryReplicaReads(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2, n3 := g.three()
-	members, err := n1.Membership(g.ctx(), dataShard)
-	require.NoError(t, err)
-	require.Equal(t, []shards.Member{
-		{Replica: 1, Node: nodeID("01"), Voter: true},
-		{Replica: 2, Node: nodeID("02"), Voter: true},
-		{Replica: 3, Node: nodeID("03"), Voter: true},
-	}, members)
-	for i := range 50 {
-		value := fmt.Sprint(i)
-		g.put([]*host.Host{n1}, "a", value)
-		for _, h := range []*host.Host{n1, n2, n3} {
-			require.Equal(t, value, g.get(h, "a"))
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		members, err := n1.Membership(g.ctx(), dataShard)
+		require.NoError(t, err)
+		require.Equal(t, []shards.Member{
+			{Replica: 1, Node: nodeID("01"), Voter: true},
+			{Replica: 2, Node: nodeID("02"), Voter: true},
+			{Replica: 3, Node: nodeID("03"), Voter: true},
+		}, members)
+		for i := range 50 {
+			value := fmt.Sprint(i)
+			g.put([]*host.Host{n1}, "a", value)
+			for _, h := range []*host.Host{n1, n2, n3} {
+				require.Equal(t, value, g.get(h, "a"))
+			}
 		}
-	}
+	})
 }
 
 // A replica that has just joined does not answer from the nothing that it has.
 func TestReplicaThatJoinsHasNoStateToLag(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2 := g.start("01"), g.start("02")
-	require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, First: true}))
-	require.NoError(t, n1.WaitReady(g.ctx()))
-	g.put([]*host.Host{n1}, "a", "1")
-	require.NoError(t, n1.AddNonVoting(g.ctx(), dataShard, 2, nodeID("02")))
-	g.network.Cut(nodeID("02"), true)
-	require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
-	get := func(ctx context.Context) (string, error) {
-		response, err := n2.Query(ctx, dataShard, 10, shards.Serializable, &flotillav1.GetRequest{Key: []byte("a")})
-		if err != nil {
-			return "", err
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2 := g.start("01"), g.start("02")
+		require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, First: true}))
+		require.NoError(t, n1.WaitReady(g.ctx()))
+		g.put([]*host.Host{n1}, "a", "1")
+		require.NoError(t, n1.AddNonVoting(g.ctx(), dataShard, 2, nodeID("02")))
+		g.network.Cut(nodeID("02"), true)
+		require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
+		get := func(ctx context.Context) (string, error) {
+			response, err := n2.Query(ctx, dataShard, 10, shards.Serializable, &flotillav1.GetRequest{Key: []byte("a")})
+			if err != nil {
+				return "", err
+			}
+			answer, ok := response.(*flotillav1.GetResponse)
+			require.True(t, ok)
+			return string(answer.GetKv().GetValue()), nil
 		}
-		answer, ok := response.(*flotillav1.GetResponse)
-		require.True(t, ok)
-		return string(answer.GetKv().GetValue()), nil
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	_, err := get(ctx)
-	require.Error(t, err)
-	g.network.Cut(nodeID("02"), false)
-	value, err := get(g.ctx())
-	require.NoError(t, err)
-	require.Equal(t, "1", value)
-	g.network.Cut(nodeID("02"), true)
-	value, err = get(g.ctx())
-	require.NoError(t, err)
-	require.Equal(t, "1", value, "from then on it may lag")
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		_, err := get(ctx)
+		require.Error(t, err)
+		g.network.Cut(nodeID("02"), false)
+		value, err := get(g.ctx())
+		require.NoError(t, err)
+		require.Equal(t, "1", value)
+		g.network.Cut(nodeID("02"), true)
+		value, err = get(g.ctx())
+		require.NoError(t, err)
+		require.Equal(t, "1", value, "from then on it may lag")
+	})
 }
 
 func TestFollowerRefusesCommandsAndNamesTheLeader(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	_, n2, _ := g.three()
-	require.NoError(t, n2.Current(g.ctx(), dataShard))
-	_, err := n2.Propose(g.ctx(), dataShard, "tenant", putCommand(10, "a", "1"))
-	var refused *shards.NotLeaderError
-	require.ErrorAs(t, err, &refused)
-	require.Equal(t, uint64(1), refused.Leader)
-	require.Equal(t, nodeID("01"), refused.Node)
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		_, n2, _ := g.three()
+		require.NoError(t, n2.Current(g.ctx(), dataShard))
+		_, err := n2.Propose(g.ctx(), dataShard, "tenant", putCommand(10, "a", "1"))
+		var refused *shards.NotLeaderError
+		require.ErrorAs(t, err, &refused)
+		require.Equal(t, uint64(1), refused.Leader)
+		require.Equal(t, nodeID("01"), refused.Node)
+	})
 }
 
 func TestAnotherNodeLeadsWhenTheLeaderIsGone(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2, n3 := g.three()
-	g.put([]*host.Host{n1}, "a", "before")
-	g.network.Cut(nodeID("01"), true)
-	g.put([]*host.Host{n2, n3}, "a", "after")
-	require.Equal(t, "after", g.get(n2, "a"))
-	require.Equal(t, "after", g.get(n3, "a"))
-	g.network.Cut(nodeID("01"), false)
-	require.Equal(t, "after", g.get(n1, "a"))
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		g.put([]*host.Host{n1}, "a", "before")
+		g.network.Cut(nodeID("01"), true)
+		g.put([]*host.Host{n2, n3}, "a", "after")
+		require.Equal(t, "after", g.get(n2, "a"))
+		require.Equal(t, "after", g.get(n3, "a"))
+		g.network.Cut(nodeID("01"), false)
+		require.Equal(t, "after", g.get(n1, "a"))
+	})
 }
 
 // TestDeposedLeaderSettles: what a leader had proposed when it was cut off is
 // answered as unknown soon after it hears of the new one, and it can propose
 // again at once when it leads again.
 func TestDeposedLeaderSettles(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{ProposeTimeout: waitMax})
-	n1, n2, n3 := g.three()
-	g.put([]*host.Host{n1}, "a", "1")
-	g.network.Cut(nodeID("01"), true)
-	answered := make(chan machine.Result, 16)
-	for range cap(answered) {
-		call := &shards.Call{Tenant: "tenant", Command: encode(t, putCommand(10, "b", "lost")), Done: func(r machine.Result) { answered <- r }}
-		if err := n1.Submit(dataShard, call); err != nil { // it has stepped down already
-			answered <- machine.Result{Err: err}
-		}
-	}
-	g.put([]*host.Host{n2, n3}, "a", "2")
-	g.network.Cut(nodeID("01"), false)
-	started := time.Now()
-	for range cap(answered) {
-		result := <-answered
-		if _, refused := errors.AsType[*shards.NotLeaderError](result.Err); !refused {
-			require.ErrorIs(t, result.Err, shards.ErrOutcomeUnknown)
-		}
-	}
-	require.Less(t, time.Since(started), waitMax/2)
-	// Each transfer has a time limit, which a busy machine may exceed.
-	require.Eventually(t, func() bool {
-		for _, h := range []*host.Host{n2, n3} {
-			if h.Leads(dataShard) {
-				_ = h.TransferLeader(g.ctx(), dataShard, 1)
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{ProposeTimeout: waitMax})
+		n1, n2, n3 := g.three()
+		g.put([]*host.Host{n1}, "a", "1")
+		g.network.Cut(nodeID("01"), true)
+		answered := make(chan machine.Result, 16)
+		for range cap(answered) {
+			call := &shards.Call{Tenant: "tenant", Command: encode(t, putCommand(10, "b", "lost")), Done: func(r machine.Result) { answered <- r }}
+			if err := n1.Submit(dataShard, call); err != nil { // it has stepped down already
+				answered <- machine.Result{Err: err}
 			}
 		}
-		return n1.Leads(dataShard)
-	}, waitMax, time.Millisecond)
-	g.put([]*host.Host{n1}, "a", "3")
+		g.put([]*host.Host{n2, n3}, "a", "2")
+		g.network.Cut(nodeID("01"), false)
+		started := time.Now()
+		for range cap(answered) {
+			result := <-answered
+			if _, refused := errors.AsType[*shards.NotLeaderError](result.Err); !refused {
+				require.ErrorIs(t, result.Err, shards.ErrOutcomeUnknown)
+			}
+		}
+		require.Less(t, time.Since(started), waitMax/2)
+		// Each transfer has a time limit, which a busy machine may exceed.
+		require.Eventually(t, func() bool {
+			for _, h := range []*host.Host{n2, n3} {
+				if h.Leads(dataShard) {
+					_ = h.TransferLeader(g.ctx(), dataShard, 1)
+				}
+			}
+			return n1.Leads(dataShard)
+		}, waitMax, time.Millisecond)
+		g.put([]*host.Host{n1}, "a", "3")
+	})
 }
 
 func TestLeadershipIsHandedOver(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2, n3 := g.three()
-	handOver := func(h *host.Host, candidates ...string) {
-		// On a busy machine, it may take longer than one try lasts.
-		require.Eventually(t, func() bool { return h.HandOver(g.ctx(), candidates) == 0 }, waitMax, time.Millisecond)
-	}
-	handOver(n1, nodeID("03"), nodeID("02"))
-	require.False(t, n1.Leads(dataShard))
-	// Mostly it is the third one; on a machine that was busy for a while, the second.
-	require.Eventually(t, func() bool { return n3.Leads(dataShard) || n2.Leads(dataShard) }, waitMax, time.Millisecond)
-	leader, gone := n3, "02"
-	if n2.Leads(dataShard) {
-		leader, gone = n2, "03"
-	}
-	// The one that comes first is gone: the next one takes over.
-	g.stop(gone)
-	handOver(leader, nodeID(gone), nodeID("01"))
-	g.put([]*host.Host{n1, leader}, "a", "after")
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		handOver := func(h *host.Host, candidates ...string) {
+			// On a busy machine, it may take longer than one try lasts.
+			require.Eventually(t, func() bool { return h.HandOver(g.ctx(), candidates) == 0 }, waitMax, time.Millisecond)
+		}
+		handOver(n1, nodeID("03"), nodeID("02"))
+		require.False(t, n1.Leads(dataShard))
+		// Mostly it is the third one; on a machine that was busy for a while, the second.
+		require.Eventually(t, func() bool { return n3.Leads(dataShard) || n2.Leads(dataShard) }, waitMax, time.Millisecond)
+		leader, gone := n3, "02"
+		if n2.Leads(dataShard) {
+			leader, gone = n2, "03"
+		}
+		// The one that comes first is gone: the next one takes over.
+		g.stop(gone)
+		handOver(leader, nodeID(gone), nodeID("01"))
+		g.put([]*host.Host{n1, leader}, "a", "after")
+	})
 }
 
 // TestWatchesEndOnAReplicaThatIsCutOff: it will not show what happens elsewhere.
 func TestWatchesEndOnAReplicaThatIsCutOff(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, _, n3 := g.three()
-	g.put([]*host.Host{n1}, "a", "1")
-	require.NoError(t, n3.Current(g.ctx(), dataShard))
-	owner := watch.Owner{Tenant: "tenant", Namespace: 10}
-	began := false
-	for answer, err := range n3.Watch(g.ctx(), dataShard, owner, watch.Spec{}) {
-		if answer.Created {
-			began = true
-			g.network.Cut(nodeID("03"), true)
-			continue
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, _, n3 := g.three()
+		g.put([]*host.Host{n1}, "a", "1")
+		require.NoError(t, n3.Current(g.ctx(), dataShard))
+		owner := watch.Owner{Tenant: "tenant", Namespace: 10}
+		began := false
+		for answer, err := range n3.Watch(g.ctx(), dataShard, owner, watch.Spec{}) {
+			if answer.Created {
+				began = true
+				g.network.Cut(nodeID("03"), true)
+				continue
+			}
+			if answer.Canceled {
+				err = answer.Err
+			}
+			require.ErrorAs(t, err, new(*shards.NotLeaderError))
+			break
 		}
-		if answer.Canceled {
-			err = answer.Err
-		}
-		require.ErrorAs(t, err, new(*shards.NotLeaderError))
-		break
-	}
-	require.True(t, began)
+		require.True(t, began)
+	})
 }
 
 // TestReplicaIsReplaced wipes a node that has written much, and gives it a new
 // replica, which catches up from a snapshot.
 func TestReplicaIsReplaced(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{SnapshotEntries: 64})
-	n1, n2, n3 := g.three()
-	for i := range 1500 {
-		g.put([]*host.Host{n1}, fmt.Sprint(i), "value")
-	}
-	require.NoError(t, n1.RemoveReplica(g.ctx(), dataShard, 3))
-	require.NoError(t, n1.RemoveReplica(g.ctx(), dataShard, 3), "again")
-	require.NoError(t, n3.DropReplica(g.ctx(), dataShard, 3))
-	require.NoError(t, n3.DropReplica(g.ctx(), dataShard, 3), "again")
-	require.False(t, n3.HasReplica(dataShard))
-	err := n3.Read(g.ctx(), dataShard, shards.Serializable, func(*host.View) error { return nil })
-	require.ErrorIs(t, err, shards.ErrShardNotFound)
-	for i := range 1500 { // so that the log before is gone
-		g.put([]*host.Host{n1}, fmt.Sprint(i), "newer")
-	}
-	g.add(n1, n3, "03", 4)
-	require.Equal(t, "newer", g.get(n3, "7"))
-	require.Equal(t, "newer", g.get(n3, "1499"))
-	// It counts: the group lives without another one.
-	g.stop("02")
-	g.put([]*host.Host{n1, n3}, "7", "last")
-	require.Equal(t, "last", g.get(n3, "7"))
-	_ = n2
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{SnapshotEntries: 64})
+		n1, n2, n3 := g.three()
+		for i := range 1500 {
+			g.put([]*host.Host{n1}, fmt.Sprint(i), "value")
+		}
+		require.NoError(t, n1.RemoveReplica(g.ctx(), dataShard, 3))
+		require.NoError(t, n1.RemoveReplica(g.ctx(), dataShard, 3), "again")
+		require.NoError(t, n3.DropReplica(g.ctx(), dataShard, 3))
+		require.NoError(t, n3.DropReplica(g.ctx(), dataShard, 3), "again")
+		require.False(t, n3.HasReplica(dataShard))
+		err := n3.Read(g.ctx(), dataShard, shards.Serializable, func(*host.View) error { return nil })
+		require.ErrorIs(t, err, shards.ErrShardNotFound)
+		for i := range 1500 { // so that the log before is gone
+			g.put([]*host.Host{n1}, fmt.Sprint(i), "newer")
+		}
+		g.add(n1, n3, "03", 4)
+		require.Equal(t, "newer", g.get(n3, "7"))
+		require.Equal(t, "newer", g.get(n3, "1499"))
+		// It counts: the group lives without another one.
+		g.stop("02")
+		g.put([]*host.Host{n1, n3}, "7", "last")
+		require.Equal(t, "last", g.get(n3, "7"))
+		_ = n2
+	})
 }
 
 // chatty sends a message as soon as the transport is made, as a node does that has
@@ -383,15 +393,16 @@ func TestMessagesThatComeWhileTheEngineStartsAreDropped(t *testing.T) {
 }
 
 func TestReplicaComesBackAfterARestart(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2, n3 := g.three()
-	g.put([]*host.Host{n1}, "a", "1")
-	g.stop("01")
-	g.put([]*host.Host{n2, n3}, "a", "2")
-	n1 = g.start("01")
-	require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1}))
-	require.Equal(t, "2", g.get(n1, "a"))
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		g.put([]*host.Host{n1}, "a", "1")
+		g.stop("01")
+		g.put([]*host.Host{n2, n3}, "a", "2")
+		n1 = g.start("01")
+		require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1}))
+		require.Equal(t, "2", g.get(n1, "a"))
+	})
 }
 
 // TestJoinedReplicasElectAfterARestart: replicas that began as non-voting ones
@@ -401,21 +412,22 @@ func TestJoinedReplicasElectAfterARestart(t *testing.T) {
 	t.Parallel()
 	for name, entries := range map[string]uint64{"log": 10_000, "snapshot": 32} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			g := newGroup(t, host.Config{SnapshotEntries: entries})
-			n1, n2, n3 := g.three()
-			for i := range 1200 {
-				g.put([]*host.Host{n1}, "a", fmt.Sprint(i))
-			}
-			g.stop("01")
-			g.put([]*host.Host{n2, n3}, "a", "last")
-			g.stop("02")
-			g.stop("03")
-			n2, n3 = g.start("02"), g.start("03")
-			require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
-			require.NoError(t, n3.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 3}))
-			g.put([]*host.Host{n2, n3}, "b", "1")
-			require.Equal(t, "last", g.get(n2, "a"))
+			fakeclock.Test(t, func(t *testing.T) {
+				g := newGroup(t, host.Config{SnapshotEntries: entries})
+				n1, n2, n3 := g.three()
+				for i := range 1200 {
+					g.put([]*host.Host{n1}, "a", fmt.Sprint(i))
+				}
+				g.stop("01")
+				g.put([]*host.Host{n2, n3}, "a", "last")
+				g.stop("02")
+				g.stop("03")
+				n2, n3 = g.start("02"), g.start("03")
+				require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
+				require.NoError(t, n3.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 3}))
+				g.put([]*host.Host{n2, n3}, "b", "1")
+				require.Equal(t, "last", g.get(n2, "a"))
+			})
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/shards/host"
 )
 
@@ -34,7 +35,8 @@ func (g *group) startReads(h *host.Host) (end func()) {
 	for range readers {
 		reading.Go(func() {
 			for ctx.Err() == nil {
-				_ = h.Current(ctx, dataShard) // it may fail for a moment
+				_ = h.Current(ctx, dataShard)  // it may fail for a moment
+				<-time.After(time.Millisecond) // lets the fake clock advance
 			}
 		})
 	}
@@ -51,33 +53,35 @@ func (g *group) startReads(h *host.Host) (end func()) {
 // answers with all that it lacks. Reads that go on while a replica comes back must
 // not multiply that, or its leader does nothing else.
 func TestReplicaThatWasAwayIsSentWhatItLacksFewTimes(t *testing.T) {
-	t.Parallel()
-	const lacks, timesMax = 400, 20
-	g := newGroup(t, host.Config{})
-	n1, _, n3 := g.three()
-	key, value := g.away("03", n1, lacks)
-	end := g.startReads(n1)
-	before := g.network.Entries(nodeID("03"))
-	g.network.Slow(nodeID("03"), 30*time.Millisecond) // many rounds begin before it answers one
-	g.network.Cut(nodeID("03"), false)
-	require.Equal(t, value, g.get(n3, key))
-	sent := g.network.Entries(nodeID("03")) - before
-	end()
-	require.GreaterOrEqual(t, sent, lacks)
-	require.Less(t, sent, timesMax*lacks, "it was sent all of it again and again")
+	fakeclock.Test(t, func(t *testing.T) {
+		const lacks, timesMax = 400, 20
+		g := newGroup(t, host.Config{})
+		n1, _, n3 := g.three()
+		key, value := g.away("03", n1, lacks)
+		end := g.startReads(n1)
+		before := g.network.Entries(nodeID("03"))
+		g.network.Slow(nodeID("03"), 30*time.Millisecond) // many rounds begin before it answers one
+		g.network.Cut(nodeID("03"), false)
+		require.Equal(t, value, g.get(n3, key))
+		sent := g.network.Entries(nodeID("03")) - before
+		end()
+		require.GreaterOrEqual(t, sent, lacks)
+		require.Less(t, sent, timesMax*lacks, "it was sent all of it again and again")
+	})
 }
 
 // TestReadsNeedAReplicaThatIsBehind: if it is the only other one that is left, reads
 // and writes go on by it.
 func TestReadsNeedAReplicaThatIsBehind(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, _, n3 := g.three()
-	key, value := g.away("03", n1, 200)
-	g.startReads(n1)
-	g.network.Cut(nodeID("02"), true)
-	g.network.Cut(nodeID("03"), false)
-	require.Equal(t, value, g.get(n1, key))
-	g.put([]*host.Host{n1, n3}, key, "after")
-	require.Equal(t, "after", g.get(n3, key))
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, _, n3 := g.three()
+		key, value := g.away("03", n1, 200)
+		g.startReads(n1)
+		g.network.Cut(nodeID("02"), true)
+		g.network.Cut(nodeID("03"), false)
+		require.Equal(t, value, g.get(n1, key))
+		g.put([]*host.Host{n1, n3}, key, "after")
+		require.Equal(t, "after", g.get(n3, key))
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -360,26 +361,27 @@ func TestReplicaWithoutItsLogIsNotStarted(t *testing.T) {
 }
 
 func TestOldRevisionsAreCompactedByAgeAndPurged(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond, CompactionAge: time.Nanosecond})
-	for i := range 50 {
-		n.put(10, "a", fmt.Sprint(i))
-	}
-	_, err := n.host.Propose(t.Context(), dataShard, "tenant", &internalv1.Command{
-		NamespaceId: 10, Epoch: 1,
-		Operation: &internalv1.Command_Compact{Compact: &flotillav1.CompactRequest{Revision: 51}},
-	})
-	require.NoError(t, err)
-	require.Eventually(t, func() bool {
-		var purged mvcc.Revision
-		err := n.host.Read(t.Context(), dataShard, shards.Serializable, func(v *host.View) error {
-			_, state, err := v.Namespace(10)
-			purged = state.PurgedRevision
-			return err
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond, CompactionAge: time.Nanosecond})
+		for i := range 50 {
+			n.put(10, "a", fmt.Sprint(i))
+		}
+		_, err := n.host.Propose(t.Context(), dataShard, "tenant", &internalv1.Command{
+			NamespaceId: 10, Epoch: 1,
+			Operation: &internalv1.Command_Compact{Compact: &flotillav1.CompactRequest{Revision: 51}},
 		})
-		return err == nil && purged == 51
-	}, 10*time.Second, 5*time.Millisecond)
-	require.Equal(t, "49", string(n.get(10, "a").GetValue()))
+		require.NoError(t, err)
+		require.Eventually(t, func() bool {
+			var purged mvcc.Revision
+			err := n.host.Read(t.Context(), dataShard, shards.Serializable, func(v *host.View) error {
+				_, state, err := v.Namespace(10)
+				purged = state.PurgedRevision
+				return err
+			})
+			return err == nil && purged == 51
+		}, 10*time.Second, 5*time.Millisecond)
+		require.Equal(t, "49", string(n.get(10, "a").GetValue()))
+	})
 }
 
 func TestLogIsShortenedByItsBytes(t *testing.T) {

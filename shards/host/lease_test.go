@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -64,62 +65,65 @@ func (n *node) awaitGone(ns uint64, key string) {
 }
 
 func TestHostEndsLeasesInTime(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, host.Config{})
-	asked := time.Now()
-	n.grant(1, 7, 1)
-	granted := time.Now()
-	n.putOn(1, 7, "k")
-	n.grant(1, 8, 3600)
-	n.awaitGone(1, "k")
-	require.Greater(t, time.Since(granted), time.Second, "not before its TTL")
-	t.Logf("ended %v after its TTL", time.Since(asked)-time.Second)
-	require.Eventually(t, func() bool { // the host is told after the key has gone
-		return n.measured("flotilla_lease_end_delay_seconds").GetSampleCount() == 1
-	}, waitMax, time.Millisecond)
-	_, ok := n.remaining(1, 7)
-	require.False(t, ok)
-	left, ok := n.remaining(1, 8)
-	require.True(t, ok)
-	require.InDelta(t, time.Hour, left, float64(time.Minute))
-	require.LessOrEqual(t, left, time.Hour)
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{})
+		asked := time.Now()
+		n.grant(1, 7, 1)
+		granted := time.Now()
+		n.putOn(1, 7, "k")
+		n.grant(1, 8, 3600)
+		n.awaitGone(1, "k")
+		require.Greater(t, time.Since(granted), time.Second, "not before its TTL")
+		t.Logf("ended %v after its TTL", time.Since(asked)-time.Second)
+		require.Eventually(t, func() bool { // the host is told after the key has gone
+			return n.measured("flotilla_lease_end_delay_seconds").GetSampleCount() == 1
+		}, waitMax, time.Millisecond)
+		_, ok := n.remaining(1, 7)
+		require.False(t, ok)
+		left, ok := n.remaining(1, 8)
+		require.True(t, ok)
+		require.InDelta(t, time.Hour, left, float64(time.Minute))
+		require.LessOrEqual(t, left, time.Hour)
+	})
 }
 
 // A restart prolongs a lease by the time in which no node ran, and never
 // shortens it; it neither forgets it nor makes it young again.
 func TestLeaseGoesOnAfterARestart(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, host.Config{})
-	n.grant(1, 7, 1000)
-	n.grant(1, 8, 2)
-	granted := time.Now()
-	n.putOn(1, 8, "k")
-	require.Eventually(t, func() bool {
-		left, err := n.lookRemaining(1, 7)
-		return err == nil && left < 999*time.Second
-	}, waitMax, 10*time.Millisecond)
-	before, _ := n.remaining(1, 7)
-	n.stop()
-	n.start()
-	after, ok := n.remaining(1, 7)
-	require.True(t, ok)
-	require.LessOrEqual(t, after, before, "a stop notes how late it was")
-	require.Less(t, before-after, 10*time.Second, "the time in which no node ran is not counted")
-	require.NotNil(t, n.get(1, "k"))
-	n.awaitGone(1, "k")
-	require.Greater(t, time.Since(granted), 2*time.Second)
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{})
+		n.grant(1, 7, 1000)
+		n.grant(1, 8, 2)
+		granted := time.Now()
+		n.putOn(1, 8, "k")
+		require.Eventually(t, func() bool {
+			left, err := n.lookRemaining(1, 7)
+			return err == nil && left < 999*time.Second
+		}, waitMax, 10*time.Millisecond)
+		before, _ := n.remaining(1, 7)
+		n.stop()
+		n.start()
+		after, ok := n.remaining(1, 7)
+		require.True(t, ok)
+		require.LessOrEqual(t, after, before, "a stop notes how late it was")
+		require.Less(t, before-after, 10*time.Second, "the time in which no node ran is not counted")
+		require.NotNil(t, n.get(1, "k"))
+		n.awaitGone(1, "k")
+		require.Greater(t, time.Since(granted), 2*time.Second)
+	})
 }
 
 // On a full disk leases are renewed and ended as ever: otherwise all of them
 // would end, or none.
 func TestLeasesLiveOnAFullDisk(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, host.Config{})
-	n.grant(1, 7, 1)
-	n.putOn(1, 7, "k")
-	n.host.SetRoom(shards.RoomForMaintenance)
-	n.propose(1, &internalv1.Command{Operation: &internalv1.Command_KeepAlive{
-		KeepAlive: &flotillav1.KeepAliveRequest{Ids: []int64{7}},
-	}})
-	n.awaitGone(1, "k")
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{})
+		n.grant(1, 7, 1)
+		n.putOn(1, 7, "k")
+		n.host.SetRoom(shards.RoomForMaintenance)
+		n.propose(1, &internalv1.Command{Operation: &internalv1.Command_KeepAlive{
+			KeepAlive: &flotillav1.KeepAliveRequest{Ids: []int64{7}},
+		}})
+		n.awaitGone(1, "k")
+	})
 }

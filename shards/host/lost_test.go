@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 )
@@ -17,39 +18,40 @@ import (
 // writes ago, while the same leader goes on. Its replica must neither end the process nor
 // take part again; a new one, filled by the others, does.
 func TestReplicaFromAnOlderCopyIsRetired(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2, n3 := g.three()
-	write := func(from, to int) {
-		for i := from; i < to; i++ {
-			g.put([]*host.Host{n1}, fmt.Sprint(i), "value")
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		write := func(from, to int) {
+			for i := from; i < to; i++ {
+				g.put([]*host.Host{n1}, fmt.Sprint(i), "value")
+			}
+			require.NoError(t, n3.Current(g.ctx(), dataShard)) // it has acknowledged them
 		}
-		require.NoError(t, n3.Current(g.ctx(), dataShard)) // it has acknowledged them
-	}
-	write(0, 20)
-	g.stop("03")
-	dir := g.members["03"].dir
-	old := filepath.Join(t.TempDir(), "copy")
-	require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
-	n3 = g.start("03")
-	spec := shards.ReplicaSpec{Shard: dataShard, Replica: 3}
-	require.NoError(t, n3.StartReplica(spec))
-	write(20, 40)
-	g.stop("03")
-	require.NoError(t, os.RemoveAll(dir))
-	require.NoError(t, os.CopyFS(dir, os.DirFS(old)))
+		write(0, 20)
+		g.stop("03")
+		dir := g.members["03"].dir
+		old := filepath.Join(t.TempDir(), "copy")
+		require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
+		n3 = g.start("03")
+		spec := shards.ReplicaSpec{Shard: dataShard, Replica: 3}
+		require.NoError(t, n3.StartReplica(spec))
+		write(20, 40)
+		g.stop("03")
+		require.NoError(t, os.RemoveAll(dir))
+		require.NoError(t, os.CopyFS(dir, os.DirFS(old)))
 
-	n3 = g.start("03")
-	require.NoError(t, n3.StartReplica(spec))
-	require.Eventually(t, func() bool { return !n3.HasReplica(dataShard) }, waitMax, 10*time.Millisecond)
-	var missing *shards.LogMissingError
-	require.ErrorAs(t, n3.StartReplica(spec), &missing)
-	require.True(t, missing.Partly)
-	require.True(t, g.members["03"].markers.known["distrusted "+g.members["03"].markers.key(dataShard, 3)], "a restart must not bring it back")
-	g.put([]*host.Host{n1, n2}, "39", "newer")
+		n3 = g.start("03")
+		require.NoError(t, n3.StartReplica(spec))
+		require.Eventually(t, func() bool { return !n3.HasReplica(dataShard) }, waitMax, 10*time.Millisecond)
+		var missing *shards.LogMissingError
+		require.ErrorAs(t, n3.StartReplica(spec), &missing)
+		require.True(t, missing.Partly)
+		require.True(t, g.members["03"].markers.known["distrusted "+g.members["03"].markers.key(dataShard, 3)], "a restart must not bring it back")
+		g.put([]*host.Host{n1, n2}, "39", "newer")
 
-	require.NoError(t, n1.RemoveReplica(g.ctx(), dataShard, 3))
-	require.NoError(t, n3.DropReplica(g.ctx(), dataShard, 3))
-	g.add(n1, n3, "03", 4)
-	require.Equal(t, "newer", g.get(n3, "39"))
+		require.NoError(t, n1.RemoveReplica(g.ctx(), dataShard, 3))
+		require.NoError(t, n3.DropReplica(g.ctx(), dataShard, 3))
+		g.add(n1, n3, "03", 4)
+		require.Equal(t, "newer", g.get(n3, "39"))
+	})
 }

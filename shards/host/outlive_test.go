@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -37,71 +38,73 @@ func (g *group) surviveWithLog(id string, log slog.Handler) (*host.Host, *host.S
 // acknowledged, also what it had not heard to be committed, and is a group from which others are
 // filled again.
 func TestReplicaOutlivesItsGroup(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2, n3 := g.three()
-	before := time.Now().Add(-time.Second)
-	for i := range 20 {
-		g.put([]*host.Host{n1, n2, n3}, fmt.Sprint("key", i), "kept")
-	}
-	require.NoError(t, n3.Current(g.ctx(), dataShard))
-	for _, id := range []string{"01", "02", "03"} {
-		g.stop(id)
-	}
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		before := time.Now().Add(-time.Second)
+		for i := range 20 {
+			g.put([]*host.Host{n1, n2, n3}, fmt.Sprint("key", i), "kept")
+		}
+		require.NoError(t, n3.Current(g.ctx(), dataShard))
+		for _, id := range []string{"01", "02", "03"} {
+			g.stop(id)
+		}
 
-	last := shards.ReplicaSpec{Shard: dataShard, Replica: 3}
-	h, _ := g.survive("03") // and only looks
-	require.NoError(t, h.StartReplica(last))
-	found, err := h.Inspect(g.ctx(), dataShard)
-	require.NoError(t, err)
-	require.True(t, found.Votes)
-	require.ElementsMatch(t, []string{nodeID("01"), nodeID("02")}, found.Others)
-	require.NotZero(t, found.Term)
-	require.GreaterOrEqual(t, found.Index, found.Committed)
-	require.WithinRange(t, found.Written, before, time.Now())
-	g.stop("03")
+		last := shards.ReplicaSpec{Shard: dataShard, Replica: 3}
+		h, _ := g.survive("03") // and only looks
+		require.NoError(t, h.StartReplica(last))
+		found, err := h.Inspect(g.ctx(), dataShard)
+		require.NoError(t, err)
+		require.True(t, found.Votes)
+		require.ElementsMatch(t, []string{nodeID("01"), nodeID("02")}, found.Others)
+		require.NotZero(t, found.Term)
+		require.GreaterOrEqual(t, found.Index, found.Committed)
+		require.WithinRange(t, found.Written, before, time.Now())
+		g.stop("03")
 
-	h, standIn := g.survive("03")
-	require.NoError(t, h.StartReplica(last))
-	again, err := h.Inspect(g.ctx(), dataShard)
-	require.NoError(t, err)
-	require.Equal(t, found, again, "to look changes nothing")
-	standIn.Speak()
-	for range 2 { // it may be done again
-		require.NoError(t, h.Outlive(g.ctx(), dataShard))
-	}
-	g.stop("03")
+		h, standIn := g.survive("03")
+		require.NoError(t, h.StartReplica(last))
+		again, err := h.Inspect(g.ctx(), dataShard)
+		require.NoError(t, err)
+		require.Equal(t, found, again, "to look changes nothing")
+		standIn.Speak()
+		for range 2 { // it may be done again
+			require.NoError(t, h.Outlive(g.ctx(), dataShard))
+		}
+		g.stop("03")
 
-	h = g.start("03") // as always, with others that could be reached
-	require.NoError(t, h.StartReplica(last))
-	g.put([]*host.Host{h}, "new", "written")
-	require.Equal(t, "kept", g.get(h, "key19"))
-	members, err := h.Membership(g.ctx(), dataShard)
-	require.NoError(t, err)
-	require.Equal(t, []shards.Member{{Replica: 3, Node: nodeID("03"), Voter: true}}, members)
-	n4, n5 := g.start("04"), g.start("05")
-	g.add(h, n4, "04", 4)
-	g.add(h, n5, "05", 5)
-	require.Equal(t, "written", g.get(n4, "new"))
-	require.Equal(t, "kept", g.get(n5, "key0"))
+		h = g.start("03") // as always, with others that could be reached
+		require.NoError(t, h.StartReplica(last))
+		g.put([]*host.Host{h}, "new", "written")
+		require.Equal(t, "kept", g.get(h, "key19"))
+		members, err := h.Membership(g.ctx(), dataShard)
+		require.NoError(t, err)
+		require.Equal(t, []shards.Member{{Replica: 3, Node: nodeID("03"), Voter: true}}, members)
+		n4, n5 := g.start("04"), g.start("05")
+		g.add(h, n4, "04", 4)
+		g.add(h, n5, "05", 5)
+		require.Equal(t, "written", g.get(n4, "new"))
+		require.Equal(t, "kept", g.get(n5, "key0"))
+	})
 }
 
 // TestReplicaThatWasSentNothing: its node ended just after it had joined.
 func TestReplicaThatWasSentNothing(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2 := g.start("01"), g.start("02")
-	require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, First: true}))
-	require.NoError(t, n1.WaitReady(g.ctx()))
-	g.network.Cut(nodeID("02"), true)
-	require.NoError(t, n1.AddNonVoting(g.ctx(), dataShard, 2, nodeID("02")))
-	require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
-	g.stop("02")
-	h, _ := g.survive("02")
-	require.NoError(t, h.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
-	found, err := h.Inspect(g.ctx(), dataShard)
-	require.NoError(t, err)
-	require.Equal(t, host.Copy{Shard: dataShard, Replica: 2}, found)
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2 := g.start("01"), g.start("02")
+		require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, First: true}))
+		require.NoError(t, n1.WaitReady(g.ctx()))
+		g.network.Cut(nodeID("02"), true)
+		require.NoError(t, n1.AddNonVoting(g.ctx(), dataShard, 2, nodeID("02")))
+		require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
+		g.stop("02")
+		h, _ := g.survive("02")
+		require.NoError(t, h.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
+		found, err := h.Inspect(g.ctx(), dataShard)
+		require.NoError(t, err)
+		require.Equal(t, host.Copy{Shard: dataShard, Replica: 2}, found)
+	})
 }
 
 // slowReplay is a log that holds up the engine at each change of members, as a busy machine may.

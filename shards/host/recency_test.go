@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -110,54 +111,55 @@ func TestWatchOnARestartedReplicaBeginsWhereItWas(t *testing.T) {
 
 // Where no quorum answers, a replica shows what it has after a while, and says so.
 func TestReplicaWithoutQuorumShowsWhatItHas(t *testing.T) {
-	t.Parallel()
-	const staleAfter = 2 * time.Second
-	g := newGroup(t, host.Config{StaleAfter: staleAfter})
-	n1, _, _ := g.three()
-	g.put([]*host.Host{n1}, "a", "1")
-	for _, id := range []string{"01", "02", "03"} {
-		g.stop(id)
-	}
-	n1 = g.start("01")
-	started := time.Now()
-	require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, First: true}))
-	require.False(t, n1.Presentable(dataShard))
-	_, err := n1.Watches(g.ctx(), dataShard, time.Millisecond)
-	require.ErrorAs(t, err, new(*shards.NotLeaderError), "other replicas may do better")
-	response, err := n1.Query(g.ctx(), dataShard, 10, shards.Serializable, &flotillav1.GetRequest{Key: []byte("a")})
-	require.NoError(t, err)
-	require.GreaterOrEqual(t, time.Since(started), staleAfter)
-	answer, ok := response.(*flotillav1.GetResponse)
-	require.True(t, ok)
-	require.Equal(t, "1", string(answer.GetKv().GetValue()))
-	status, _ := n1.ShardStatus(dataShard)
-	require.True(t, status.Stale)
-
-	// A watch that begins now hears again once there is a leader. Where that takes long it is
-	// ended once, and begins again from where it was.
-	stream := watch.NewStream(watch.StreamConfig{})
-	defer stream.Close()
-	begin := func(from mvcc.Revision) {
-		hub, err := n1.Watches(g.ctx(), dataShard, 0)
-		require.NoError(t, err)
-		require.NoError(t, stream.Create(hub, watch.Owner{Tenant: "tenant", Namespace: 10}, watch.Spec{From: from}))
-	}
-	begin(0)
-	n2 := g.start("02")
-	require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
-	g.put([]*host.Host{n1, n2}, "a", "2")
-	for heard := false; !heard; {
-		answers, err := stream.Next(g.ctx(), nil)
-		require.NoError(t, err)
-		for _, a := range answers {
-			if a.Err != nil {
-				require.ErrorAs(t, a.Err, new(*shards.NotLeaderError))
-				begin(a.Resume)
-			}
-			heard = heard || len(a.Events) > 0
+	fakeclock.Test(t, func(t *testing.T) {
+		const staleAfter = 2 * time.Second
+		g := newGroup(t, host.Config{StaleAfter: staleAfter})
+		n1, _, _ := g.three()
+		g.put([]*host.Host{n1}, "a", "1")
+		for _, id := range []string{"01", "02", "03"} {
+			g.stop(id)
 		}
-	}
-	require.NoError(t, n1.Current(g.ctx(), dataShard))
-	status, _ = n1.ShardStatus(dataShard)
-	require.False(t, status.Stale)
+		n1 = g.start("01")
+		started := time.Now()
+		require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, First: true}))
+		require.False(t, n1.Presentable(dataShard))
+		_, err := n1.Watches(g.ctx(), dataShard, time.Millisecond)
+		require.ErrorAs(t, err, new(*shards.NotLeaderError), "other replicas may do better")
+		response, err := n1.Query(g.ctx(), dataShard, 10, shards.Serializable, &flotillav1.GetRequest{Key: []byte("a")})
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, time.Since(started), staleAfter)
+		answer, ok := response.(*flotillav1.GetResponse)
+		require.True(t, ok)
+		require.Equal(t, "1", string(answer.GetKv().GetValue()))
+		status, _ := n1.ShardStatus(dataShard)
+		require.True(t, status.Stale)
+
+		// A watch that begins now hears again once there is a leader. Where that takes long it is
+		// ended once, and begins again from where it was.
+		stream := watch.NewStream(watch.StreamConfig{})
+		defer stream.Close()
+		begin := func(from mvcc.Revision) {
+			hub, err := n1.Watches(g.ctx(), dataShard, 0)
+			require.NoError(t, err)
+			require.NoError(t, stream.Create(hub, watch.Owner{Tenant: "tenant", Namespace: 10}, watch.Spec{From: from}))
+		}
+		begin(0)
+		n2 := g.start("02")
+		require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
+		g.put([]*host.Host{n1, n2}, "a", "2")
+		for heard := false; !heard; {
+			answers, err := stream.Next(g.ctx(), nil)
+			require.NoError(t, err)
+			for _, a := range answers {
+				if a.Err != nil {
+					require.ErrorAs(t, a.Err, new(*shards.NotLeaderError))
+					begin(a.Resume)
+				}
+				heard = heard || len(a.Events) > 0
+			}
+		}
+		require.NoError(t, n1.Current(g.ctx(), dataShard))
+		status, _ = n1.ShardStatus(dataShard)
+		require.False(t, status.Stale)
+	})
 }

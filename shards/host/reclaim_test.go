@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -36,55 +37,58 @@ func TestRoomOfOldRevisionsIsGivenBack(t *testing.T) {
 		"namespace":  {NamespaceId: 10, Epoch: 2, Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: &internalv1.DropNamespaceSlice{RowsMax: 1000}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
-			n.put(11, "neighbour", "value")
-			value := make([]byte, 64<<10)
-			for i := range 900 {
-				_, _ = rand.Read(value)
-				n.put(10, string(rune('a'+i%5)), string(value))
-			}
-			state := filepath.Join(n.dir, "state")
-			require.Greater(t, sizeOf(state), int64(24<<20))
-			_, err := n.host.Propose(t.Context(), dataShard, "tenant", drop)
-			require.NoError(t, err)
-			require.Eventually(t, func() bool { return sizeOf(state) < 4<<20 }, waitMax, 50*time.Millisecond, "the room is not given back")
-			n.put(11, "neighbour", "value")
+			fakeclock.Test(t, func(t *testing.T) {
+				n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
+				n.put(11, "neighbour", "value")
+				value := make([]byte, 64<<10)
+				for i := range 900 {
+					_, _ = rand.Read(value)
+					n.put(10, string(rune('a'+i%5)), string(value))
+				}
+				state := filepath.Join(n.dir, "state")
+				require.Greater(t, sizeOf(state), int64(24<<20))
+				_, err := n.host.Propose(t.Context(), dataShard, "tenant", drop)
+				require.NoError(t, err)
+				require.Eventually(t, func() bool { return sizeOf(state) < 4<<20 }, waitMax, 50*time.Millisecond, "the room is not given back")
+				n.put(11, "neighbour", "value")
+			})
 		})
 	}
 }
 
 // TestLogIsShortenedForWantOfRoom: a log may be large while there is room for it.
 func TestLogIsShortenedForWantOfRoom(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
-	value := make([]byte, 256<<10)
-	for range 400 {
-		_, _ = rand.Read(value)
-		n.put(10, "a", string(value))
-	}
-	log := filepath.Join(n.dir, "raft")
-	require.Greater(t, sizeOf(log), int64(80<<20))
-	n.stop()
-	n.start()
-	n.host.SetRoom(shards.RoomForDeletions)
-	require.Eventually(t, func() bool { return sizeOf(log) < 48<<20 }, waitMax, 50*time.Millisecond, "the log keeps the room")
-	n.host.SetRoom(shards.RoomForAll)
-	n.put(10, "a", "value")
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
+		value := make([]byte, 256<<10)
+		for range 400 {
+			_, _ = rand.Read(value)
+			n.put(10, "a", string(value))
+		}
+		log := filepath.Join(n.dir, "raft")
+		require.Greater(t, sizeOf(log), int64(80<<20))
+		n.stop()
+		n.start()
+		n.host.SetRoom(shards.RoomForDeletions)
+		require.Eventually(t, func() bool { return sizeOf(log) < 48<<20 }, waitMax, 50*time.Millisecond, "the log keeps the room")
+		n.host.SetRoom(shards.RoomForAll)
+		n.put(10, "a", "value")
+	})
 }
 
 // A replica to which nothing new came since its log was shortened has nothing to shorten.
 func TestShortLogIsLeftAlone(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
-	n1, _, n3 := g.three()
-	g.put([]*host.Host{n1}, "key", "value")
-	require.NoError(t, n3.Current(g.ctx(), dataShard))
-	for range 2 {
-		n3.SetRoom(shards.RoomForDeletions)
-		require.Eventually(t, func() bool { return n3.LogBounded(dataShard) }, waitMax, 5*time.Millisecond, "it is tried again and again")
-		g.stop("03")
-		n3 = g.start("03")
-		require.NoError(t, n3.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 3}))
-	}
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{MaintenanceInterval: 5 * time.Millisecond})
+		n1, _, n3 := g.three()
+		g.put([]*host.Host{n1}, "key", "value")
+		require.NoError(t, n3.Current(g.ctx(), dataShard))
+		for range 2 {
+			n3.SetRoom(shards.RoomForDeletions)
+			require.Eventually(t, func() bool { return n3.LogBounded(dataShard) }, waitMax, 5*time.Millisecond, "it is tried again and again")
+			g.stop("03")
+			n3 = g.start("03")
+			require.NoError(t, n3.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 3}))
+		}
+	})
 }

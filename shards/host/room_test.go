@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -75,21 +76,22 @@ func TestRoomDecidesWhatIsLetIn(t *testing.T) {
 
 // TestReplicaWithoutRoomTakesNothing: the others go on, and it catches up.
 func TestReplicaWithoutRoomTakesNothing(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{})
-	n1, n2, n3 := g.three()
-	g.put([]*host.Host{n1}, "a", "before")
-	require.Equal(t, "before", g.get(n3, "a"))
-	n3.SetRoom(shards.RoomForNothing)
-	for i := range 20 {
-		g.put([]*host.Host{n1, n2}, "a", fmt.Sprint(i))
-	}
-	status := func(h *host.Host) uint64 {
-		s, ok := h.ShardStatus(dataShard)
-		require.True(t, ok)
-		return s.Applied
-	}
-	require.Less(t, status(n3), max(status(n1), status(n2)))
-	n3.SetRoom(shards.RoomForAll)
-	require.Equal(t, "19", g.get(n3, "a"))
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		g.put([]*host.Host{n1}, "a", "before")
+		require.Equal(t, "before", g.get(n3, "a"))
+		n3.SetRoom(shards.RoomForNothing)
+		for i := range 20 {
+			g.put([]*host.Host{n1, n2}, "a", fmt.Sprint(i))
+		}
+		status := func(h *host.Host) uint64 {
+			s, ok := h.ShardStatus(dataShard)
+			require.True(t, ok)
+			return s.Applied
+		}
+		require.Less(t, status(n3), max(status(n1), status(n2)))
+		n3.SetRoom(shards.RoomForAll)
+		require.Equal(t, "19", g.get(n3, "a"))
+	})
 }

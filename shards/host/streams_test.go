@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -43,6 +44,8 @@ func (g *group) fill(h *host.Host, id shards.ShardID, values ...string) {
 		value := "value"
 		if i < len(values) {
 			value = values[i]
+		} else {
+			<-time.After(time.Millisecond) // the log is cut on a timer
 		}
 		_, err := h.Propose(ctx, id, "tenant", putCommand(10, fmt.Sprint(i), value))
 		require.NoError(g.t, err)
@@ -64,132 +67,138 @@ func (g *group) awaitStreams(n int) {
 
 // TestReplicaIsDroppedWhileItSendsItsState: the node goes on with its other shards.
 func TestReplicaIsDroppedWhileItSendsItsState(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, shortLogs())
-	n1, n2 := g.lone(), g.start("02")
-	g.network.Stick(nodeID("02"))
-	g.fill(n1, dataShard+1)
-	g.join(n1, n2, "02", dataShard, 2)
-	g.awaitStreams(1)
-	require.NoError(t, n1.DropReplica(g.ctx(), dataShard, 1))
-	g.awaitStreams(0)
-	_, err := n1.Propose(g.ctx(), dataShard+1, "tenant", putCommand(10, "a", "after"))
-	require.NoError(t, err)
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, shortLogs())
+		n1, n2 := g.lone(), g.start("02")
+		g.network.Stick(nodeID("02"))
+		g.fill(n1, dataShard+1)
+		g.join(n1, n2, "02", dataShard, 2)
+		g.awaitStreams(1)
+		require.NoError(t, n1.DropReplica(g.ctx(), dataShard, 1))
+		g.awaitStreams(0)
+		_, err := n1.Propose(g.ctx(), dataShard+1, "tenant", putCommand(10, "a", "after"))
+		require.NoError(t, err)
+	})
 }
 
 func TestNodeStopsWhileItSendsSnapshots(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, shortLogs())
-	g.stores = map[string]store.Config{"01": crawling()}
-	n1, n2 := g.lone(), g.start("02")
-	g.join(n1, n2, "02", dataShard, 2)
-	g.awaitStreams(1)
-	g.stop("01")
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, shortLogs())
+		g.stores = map[string]store.Config{"01": crawling()}
+		n1, n2 := g.lone(), g.start("02")
+		g.join(n1, n2, "02", dataShard, 2)
+		g.awaitStreams(1)
+		g.stop("01")
 
-	delete(g.stores, "01")
-	n1 = g.start("01")
-	require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1}))
-	require.Equal(t, "value", g.get(n2, "0"))
+		delete(g.stores, "01")
+		n1 = g.start("01")
+		require.NoError(t, n1.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1}))
+		require.Equal(t, "value", g.get(n2, "0"))
+	})
 }
 
 // TestNodeStopsWhileItRestoresASnapshot: it takes it in when it is back.
 func TestNodeStopsWhileItRestoresASnapshot(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, shortLogs())
-	held, begun, release := storetest.HoldRestores(store.Config{})
-	defer release()
-	g.stores = map[string]store.Config{"02": held}
-	n1, n2 := g.lone(storetest.Noise(1<<20, 1), "small"), g.start("02") // it is read in pieces
-	g.join(n1, n2, "02", dataShard, 2)
-	<-begun
-	var stopping sync.WaitGroup
-	stopping.Go(func() { g.stop("02") })
-	require.Eventually(t, n2.ReplicasStop, waitMax, time.Millisecond)
-	release()
-	stopping.Wait()
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, shortLogs())
+		held, begun, release := storetest.HoldRestores(store.Config{})
+		defer release()
+		g.stores = map[string]store.Config{"02": held}
+		n1, n2 := g.lone(storetest.Noise(1<<20, 1), "small"), g.start("02") // it is read in pieces
+		g.join(n1, n2, "02", dataShard, 2)
+		<-begun
+		var stopping sync.WaitGroup
+		stopping.Go(func() { g.stop("02") })
+		require.Eventually(t, n2.ReplicasStop, waitMax, time.Millisecond)
+		release()
+		stopping.Wait()
 
-	n2 = g.start("02")
-	require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
-	require.Equal(t, "small", g.get(n2, "1"))
+		n2 = g.start("02")
+		require.NoError(t, n2.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 2}))
+		require.Equal(t, "small", g.get(n2, "1"))
+	})
 }
 
 // TestSnapshotsThatAreNotTakenHoldUpNobody sends more than are sent at a time to a node that
 // takes nothing: replicas start meanwhile, others are sent what they need, and the logs are
 // shortened, also of the shards whose snapshots hang.
 func TestSnapshotsThatAreNotTakenHoldUpNobody(t *testing.T) {
-	t.Parallel()
-	const hanging = 5
-	large := make([]string, 16) // more MiB than the engine has room for on the way
-	for i := range large {
-		large[i] = storetest.Noise(1<<20, uint64(i))
-	}
-	g := newGroup(t, shortLogs())
-	n1, n2, n3 := g.start("01"), g.start("02"), g.start("03")
-	g.network.Stick(nodeID("02"))
-	for id := dataShard; id < dataShard+hanging; id++ {
-		g.fill(n1, id, large...)
-		large = nil // one will do
-		g.join(n1, n2, "02", id, 2)
-	}
-	require.Eventually(t, func() bool { return g.network.SnapshotsOpen() >= 4 }, waitMax, time.Millisecond)
+	fakeclock.Test(t, func(t *testing.T) {
+		const hanging = 5
+		large := make([]string, 16) // more MiB than the engine has room for on the way
+		for i := range large {
+			large[i] = storetest.Noise(1<<20, uint64(i))
+		}
+		g := newGroup(t, shortLogs())
+		n1, n2, n3 := g.start("01"), g.start("02"), g.start("03")
+		g.network.Stick(nodeID("02"))
+		for id := dataShard; id < dataShard+hanging; id++ {
+			g.fill(n1, id, large...)
+			large = nil // one will do
+			g.join(n1, n2, "02", id, 2)
+		}
+		require.Eventually(t, func() bool { return g.network.SnapshotsOpen() >= 4 }, waitMax, time.Millisecond)
 
-	for id := dataShard; id < dataShard+hanging; id++ {
-		first := n1.FirstLogIndex(id)
-		require.Eventually(t, func() bool {
-			_, err := n1.Propose(g.ctx(), id, "tenant", putCommand(10, "a", "value"))
-			return err == nil && n1.FirstLogIndex(id) > first
-		}, waitMax, time.Millisecond)
-	}
-	started := dataShard + hanging
-	g.fill(n1, started)
-	for _, id := range []shards.ShardID{dataShard, started} {
-		g.join(n1, n3, "03", id, 3)
-		require.NoError(t, n3.Current(g.ctx(), id))
-	}
-	require.Equal(t, 4, g.network.SnapshotsOpen())
+		for id := dataShard; id < dataShard+hanging; id++ {
+			first := n1.FirstLogIndex(id)
+			require.Eventually(t, func() bool {
+				_, err := n1.Propose(g.ctx(), id, "tenant", putCommand(10, "a", "value"))
+				return err == nil && n1.FirstLogIndex(id) > first
+			}, waitMax, time.Millisecond)
+		}
+		started := dataShard + hanging
+		g.fill(n1, started)
+		for _, id := range []shards.ShardID{dataShard, started} {
+			g.join(n1, n3, "03", id, 3)
+			require.NoError(t, n3.Current(g.ctx(), id))
+		}
+		require.Equal(t, 4, g.network.SnapshotsOpen())
+	})
 }
 
 // TestMoreReplicasJoinThanAreSentSnapshotsAtATime: a node that comes back with nothing gets all
 // of its shards.
 func TestMoreReplicasJoinThanAreSentSnapshotsAtATime(t *testing.T) {
-	t.Parallel()
-	const joining = 6
-	g := newGroup(t, shortLogs())
-	n1, n2 := g.start("01"), g.start("02")
-	for id := dataShard; id < dataShard+joining; id++ {
-		g.fill(n1, id)
-	}
-	for i := range 3 { // more than the engine has in one block
-		_, err := n1.Propose(g.ctx(), dataShard, "tenant", putCommand(10, fmt.Sprint(i), storetest.Noise(1<<20, uint64(i))))
-		require.NoError(t, err)
-	}
-	for id := dataShard; id < dataShard+joining; id++ {
-		g.join(n1, n2, "02", id, 2)
-	}
-	for id := dataShard; id < dataShard+joining; id++ {
-		require.NoError(t, n2.Current(g.ctx(), id))
-	}
+	fakeclock.Test(t, func(t *testing.T) {
+		const joining = 6
+		g := newGroup(t, shortLogs())
+		n1, n2 := g.start("01"), g.start("02")
+		for id := dataShard; id < dataShard+joining; id++ {
+			g.fill(n1, id)
+		}
+		for i := range 3 { // more than the engine has in one block
+			_, err := n1.Propose(g.ctx(), dataShard, "tenant", putCommand(10, fmt.Sprint(i), storetest.Noise(1<<20, uint64(i))))
+			require.NoError(t, err)
+		}
+		for id := dataShard; id < dataShard+joining; id++ {
+			g.join(n1, n2, "02", id, 2)
+		}
+		for id := dataShard; id < dataShard+joining; id++ {
+			require.NoError(t, n2.Current(g.ctx(), id))
+		}
+	})
 }
 
 // TestLogIsKeptForAReplicaThatRestoresASnapshot: it goes on from there, and needs no other one,
 // however much is written meanwhile.
 func TestLogIsKeptForAReplicaThatRestoresASnapshot(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{LogBytesMax: 1 << 20, MaintenanceInterval: 10 * time.Millisecond})
-	held, begun, release := storetest.HoldRestores(store.Config{})
-	defer release()
-	g.stores = map[string]store.Config{"02": held}
-	outgrown := slices.Repeat([]string{"value"}, 200) // more entries than are kept in any case
-	outgrown = append(outgrown, storetest.Noise(1<<20, 1))
-	n1, n2 := g.lone(outgrown...), g.start("02")
-	g.join(n1, n2, "02", dataShard, 2)
-	<-begun
-	sent := n1.LogBoundedAt(dataShard)
-	for _, value := range outgrown {
-		g.put([]*host.Host{n1}, "a", value)
-	}
-	require.Eventually(t, func() bool { return n1.LogBoundedAt(dataShard) > sent+200 }, waitMax, time.Millisecond)
-	release()
-	require.NoError(t, n2.Current(g.ctx(), dataShard))
-	require.Equal(t, 1, g.network.SnapshotsMade())
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{LogBytesMax: 1 << 20, MaintenanceInterval: 10 * time.Millisecond})
+		held, begun, release := storetest.HoldRestores(store.Config{})
+		defer release()
+		g.stores = map[string]store.Config{"02": held}
+		outgrown := slices.Repeat([]string{"value"}, 200) // more entries than are kept in any case
+		outgrown = append(outgrown, storetest.Noise(1<<20, 1))
+		n1, n2 := g.lone(outgrown...), g.start("02")
+		g.join(n1, n2, "02", dataShard, 2)
+		<-begun
+		sent := n1.LogBoundedAt(dataShard)
+		for _, value := range outgrown {
+			g.put([]*host.Host{n1}, "a", value)
+		}
+		require.Eventually(t, func() bool { return n1.LogBoundedAt(dataShard) > sent+200 }, waitMax, time.Millisecond)
+		release()
+		require.NoError(t, n2.Current(g.ctx(), dataShard))
+		require.Equal(t, 1, g.network.SnapshotsMade())
+	})
 }

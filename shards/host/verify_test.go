@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -81,19 +82,20 @@ func TestLogThatEndsBeforeTheStateIsDamaged(t *testing.T) {
 	t.Parallel()
 	for kind, prepare := range kindsOfLog {
 		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			g := loneGroup(t, prepare)
-			restore := g.keepPart("01", "raft") // with its length file, so the log looks complete
-			g.runAlone(10)
-			restore()
-			damage, err := g.verify("01", 1)
-			require.NoError(t, err)
-			if kind == "our log" {
-				require.Contains(t, damage, "the log of shard 2 ends at entry")
-			}
-			h := g.start("01")
-			require.ErrorAs(t, h.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, Again: true}), new(*shards.LogMissingError))
-			require.False(t, h.HasReplica(dataShard))
+			fakeclock.Test(t, func(t *testing.T) {
+				g := loneGroup(t, prepare)
+				restore := g.keepPart("01", "raft") // with its length file, so the log looks complete
+				g.runAlone(10)
+				restore()
+				damage, err := g.verify("01", 1)
+				require.NoError(t, err)
+				if kind == "our log" {
+					require.Contains(t, damage, "the log of shard 2 ends at entry")
+				}
+				h := g.start("01")
+				require.ErrorAs(t, h.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: 1, Again: true}), new(*shards.LogMissingError))
+				require.False(t, h.HasReplica(dataShard))
+			})
 		})
 	}
 }
@@ -102,65 +104,67 @@ func TestStateBehindItsSnapshotIsDamaged(t *testing.T) {
 	t.Parallel()
 	for kind, prepare := range kindsOfLog {
 		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			g := loneGroup(t, prepare)
-			restore := g.keepPart("01", "state")
-			g.runAlone(10)
-			restore()
-			_, err := g.verify("01", 1)
-			require.NoError(t, err, "the log has everything that the state lacks, as after a crash")
+			fakeclock.Test(t, func(t *testing.T) {
+				g := loneGroup(t, prepare)
+				restore := g.keepPart("01", "state")
+				g.runAlone(10)
+				restore()
+				_, err := g.verify("01", 1)
+				require.NoError(t, err, "the log has everything that the state lacks, as after a crash")
 
-			g.runAlone(1200)
-			_, err = g.verify("01", 1)
-			require.NoError(t, err)
-			restore()
-			_, err = g.verify("01", 1)
-			damaged, ok := errors.AsType[*store.DamagedError](err)
-			require.True(t, ok, "%v", err)
-			require.Contains(t, damaged.File, "MANIFEST")
+				g.runAlone(1200)
+				_, err = g.verify("01", 1)
+				require.NoError(t, err)
+				restore()
+				_, err = g.verify("01", 1)
+				damaged, ok := errors.AsType[*store.DamagedError](err)
+				require.True(t, ok, "%v", err)
+				require.Contains(t, damaged.File, "MANIFEST")
+			})
 		})
 	}
 }
 
 func TestStateBehindAReceivedSnapshot(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, host.Config{SnapshotEntries: 64})
-	n1, n2, _ := g.three()
-	g.stop("03")
-	restore := g.keepPart("03", "state")
-	for i := range 1500 {
-		g.put([]*host.Host{n1, n2}, "key", fmt.Sprint(i))
-	}
-	// Maintenance would not shorten the logs if all writes were done before its first round.
-	require.Eventually(t, func() bool {
-		for _, n := range []*host.Host{n1, n2} {
-			if _, err := n.ShortenLog(g.ctx(), dataShard); err != nil || n.FirstLogIndex(dataShard) <= 100 {
-				return false
-			}
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{SnapshotEntries: 64})
+		n1, n2, _ := g.three()
+		g.stop("03")
+		restore := g.keepPart("03", "state")
+		for i := range 1500 {
+			g.put([]*host.Host{n1, n2}, "key", fmt.Sprint(i))
 		}
-		return true
-	}, waitMax, 10*time.Millisecond)
-	require.NoError(t, g.again("03", 3).WaitReady(g.ctx()))
-	g.stop("03")
-	damage, err := g.verify("03", 3)
-	require.NoError(t, err)
-	require.Empty(t, damage)
+		// Maintenance would not shorten the logs if all writes were done before its first round.
+		require.Eventually(t, func() bool {
+			for _, n := range []*host.Host{n1, n2} {
+				if _, err := n.ShortenLog(g.ctx(), dataShard); err != nil || n.FirstLogIndex(dataShard) <= 100 {
+					return false
+				}
+			}
+			return true
+		}, waitMax, 10*time.Millisecond)
+		require.NoError(t, g.again("03", 3).WaitReady(g.ctx()))
+		g.stop("03")
+		damage, err := g.verify("03", 3)
+		require.NoError(t, err)
+		require.Empty(t, damage)
 
-	restore()
-	_, err = g.verify("03", 3)
-	require.ErrorAs(t, err, new(*store.DamagedError), "the snapshot was shrunk, so nothing has its state")
+		restore()
+		_, err = g.verify("03", 3)
+		require.ErrorAs(t, err, new(*store.DamagedError), "the snapshot was shrunk, so nothing has its state")
 
-	// Before the engine shrinks it, the file has the state, and a start restores it.
-	files, err := filepath.Glob(g.members["03"].dir + "/raft/*/*/snapshot-part-*/snapshot-2-3/*/*.gbsnap")
-	require.NoError(t, err)
-	require.Len(t, files, 1)
-	require.NoError(t, os.Truncate(files[0], 1100))
-	damage, err = g.verify("03", 3)
-	require.NoError(t, err)
-	require.Empty(t, damage)
+		// Before the engine shrinks it, the file has the state, and a start restores it.
+		files, err := filepath.Glob(g.members["03"].dir + "/raft/*/*/snapshot-part-*/snapshot-2-3/*/*.gbsnap")
+		require.NoError(t, err)
+		require.Len(t, files, 1)
+		require.NoError(t, os.Truncate(files[0], 1100))
+		damage, err = g.verify("03", 3)
+		require.NoError(t, err)
+		require.Empty(t, damage)
 
-	require.NoError(t, os.Remove(files[0]))
-	damage, err = g.verify("03", 3)
-	require.NoError(t, err)
-	require.Equal(t, "the snapshot is missing", damage)
+		require.NoError(t, os.Remove(files[0]))
+		damage, err = g.verify("03", 3)
+		require.NoError(t, err)
+		require.Equal(t, "the snapshot is missing", damage)
+	})
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/memnet"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/ops/cli"
 	"github.com/flotillakv/flotilla/ops/node"
-	"github.com/flotillakv/flotilla/tests/memnet"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 

@@ -1,4 +1,4 @@
-package inprocess
+package fakeclock
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"os"
 	"regexp"
 	"runtime"
+	"syscall"
 	"time"
 )
 
@@ -22,13 +23,18 @@ var (
 func watchForStalls() (stop func()) {
 	done := make(chan struct{})
 	go func() {
-		stacks := make([]byte, 32<<20)
 		for stalled := 0; ; {
+			before := cpuTime()
 			select {
 			case <-done:
 				return
 			case <-time.After(stallCheckInterval):
 			}
+			if cpuTime()-before > stallCheckInterval/100 { // it makes progress, and stacks are expensive
+				stalled = 0
+				continue
+			}
+			stacks := make([]byte, 32<<20)
 			all := stacks[:runtime.Stack(stacks, true)]
 			if stalled++; busy.Match(all) {
 				stalled = 0
@@ -46,4 +52,10 @@ func watchForStalls() (stop func()) {
 		}
 	}()
 	return func() { close(done) }
+}
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for invalid arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
