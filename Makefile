@@ -1,12 +1,11 @@
 # What people do here, by name. `make help` lists it.
 
 GO ?= go
-# Tools are built from the sources that ops/tools/go.mod pins, and cached. buf would take minutes to build: it comes as a program.
-TOOL := $(GO) tool -modfile=ops/tools/go.mod
+# Tools are built from the sources that ops/tools/go.mod pins. buf would take minutes to build, so it comes from npm.
 BUF := ops/tools/node_modules/.bin/buf
-# These tests have their own modules, which keep heavy dependencies such as etcd's server out of the product's go.mod.
+# These modules keep heavy dependencies such as etcd's server out of the product's go.mod.
 # Those that need Kubernetes take too long to build for continuous integration.
-NESTED := $(filter-out tests/kubernetes tests/planes,$(patsubst %/go.mod,%,$(wildcard tests/*/go.mod)))
+NESTED := $(filter-out tests/kubernetes tests/planes,$(patsubst %/go.mod,%,$(wildcard tests/*/go.mod))) ops/release
 # The Go that releases are built with: another one makes other bytes. Go downloads it if it is not the one that is installed.
 RELEASE_GO := go1.26.8
 # What `make release` builds for, and where it puts it.
@@ -29,8 +28,6 @@ RELEASED := 1871503 a75e774 d332e564
 # When the tests of a package are given up. Those that run clusters take minutes on a
 # machine with two slow cores, where they all share it: Go's own ten minutes are few.
 TEST_TIMEOUT := 20m
-# What `make test` vets the product with. Linting does the same and more, so that continuous integration turns it off here.
-VET ?= all
 # Tests of clusters mostly wait for something: one package more than there are processors keeps these busy.
 PACKAGES := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 
@@ -44,18 +41,26 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ echo "install $(2), which the tests need"; exit 1; }
 
 # The slowest packages start first, so that the others fill the gaps.
-SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./shards/host ./tests/isolation ./placement ./gateway/peer
+SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation ./sdk/go ./gateway ./gateway/etcd ./ops/cli ./shards/host
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/route ./gateway/unread ./gateway/watching \
-	./shards/raftlog ./shards/transport ./shards/turns
+	./gateway/peer ./placement ./sdk/go ./shards/host ./shards/raftlog ./shards/transport ./shards/turns ./shards/watch
 CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeIsFilledAgain
 # The seed of randomized tests. `make chaos` and a plain `go test` use random ones.
 SEED ?= 1
+# Tests and linters share one build. Like a release it has no cgo, which also makes linking fast. It has no debug information.
+# With the tag, the same binary serves the tests that inject faults. Integration tests run the binary without the tag.
+TEST_BUILD := CGO_ENABLED=0 GOGC=400 GOFLAGS='$(strip $(shell $(GO) env GOFLAGS) -gcflags=all=-dwarf=false -tags=faults)'
 PROGRAM := $(CURDIR)/bin/flotilla
-TEST_ENV := FLOTILLA_PROGRAM=$(PROGRAM) FLOTILLA_SEED=$(SEED) RAPID_SEED=$(SEED)
-# Runs Go tests with a line of progress for each package. TESTFLAGS=-count=1 ignores cached results.
-GO_TEST = $(TEST_ENV) $(GO) tool -modfile=$(CURDIR)/ops/tools/go.mod gotestsum --format pkgname --format-hide-empty-pkg -- \
-	-p $(PACKAGES) -parallel $(PACKAGES) -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
+FAULTS_PROGRAM := $(CURDIR)/bin/faults/flotilla
+TEST_ENV := FLOTILLA_SEED=$(SEED) RAPID_SEED=$(SEED) FLOTILLA_PROGRAM=$(FAULTS_PROGRAM)
+INTEGRATION_ENV := $(TEST_ENV) FLOTILLA_PROGRAM=$(PROGRAM) FLOTILLA_INTEGRATION=1
+# Runs Go tests with a line of progress for each package. TESTFLAGS=-count=1 ignores cached results. `make lint` runs go vet.
+GOTESTSUM := $(CURDIR)/bin/gotestsum
+GO_TEST = $(GOTESTSUM) --format pkgname --format-hide-empty-pkg -- -vet=off -p $(PACKAGES) -parallel $(PACKAGES) -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
+# Listing the packages that have tests avoids building those that have none, such as the cloud clients.
+TESTED = $$($(GO) list -find -tags=faults -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}' ./...)
+LINT := $(TEST_BUILD) GOMEMLIMIT=4GiB $(GO) tool -modfile=$(CURDIR)/ops/tools/go.mod golangci-lint
 TS_MODULES := $(TS)/node_modules/.package-lock.json
 
 .DEFAULT_GOAL := help
@@ -72,16 +77,23 @@ $(TS_MODULES): $(TS)/package-lock.json
 	cd $(TS) && npm ci --no-audit --no-fund
 	@touch $@
 
-# Go decides whether the binary is up to date. All suites of a run share it.
-.PHONY: program
+$(GOTESTSUM): ops/tools/go.mod
+	$(TEST_BUILD) $(GO) build -modfile=ops/tools/go.mod -o $@ gotest.tools/gotestsum
+
+# Go decides whether a binary is up to date. All suites of a run share it.
+.PHONY: program faults-program
 program:
-	$(GO) build -o $(PROGRAM) ./ops/cmd/flotilla
+	$(TEST_BUILD) $(GO) build -tags= -ldflags=-w -o $(PROGRAM) ./ops/cmd/flotilla
+
+faults-program:
+	@echo "Building flotilla. The first build takes a few minutes."
+	@$(TEST_BUILD) $(GO) build -ldflags=-w -o $(FAULTS_PROGRAM) ./ops/cmd/flotilla
 
 .PHONY: setup
 setup: $(BUF) ## Download the modules and build the tools, so that the rest is quick
 	$(GO) mod download
 	$(GO) mod download -modfile=ops/tools/go.mod
-	$(TOOL) golangci-lint version
+	$(LINT) version
 
 .PHONY: generate
 generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla, the console's files, the OpenAPI description, and Python's blocking classes
@@ -94,18 +106,16 @@ generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flo
 
 .PHONY: fmt
 fmt: $(BUF) ## Format Go and proto files
-	$(TOOL) golangci-lint fmt
+	$(LINT) fmt
 	$(BUF) format --write
 
 .PHONY: lint
 lint: $(BUF) ## Lint Go, proto, TypeScript and Python files; builds the linter at first, about two minutes
 	$(BUF) lint
 	$(BUF) format --diff --exit-code
-	$(TOOL) golangci-lint run
-	cd tests/bench && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
-	cd ops/release && $(GO) tool -modfile=../tools/go.mod golangci-lint run
-	cd tests/sqs && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
-	cd tests/openapi && $(GO) tool -modfile=../../ops/tools/go.mod golangci-lint run
+	$(LINT) run
+	@set -e; for module in $(filter-out tests/conformance,$(NESTED)); do echo "lint $$module"; (cd "$$module" && $(LINT) run); done
+	cd tests/conformance && $(TEST_BUILD) $(GO) vet ./...
 	$(MAKE) lint-ts lint-python
 
 .PHONY: lint-ts
@@ -122,11 +132,12 @@ lint-python: ## Check the types and the style of the Python SDK
 	cd $(PY) && $(PYTHON) -m mypy
 
 .PHONY: test
-test: $(BUF) $(TS_MODULES) python-modules program ## Test every Go package and the three SDKs
-	@MAKE='$(MAKE)' tests/run.sh test-go test-ts+test-python
+test: ## Test every Go package and the three SDKs
+	@$(MAKE) --no-print-directory -j3 faults-program $(TS_MODULES) python-modules
+	@MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
 
 .PHONY: test-integration
-test-integration: $(TS_MODULES) program ## Test with third-party software: a browser, Prometheus, proxies, etcd and the AWS SDKs
+test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
 	@$(call need,promtool,prometheus)
 	@$(call need,nginx,nginx-light)
 	@$(call need,haproxy,haproxy)
@@ -136,35 +147,35 @@ test-integration: $(TS_MODULES) program ## Test with third-party software: a bro
 	@MAKE='$(MAKE)' tests/run.sh test-programs test-modules test-browser
 
 .PHONY: test-go
-test-go: $(BUF) program
-	@$(GO_TEST) -vet=$(VET) $(SLOWEST) ./...; status=$$?; (cd ops/release && $(GO_TEST) -vet=$(VET) ./...) && exit $$status
+test-go: $(GOTESTSUM) faults-program
+	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $(TESTED)
 
 .PHONY: test-programs
-test-programs: program
-	@FLOTILLA_INTEGRATION=1 $(GO_TEST) -vet=$(VET) -run '^TestIntegration' \
-		$$(grep -rl --include='*_test.go' '^func TestIntegration' tests | sed 's|^|./|; s|/[^/]*$$||' | sort -u)
+test-programs: $(BUF) $(GOTESTSUM) program
+	@$(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -run '^TestIntegration' \
+		$$(for dir in $(TESTED); do grep -q '^func TestIntegration' "$$dir"/*_test.go && echo "$$dir"; done)
 
 # Go's test cache cannot see the product's sources from another module.
 .PHONY: test-modules
-test-modules: program
-	@status=0; for module in $(NESTED); do (cd "$$module" && $(GO_TEST) -vet=all -count=1 ./...) || status=1; done; exit $$status
+test-modules: $(GOTESTSUM) program
+	@status=0; for module in $(NESTED); do (cd "$$module" && $(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -count=1 ./...) || status=1; done; exit $$status
 
 .PHONY: test-ts
-test-ts: $(TS_MODULES) program ## Test the TypeScript SDK
-	cd $(TS) && $(TEST_ENV) npm test
+test-ts: $(TS_MODULES) faults-program ## Test the TypeScript SDK
+	@cd $(TS) && $(TEST_ENV) npm test
 
 .PHONY: test-browser
 test-browser: $(TS_MODULES) program ## Test the TypeScript SDK and the console in Chromium
-	cd $(TS) && { $(TEST_ENV) npm run test:browser; status=$$?; $(TEST_ENV) npm run test:console && exit $$status; }
+	cd $(TS) && { $(INTEGRATION_ENV) npm run test:browser; status=$$?; $(INTEGRATION_ENV) npm run test:console && exit $$status; }
 
 .PHONY: python-modules
 python-modules:
 	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
 
 .PHONY: test-python
-test-python: python-modules program ## Test the Python SDK, also as an installed wheel
-	$(IN_PY) $(PYTHON) -m unittest -v
-	$(IN_PY) $(PYTHON) -m unittest -v tests.hosts.Gevent
+test-python: python-modules faults-program ## Test the Python SDK, also as an installed wheel
+	@$(IN_PY) $(TEST_ENV) $(PYTHON) -m unittest -v
+	@$(IN_PY) $(TEST_ENV) $(PYTHON) -m unittest -v tests.hosts.Gevent
 
 .PHONY: test-python-hosts
 test-python-hosts: ## Run the Python SDK under gevent, gunicorn, uvicorn, uWSGI and Celery
@@ -200,9 +211,9 @@ picture-console:
 	cd $(TS) && FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node build/console/console/test/take-pictures.js
 
 .PHONY: test-race
-test-race: ## Test the concurrent packages and a cluster with the race detector
-	$(GO_TEST) -race -vet=off $(CONCURRENT)
-	$(GO_TEST) -race -vet=off -run '^($(CONCURRENT_CLUSTERS))$$' ./tests/chaos
+test-race: $(GOTESTSUM) faults-program ## Test the concurrent packages and a cluster with the race detector
+	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race $(CONCURRENT)
+	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race -run '^($(CONCURRENT_CLUSTERS))$$' ./tests/chaos
 
 .PHONY: test-slow
 test-slow: ## Test at length: more crashes, longer histories, larger data
@@ -210,10 +221,9 @@ test-slow: ## Test at length: more crashes, longer histories, larger data
 
 .PHONY: chaos
 chaos: ## Kill, pause, cut off and replace the nodes of clusters, for an hour
-	$(GO) test -tags faults -count 1 ./shards/fault
 	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos
 	cd tests/conformance && FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
-	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e
+	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
 	$(MAKE) test-upgrade
 
 .PHONY: test-upgrade
@@ -269,11 +279,11 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 
 .PHONY: tidy
 tidy: ## Check the rules of the repository: import law, pure packages, documents
-	$(GO) test -count 1 ./tests/tidy
+	FLOTILLA_INTEGRATION=1 $(GO) test -count 1 ./tests/tidy
 
 .PHONY: check
 check: lint ## Lint and test: run this before you send a change
-	$(MAKE) test VET=off
+	$(MAKE) test
 
 .PHONY: bench-etcd
 bench-etcd: ## Measure flotilla beside etcd on this machine

@@ -1,15 +1,21 @@
 #!/usr/bin/env bash
 # Runs test suites, which are make targets, and ends with a summary that names each skipped and failed test.
 # Each argument is a stage. The suites of a stage are joined by "+" and run at the same time.
-# A failure stops nothing, and nothing is retried.
+# The caller builds the binary. A failure stops nothing, and nothing is retried.
 set -uo pipefail
 
 logs=$(mktemp -d) || exit
 trap 'rm -rf "$logs"' EXIT
 
+# label NAME prefixes each line, because suites print at the same time.
+label() {
+	while IFS= read -r line || [ -n "$line" ]; do printf '%-8s| %s\n' "$1" "$line"; done
+}
+
 run() {
 	local began=$SECONDS result=ok
-	"${MAKE:-make}" --no-print-directory "$1" 2>&1 | tee "$logs/$1.log" || result=FAILED
+	trap - INT QUIT # a background job would ignore Ctrl-C
+	"${MAKE:-make}" --no-print-directory -o program -o faults-program "$1" 2>&1 | tee "$logs/$1.log" | label "${1#test-}" || result=FAILED
 	printf '%-7s %-22s %4d s\n' "$result" "$1" $((SECONDS - began)) >>"$logs/results"
 }
 
@@ -38,4 +44,7 @@ list Skipped 's/^=== SKIP: (.*) \(.*/  \1/p' 's/^ *﹣ (.*) \([0-9.]+ms\).*/  Ty
 list Failed 's/^=== FAIL: (.*) \(.*/  \1/p' 's/^ *✖ ([^ ].*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(FAIL|ERROR): (\w+ \(.*\)).*/  Python: \2/p'
 echo
 cat "$logs/results"
-[ "$(grep -c '^ok' "$logs/results")" = "$started" ]
+[ "$(grep -c '^ok' "$logs/results")" = "$started" ] && exit
+trap - EXIT
+echo "The output of each suite is in $logs."
+exit 1

@@ -19,16 +19,21 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // TestMain has the libraries of stores find what these tests say, and look nowhere else for credentials. What an address has them ask that is not
 // on this machine is refused by a proxy here.
 func TestMain(m *testing.M) {
-	program, err := buckets.Program(context.Background()) // a build may have to download, which the proxy would refuse
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+	path := "" // only integration tests may build the program for buckets
+	if integration.Enabled() {
+		program, err := buckets.Program(context.Background()) // a build may have to download, which the proxy would refuse
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		path = filepath.Dir(program) + string(filepath.ListSeparator) + os.Getenv("PATH")
 	}
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	for name, value := range map[string]string{
@@ -36,7 +41,7 @@ func TestMain(m *testing.M) {
 		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull, "AWS_NEW_RETRIES_2026": "true",
 		"AZURE_STORAGE_ACCOUNT": "test", "AZURE_STORAGE_KEY": "dGVzdA==", "NO_PROXY": "127.0.0.1",
 		"GOOGLE_APPLICATION_CREDENTIALS": os.DevNull, "HTTP_PROXY": proxy.URL, "HTTPS_PROXY": proxy.URL,
-		"PATH": filepath.Dir(program) + string(filepath.ListSeparator) + os.Getenv("PATH"),
+		"PATH": path,
 	} {
 		if err := os.Setenv(name, value); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -128,14 +133,16 @@ func TestDirIsPlace(t *testing.T) {
 	testPlace(t, Dir(t.TempDir()))
 }
 
-func TestS3IsPlace(t *testing.T) {
+func TestIntegrationS3IsPlace(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	testPlace(t, openStore(t, nil))
 }
 
-// TestStoreInTrouble: what passes is waited for, and what does not is told with what to do.
-func TestStoreInTrouble(t *testing.T) {
+// TestIntegrationStoreInTrouble: what passes is waited for, and what does not is told with what to do.
+func TestIntegrationStoreInTrouble(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	cut := func(w http.ResponseWriter, _ *http.Request) bool {
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err == nil {
@@ -197,9 +204,10 @@ func TestStoreInTrouble(t *testing.T) {
 	}
 }
 
-// TestQuietStore: one that does not answer is not waited for without end, and a backup that is stopped leaves no half of a file.
-func TestQuietStore(t *testing.T) {
+// TestIntegrationQuietStore: one that does not answer is not waited for without end, and a backup that is stopped leaves no half of a file.
+func TestIntegrationQuietStore(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	var quiet atomic.Int32
 	asked := make(chan bool, 10)
 	b := openStore(t, func(_ http.ResponseWriter, r *http.Request) bool {
@@ -234,9 +242,10 @@ func TestQuietStore(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-// TestManyBackupsInPages are all found.
-func TestManyBackupsInPages(t *testing.T) {
+// TestIntegrationManyBackupsInPages are all found.
+func TestIntegrationManyBackupsInPages(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	pages := 0
 	b := openStore(t, func(_ http.ResponseWriter, r *http.Request) bool {
 		if q := r.URL.Query(); q.Has("list-type") { // a store may give less than it was asked for
@@ -263,9 +272,10 @@ func TestManyBackupsInPages(t *testing.T) {
 	require.Equal(t, 8, pages)
 }
 
-// TestDamageInStores is seen without reading, by one list for all backups of a namespace.
-func TestDamageInStores(t *testing.T) {
+// TestIntegrationDamageInStores is seen without reading, by one list for all backups of a namespace.
+func TestIntegrationDamageInStores(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	ctx, lists, reads := t.Context(), 0, 0
 	b := openStore(t, func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Query().Has("list-type") {

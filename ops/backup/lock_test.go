@@ -16,6 +16,8 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/integration"
 )
 
 // vault adds object lock to a local server that speaks S3.
@@ -94,9 +96,10 @@ func writeOne(t *testing.T, place Place, now time.Time, base string, meanwhile f
 	return w.Folder()
 }
 
-// TestLockedBackups last as long as the last one that builds on them, and are pruned only after that.
-func TestLockedBackups(t *testing.T) {
+// TestIntegrationLockedBackups last as long as the last one that builds on them, and are pruned only after that.
+func TestIntegrationLockedBackups(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	const day = 24 * time.Hour
 	v, now := &vault{until: make(map[string]string)}, time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	plain := openStore(t, v.answer)
@@ -136,8 +139,9 @@ func TestLockedBackups(t *testing.T) {
 	require.NoError(t, err, "what is locked is not hidden")
 }
 
-func TestPlacesThatCannotLockAreRefused(t *testing.T) {
+func TestIntegrationPlacesThatCannotLockAreRefused(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	without := startStore(t, func(w http.ResponseWriter, _ *http.Request) bool {
 		http.Error(w, "<Error><Code>ObjectLockConfigurationNotFoundError</Code></Error>", http.StatusNotFound)
 		return true
@@ -157,9 +161,10 @@ func TestPlacesThatCannotLockAreRefused(t *testing.T) {
 	require.ErrorContains(t, place.Write(t.Context(), "folder/part", []byte("rows")), "does not show the lock")
 }
 
-// TestBucketAsItWas has a backup that was deleted and overwritten since.
-func TestBucketAsItWas(t *testing.T) {
+// TestIntegrationBucketAsItWas has a backup that was deleted and overwritten since.
+func TestIntegrationBucketAsItWas(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	clock := gofakes3.FixedTimeSource(time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC))
 	objects := s3mem.New(s3mem.WithTimeSource(clock))
 	require.NoError(t, objects.CreateBucket("ships"))

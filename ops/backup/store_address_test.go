@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/integration"
 )
 
 // use opens the place at an address, and does with it what backups do.
@@ -33,9 +35,10 @@ func use(ctx context.Context, address string) error {
 	return errors.Join(err, read, listed, place.Remove(ctx, folder))
 }
 
-// TestAddressesEndNothing: whatever an address says, the store is used, or there is an error.
-func TestAddressesEndNothing(t *testing.T) {
+// TestIntegrationAddressesEndNothing: whatever an address says, the store is used, or there is an error.
+func TestIntegrationAddressesEndNothing(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	server := startStore(t, nil)
 	in := strings.NewReplacer("SERVER", server, "HOST", strings.TrimPrefix(server, "http://"))
 	for works, addresses := range map[bool][]string{
@@ -152,9 +155,10 @@ func TestAddressesEndNothing(t *testing.T) {
 	}
 }
 
-// TestLargeFilesAreOneRequest: of one that is cut short nothing stays in the bucket.
-func TestLargeFilesAreOneRequest(t *testing.T) {
+// TestIntegrationLargeFilesAreOneRequest: of one that is cut short nothing stays in the bucket.
+func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	var writes []string
 	b := openStore(t, func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method == http.MethodPut || r.Method == http.MethodPost {
@@ -171,9 +175,10 @@ func TestLargeFilesAreOneRequest(t *testing.T) {
 	require.Equal(t, sumOf(data), sumOf(read))
 }
 
-// TestAzureTakesTheKey for the account that the address names, as it advises.
-func TestAzureTakesTheKey(t *testing.T) {
+// TestIntegrationAzureTakesTheKey for the account that the address names, as it advises.
+func TestIntegrationAzureTakesTheKey(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	signed := make(chan string, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		signed <- r.Header.Get("Authorization")

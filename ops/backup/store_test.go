@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/integration"
 )
 
 // shelf is what the local servers of these tests keep, by name.
@@ -140,9 +142,10 @@ func (s *shelf) serveAzure(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// TestOtherStoresArePlaces, too: they have what backups need, and say when there is no bucket.
-func TestOtherStoresArePlaces(t *testing.T) {
+// TestIntegrationOtherStoresArePlaces, too: they have what backups need, and say when there is no bucket.
+func TestIntegrationOtherStoresArePlaces(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	for name, tt := range map[string]struct {
 		serve   func(*shelf, http.ResponseWriter, *http.Request)
 		options string

@@ -23,16 +23,23 @@ type settings struct {
 
 //nolint:gochecknoglobals // like the disk and the clock, they are the process's own
 var (
+	file   = os.Getenv("FLOTILLA_FAULTS")
 	start  = time.Now()
 	looked atomic.Int64 // when the file was looked at, since start; 0 is never
 	known  atomic.Pointer[settings]
 )
 
+// Enabled reports whether the process was given a faults file. If not, it behaves like a build without faults.
+func Enabled() bool { return file != "" }
+
 // present returns the settings, which are at most lookEvery old.
 func present() settings {
+	if !Enabled() {
+		return settings{}
+	}
 	last, now := looked.Load(), int64(time.Since(start))
 	if (last == 0 || now-last > int64(lookEvery)) && looked.CompareAndSwap(last, now) {
-		known.Store(read(os.Getenv("FLOTILLA_FAULTS")))
+		known.Store(read(file))
 	}
 	if s := known.Load(); s != nil {
 		return *s

@@ -26,13 +26,15 @@ func TestStepSetsTheWallClockAlone(t *testing.T) {
 
 func TestSettingsAreRead(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "faults.json")
-	t.Setenv("FLOTILLA_FAULTS", path)
+	file = path
+	t.Cleanup(func() { file = "" })
 	require.Equal(t, settings{}, *read(path))
 	require.NoError(t, os.WriteFile(path, []byte(`{"sync_delay_ms": 30, "clock_step_seconds": -7, "stale_reads": true, "unfenced_puts": true}`), 0o600))
 	require.Equal(t, settings{SyncDelayMS: 30, ClockStepSeconds: -7, StaleReads: true, UnfencedPuts: true}, *read(path))
 	require.Eventually(t, StaleReads, 10*time.Second, time.Millisecond)
 	require.True(t, UnfencedPuts())
-	require.InDelta(t, -7, Now().Round(0).Sub(time.Now().Round(0)).Seconds(), 1)
+	before, stepped, after := time.Now(), Now(), time.Now()
+	require.WithinRange(t, stepped.Round(0).Add(7*time.Second), before, after)
 	began := time.Now()
 	BeforeSync()
 	require.GreaterOrEqual(t, time.Since(began), 30*time.Millisecond)

@@ -9,8 +9,13 @@ import (
 	"github.com/flotillakv/flotilla/shards/fault"
 )
 
-// DefaultFS returns the real file system, with syncs that can be delayed.
-func DefaultFS() vfs.FS { return errorfs.Wrap(vfs.Default, slow{}) }
+// DefaultFS returns the real file system, with syncs that can be delayed if faults are enabled.
+func DefaultFS() vfs.FS {
+	if !fault.Enabled() {
+		return vfs.Default
+	}
+	return errorfs.Wrap(vfs.Default, slow{})
+}
 
 // slow is an injector whose error is that syncs are late.
 type slow struct{}

@@ -133,21 +133,33 @@ func TestBackupsOutliveKills(t *testing.T) {
 		require.NoError(t, err)
 
 		random := rand.New(rand.NewPCG(process.Seed(t), 0))
-		// killing kills a node while something is done, and has it run again.
-		killing := func(within time.Duration) (wait func()) {
-			node := c.Nodes[random.IntN(len(c.Nodes))]
+		within, interrupted := map[string]time.Duration{"backup": time.Second, "restore": time.Second}, map[string]bool{}
+		// killing kills and restarts a node during an operation. If the operation finishes first, the next kill comes earlier.
+		killing := func(operation string) (wait func()) {
+			node, began := c.Nodes[random.IntN(len(c.Nodes))], time.Now()
+			var killedAfter time.Duration
 			chance := rand.New(rand.NewPCG(random.Uint64(), 0))
 			var killed sync.WaitGroup
 			killed.Go(func() {
-				moment(chance, 0, within)
+				moment(chance, 0, within[operation])
+				killedAfter = time.Since(began)
 				node.Kill(t)
 				node.Start(t)
 			})
-			return killed.Wait
+			return func() {
+				took := time.Since(began)
+				killed.Wait()
+				if killedAfter < took {
+					interrupted[operation] = true
+				} else {
+					within[operation] = took
+				}
+			}
 		}
 		backups, restores := 0, 0
-		for round := range rounds {
-			wait := killing(time.Second)
+		for round := 0; round < rounds || len(interrupted) < len(within); round++ {
+			require.Less(t, round, rounds+10, "the kills miss an operation; they interrupted %v", interrupted)
+			wait := killing("backup")
 			saved, failed := saveNamespace(t, c, "default")
 			wait()
 			if failed != "" {
@@ -158,7 +170,7 @@ func TestBackupsOutliveKills(t *testing.T) {
 				backups++
 			}
 			name := fmt.Sprint("copy-", round)
-			wait = killing(time.Second)
+			wait = killing("restore")
 			result := anyNode(t, c, "backup", "restore", saved.Path, c.Info.Tenant+"/"+name)
 			wait()
 			if result.Code == 0 {
@@ -174,7 +186,7 @@ func TestBackupsOutliveKills(t *testing.T) {
 				require.NotZero(t, result.Code)
 			}
 		}
-		t.Logf("%d of %d backups and %d restores went on over a kill", backups, rounds, restores)
+		t.Logf("%d backups and %d restores succeeded at the first attempt", backups, restores)
 		require.Positive(t, backups+restores)
 	})
 }

@@ -123,40 +123,41 @@ func (l *ledger) gap() time.Duration {
 // is logged. A node that comes back is as far as the others soon, so that the next one
 // may die.
 func TestWritesGoOnWhenTheLeaderDies(t *testing.T) {
-	t.Parallel()
-	kills := 2
-	if process.Slow() {
-		kills = 30
-	}
-	seed := process.Seed(t)
-	random := rand.New(rand.NewPCG(seed, 0))
-	c := startCluster(t)
-	l := newLedger()
-	var gaps []time.Duration
-	for round := range kills {
-		w := startWriters(t, clusterKVs(t, c, 6), l, round, seed)
-		moment(random, 50*time.Millisecond, 500*time.Millisecond)
-		leader := c.WaitLeader(t, tenantShard, replicatedMax)
-		c.Nodes[leader].Kill(t)
-		a := startAccount(c, tenantShard)
-		gap := l.gap()
-		gaps = append(gaps, gap)
-		if account := a.stop(); gap > gapMax {
-			t.Logf("writes stood still for %s. What the nodes said of the shard:\n%s", gap.Round(time.Millisecond), account)
-			c.LogOutputs(t)
+	inprocess.Test(t, func(t *testing.T) {
+		kills := 2
+		if process.Slow() {
+			kills = 30
 		}
-		require.Less(t, gap, outageMax, "writes do not go on")
-		moment(random, 0, 500*time.Millisecond)
-		c.Nodes[leader].Start(t)
-		require.NoError(t, w.finish())
-		before := l.outcomes()
-		l.verify(t, clusterKVs(t, c, 1)[0])
-		t.Logf("round %d: killed n%d, writes went on after %s; %s", round, leader+1, gap.Round(time.Millisecond), before)
-		c.WaitReplicated(t, leader, 3, replicatedMax)
-		c.WaitCaughtUp(t, tenantShard, outageMax)
-	}
-	slices.Sort(gaps)
-	t.Logf("writes went on after %s in the median and %s at most, of %d kills", gaps[len(gaps)/2], gaps[len(gaps)-1], kills)
+		seed := process.Seed(t)
+		random := rand.New(rand.NewPCG(seed, 0))
+		c := startCluster(t)
+		l := newLedger()
+		var gaps []time.Duration
+		for round := range kills {
+			w := startWriters(t, clusterKVs(t, c, 6), l, round, seed)
+			moment(random, 50*time.Millisecond, 500*time.Millisecond)
+			leader := c.WaitLeader(t, tenantShard, replicatedMax)
+			c.Nodes[leader].Kill(t)
+			a := startAccount(c, tenantShard)
+			gap := l.gap()
+			gaps = append(gaps, gap)
+			if account := a.stop(); gap > gapMax {
+				t.Logf("writes stood still for %s. What the nodes said of the shard:\n%s", gap.Round(time.Millisecond), account)
+				c.LogOutputs(t)
+			}
+			require.Less(t, gap, outageMax, "writes do not go on")
+			moment(random, 0, 500*time.Millisecond)
+			c.Nodes[leader].Start(t)
+			require.NoError(t, w.finish())
+			before := l.outcomes()
+			l.verify(t, clusterKVs(t, c, 1)[0])
+			t.Logf("round %d: killed n%d, writes went on after %s; %s", round, leader+1, gap.Round(time.Millisecond), before)
+			c.WaitReplicated(t, leader, 3, replicatedMax)
+			c.WaitCaughtUp(t, tenantShard, outageMax)
+		}
+		slices.Sort(gaps)
+		t.Logf("writes went on after %s in the median and %s at most, of %d kills", gaps[len(gaps)/2], gaps[len(gaps)-1], kills)
+	})
 }
 
 // TestWipedNodeIsFilledAgain takes a node's data away under load. It comes back

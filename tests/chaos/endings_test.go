@@ -16,16 +16,18 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 const (
 	// endPromised is how long a credential may be good for at any node after it was
-	// ended at one. A longer time is accounted for in the log.
+	// ended at one. On the real clock, a longer time is only logged.
 	endPromised = 2 * time.Second
 	// endMax is the same on a machine that is as busy as can be.
 	endMax = 20 * time.Second
@@ -58,29 +60,29 @@ func tenantsAt(c *process.Cluster, node int, key string) flotillav1connect.Tenan
 // suspending a tenant. All streams end in time, and no node lets the credential in
 // any more. Streams of other credentials do not notice.
 func TestCredentialsEndAtAllNodes(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t)
-	owner, suspended := createTenant(t, c, 0, "revoking"), createTenant(t, c, 1, "suspended")
-	made, err := tenantsAt(c, 0, owner).CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{})
-	require.NoError(t, err)
-	stay := append(openStreams(t, c, c.Info.APIKey), openStreams(t, c, owner)...)
-	for _, tt := range []struct {
-		name, credential string
-		end              func(context.Context) error
-		// api and etcd are what the two ports say then.
-		api  connect.Code
-		etcd error
-	}{
-		{"a key that is revoked", made.GetSecret(), func(ctx context.Context) error {
-			_, err := tenantsAt(c, 1, owner).RevokeAPIKey(ctx, &flotillav1.RevokeAPIKeyRequest{Id: made.GetApiKey().GetId()})
-			return err
-		}, connect.CodeUnauthenticated, rpctypes.ErrInvalidAuthToken},
-		{"a tenant that is suspended", suspended, func(ctx context.Context) error {
-			_, err := operators(t, c, 2).SuspendTenant(ctx, &adminv1.SuspendTenantRequest{Tenant: "suspended"})
-			return err
-		}, connect.CodePermissionDenied, rpctypes.ErrPermissionDenied},
-	} {
-		t.Run(tt.name, func(t *testing.T) { // one after the other, as the streams that stay are for both
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		owner, suspended := createTenant(t, c, 0, "revoking"), createTenant(t, c, 1, "suspended")
+		made, err := tenantsAt(c, 0, owner).CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{})
+		require.NoError(t, err)
+		stay := append(openStreams(t, c, c.Info.APIKey), openStreams(t, c, owner)...)
+		for _, tt := range []struct {
+			name, credential string
+			end              func(context.Context) error
+			// api and etcd are what the two ports say then.
+			api  connect.Code
+			etcd error
+		}{
+			{"a key that is revoked", made.GetSecret(), func(ctx context.Context) error {
+				_, err := tenantsAt(c, 1, owner).RevokeAPIKey(ctx, &flotillav1.RevokeAPIKeyRequest{Id: made.GetApiKey().GetId()})
+				return err
+			}, connect.CodeUnauthenticated, rpctypes.ErrInvalidAuthToken},
+			{"a tenant that is suspended", suspended, func(ctx context.Context) error {
+				_, err := operators(t, c, 2).SuspendTenant(ctx, &adminv1.SuspendTenantRequest{Tenant: "suspended"})
+				return err
+			}, connect.CodePermissionDenied, rpctypes.ErrPermissionDenied},
+		} {
+			t.Log(tt.name)
 			streams := openStreams(t, c, tt.credential)
 			require.Len(t, streams, 15)
 			requireAnswers(t, streams)
@@ -104,13 +106,14 @@ func TestCredentialsEndAtAllNodes(t *testing.T) {
 				}
 			}
 			if slowest > endPromised {
+				require.False(t, fakeclock.Active(), "the credential was accepted for another %s", slowest)
 				c.LogOutputs(t)
 			}
 			require.LessOrEqual(t, slowest, endMax)
 			t.Logf("the last of %d streams and calls ended after %s", len(streams), slowest.Round(time.Millisecond))
-		})
-	}
-	requireAnswers(t, stay)
+		}
+		requireAnswers(t, stay)
+	})
 }
 
 // callUntilRefused calls both ports of each node with a credential, again and again,

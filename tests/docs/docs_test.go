@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -23,7 +24,7 @@ const root = "../.."
 // TestIntegrationManual types the commands of each page.
 func TestIntegrationManual(t *testing.T) {
 	t.Parallel()
-	process.Integration(t)
+	integration.Test(t)
 	written, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
 	for _, path := range append(written, filepath.Join(root, "README.md")) {

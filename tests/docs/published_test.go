@@ -57,5 +57,6 @@ func publish(t *testing.T, home string) (env []string) {
 	return []string{
 		"GOPROXY=file://" + modules + "/cache/download," + machine.GOPROXY, "GOSUMDB=off",
 		"GOFLAGS=" + machine.GOFLAGS + " -modcacherw", "GOMODCACHE=" + machine.GOMODCACHE, "GOCACHE=" + machine.GOCACHE,
+		"CGO_ENABLED=" + os.Getenv("CGO_ENABLED"),
 	}
 }

@@ -13,7 +13,7 @@ import (
 // Method: a batch that asks for a large value many times over.
 func TestBatchIsToldWhenItsAnswersAreTooLarge(t *testing.T) {
 	t.Parallel()
-	c := curlOf(process.Dev(t))
+	c := curlOf(process.Shared(t))
 	c.put(t, "/v1/kv/a", strings.Repeat("v", 1_500_000)).ok(t)
 	const reads = 100
 	body := `{"operations":[` + strings.Repeat(`{"get":{"key":"YQ=="}},`, reads-1) + `{"get":{"key":"YQ=="}}]}`

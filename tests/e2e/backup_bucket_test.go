@@ -12,13 +12,15 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestEncryptedBackupsInABucket: each address that a command prints can be given to the next one, and only who has the key can
+// TestIntegrationEncryptedBackupsInABucket: each address that a command prints can be given to the next one, and only who has the key can
 // restore.
-func TestEncryptedBackupsInABucket(t *testing.T) {
+func TestIntegrationEncryptedBackupsInABucket(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	objects := s3mem.New()
 	require.NoError(t, objects.CreateBucket("ships"))
 	store := httptest.NewServer(gofakes3.New(objects).Server())

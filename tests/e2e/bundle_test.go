@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -47,10 +48,11 @@ func unpackBundle(t *testing.T, result process.Result) map[string]string {
 	}
 }
 
-// TestBundleTellsWhatIsWrongAndNoSecret plants a secret of each kind, and collects from a cluster that is well, from one without a
+// TestIntegrationBundleTellsWhatIsWrongAndNoSecret plants a secret of each kind, and collects from a cluster that is well, from one without a
 // quorum, and from a node that does not run.
-func TestBundleTellsWhatIsWrongAndNoSecret(t *testing.T) {
+func TestIntegrationBundleTellsWhatIsWrongAndNoSecret(t *testing.T) {
 	t.Parallel()
+	integration.Test(t)
 	// The bucket refuses everything, and says with what it was asked.
 	bucket := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "<Error><Code>AccessDenied</Code><Message>not with planted-in-environment</Message></Error>", http.StatusForbidden)

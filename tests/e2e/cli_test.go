@@ -22,7 +22,7 @@ const (
 
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	home := node.Home
 	for _, tt := range []struct {
 		args  string // split at spaces; ~ stands for a space inside an argument

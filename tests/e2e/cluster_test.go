@@ -19,6 +19,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -94,54 +95,55 @@ func TestNodesThatMustNotJoin(t *testing.T) {
 // TestGatewayWithoutReplicas serves everything from a node that hosts nothing:
 // reads, writes, watches, leases, and the etcd v3 API.
 func TestGatewayWithoutReplicas(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 1, "--data-shards", "2")
-	c.Add(t, "--roles", "gateway")
-	status := c.Status(1)
-	require.NotNil(t, status)
-	require.Empty(t, status.Shards)
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 1, "--data-shards", "2")
+		c.Add(t, "--roles", "gateway")
+		status := c.Status(1)
+		require.NotNil(t, status)
+		require.Empty(t, status.Shards)
 
-	client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(1)[0], APIKey: c.Info.APIKey})
-	require.NoError(t, err)
-	defer client.Close()
-	ns := client.Namespace("default")
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	first, err := ns.KV.Put(ctx, "a", []byte("1"), nil)
-	require.NoError(t, err)
-	lease, err := ns.Leases.Hold(ctx, 10*time.Second, nil)
-	require.NoError(t, err)
-	_, err = ns.KV.Put(ctx, "a", []byte("2"), &flotilla.PutOptions{Lease: lease.ID()})
-	require.NoError(t, err)
-	seen := 0
-	for event, err := range ns.KV.Watch(ctx, flotilla.OneKey("a"), &flotilla.WatchOptions{From: first.Revision}) {
+		client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(1)[0], APIKey: c.Info.APIKey, DialContext: process.Dial})
 		require.NoError(t, err)
-		seen++
-		if seen == 2 {
-			require.NoError(t, lease.Revoke(ctx)) // and its key goes
+		defer client.Close()
+		ns := client.Namespace("default")
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		first, err := ns.KV.Put(ctx, "a", []byte("1"), nil)
+		require.NoError(t, err)
+		lease, err := ns.Leases.Hold(ctx, 10*time.Second, nil)
+		require.NoError(t, err)
+		_, err = ns.KV.Put(ctx, "a", []byte("2"), &flotilla.PutOptions{Lease: lease.ID()})
+		require.NoError(t, err)
+		seen := 0
+		for event, err := range ns.KV.Watch(ctx, flotilla.OneKey("a"), &flotilla.WatchOptions{From: first.Revision}) {
+			require.NoError(t, err)
+			seen++
+			if seen == 2 {
+				require.NoError(t, lease.Revoke(ctx)) // and its key goes
+			}
+			if event.Deleted {
+				break
+			}
 		}
-		if event.Deleted {
-			break
-		}
-	}
-	require.Equal(t, 3, seen)
+		require.Equal(t, 3, seen)
 
-	// One that could go to the node that leads is told where that is.
-	protocols := new(http.Protocols)
-	protocols.SetUnencryptedHTTP2(true)
-	raw := flotillav1connect.NewKVServiceClient(&http.Client{Transport: &http.Transport{Protocols: protocols}}, c.APIURLs(1)[0],
-		connect.WithInterceptors(process.Bearer(c.Info.APIKey)))
-	stream, err := raw.Pipeline(ctx)
-	require.NoError(t, err)
-	require.NoError(t, stream.Send(&flotillav1.PipelineRequest{Operations: []*flotillav1.Operation{{
-		Id: 1, Operation: &flotillav1.Operation_Put{Put: &flotillav1.PutRequest{Key: []byte("a"), Value: []byte("3")}},
-	}}}))
-	answer, err := stream.Receive()
-	require.NoError(t, err)
-	require.Len(t, answer.GetLeaders(), 1)
-	require.Equal(t, "default", answer.GetLeaders()[0].GetNamespace())
-	require.Equal(t, c.APIURLs(0)[0], answer.GetLeaders()[0].GetApiUrl())
-	require.NoError(t, stream.CloseRequest())
+		// One that could go to the node that leads is told where that is.
+		protocols := new(http.Protocols)
+		protocols.SetUnencryptedHTTP2(true)
+		raw := flotillav1connect.NewKVServiceClient(&http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: process.Dial}}, c.APIURLs(1)[0],
+			connect.WithInterceptors(process.Bearer(c.Info.APIKey)))
+		stream, err := raw.Pipeline(ctx)
+		require.NoError(t, err)
+		require.NoError(t, stream.Send(&flotillav1.PipelineRequest{Operations: []*flotillav1.Operation{{
+			Id: 1, Operation: &flotillav1.Operation_Put{Put: &flotillav1.PutRequest{Key: []byte("a"), Value: []byte("3")}},
+		}}}))
+		answer, err := stream.Receive()
+		require.NoError(t, err)
+		require.Len(t, answer.GetLeaders(), 1)
+		require.Equal(t, "default", answer.GetLeaders()[0].GetNamespace())
+		require.Equal(t, c.APIURLs(0)[0], answer.GetLeaders()[0].GetApiUrl())
+		require.NoError(t, stream.CloseRequest())
+	})
 }
 
 // TestClusterOverTLS runs nodes with certificates of 'flotilla cert', and tries
@@ -212,21 +214,22 @@ func TestClusterOverTLS(t *testing.T) {
 // TestDevCluster runs three nodes in one process, stops them, and starts them
 // again with more shards.
 func TestDevCluster(t *testing.T) {
-	t.Parallel()
-	dev := process.Dev(t, "--nodes", "3", "--data-shards", "2")
-	put := dev.Home.Run(t, "kv", "put", "greeting", "hello")
-	require.Zero(t, put.Code, put.Stderr)
-	dev.Stop(t)
-	refused := dev.Home.Run(t, "dev", "--data-dir", dev.DataDir, "--listen-api", "127.0.0.1:0")
-	require.Equal(t, 2, refused.Code)
-	require.Contains(t, refused.Stderr, "say --nodes 3")
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t, "--nodes", "3", "--data-shards", "2")
+		put := dev.Home.Run(t, "kv", "put", "greeting", "hello")
+		require.Zero(t, put.Code, put.Stderr)
+		dev.Stop(t)
+		refused := dev.Home.Run(t, "dev", "--data-dir", dev.DataDir, "--listen-api", "127.0.0.1:0")
+		require.Equal(t, 2, refused.Code)
+		require.Contains(t, refused.Stderr, "say --nodes 3")
 
-	dev.Start(t, "--nodes", "3", "--data-shards", "3")
-	get := dev.Home.Run(t, "kv", "get", "greeting")
-	require.Zero(t, get.Code, get.Stderr)
-	require.Equal(t, "hello", strings.TrimSpace(get.Stdout))
-	require.Eventually(t, func() bool {
-		shards := dev.Home.Run(t, "shard", "list", "--ops-url", dev.Info.OpsURL)
-		return shards.Code == 0 && regexp.MustCompile(`(?m)^4 .* n1\*?, n2\*?, n3\*?$`).MatchString(shards.Stdout)
-	}, time.Minute, 100*time.Millisecond, "the new shard is not on all nodes")
+		dev.Start(t, "--nodes", "3", "--data-shards", "3")
+		get := dev.Home.Run(t, "kv", "get", "greeting")
+		require.Zero(t, get.Code, get.Stderr)
+		require.Equal(t, "hello", strings.TrimSpace(get.Stdout))
+		require.Eventually(t, func() bool {
+			shards := dev.Home.Run(t, "shard", "list", "--ops-url", dev.Info.OpsURL)
+			return shards.Code == 0 && regexp.MustCompile(`(?m)^4 .* n1\*?, n2\*?, n3\*?$`).MatchString(shards.Stdout)
+		}, time.Minute, 100*time.Millisecond, "the new shard is not on all nodes")
+	})
 }

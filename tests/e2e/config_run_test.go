@@ -56,8 +56,7 @@ func TestConfigRunRestartsItsProgram(t *testing.T) {
 func TestConfigRunSignalsItsProgram(t *testing.T) {
 	t.Parallel()
 	temporary := t.TempDir()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	home = home.With("TMPDIR=" + temporary)
 	isEmpty := func() bool {
 		left, err := os.ReadDir(temporary)
@@ -93,8 +92,7 @@ func TestConfigRunSignalsItsProgram(t *testing.T) {
 // The check refuses the newest version until the test lets it pass, and leaves an orphan each time.
 func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	home = home.With("TMPDIR=" + t.TempDir())
 	publishYAML(t, home, "app", "old: 1\n")
 	publishYAML(t, home, "app", "new: 2\n")
@@ -117,8 +115,7 @@ func TestConfigRunChecksASkippedVersionAgain(t *testing.T) {
 // SIGQUIT is how nginx is stopped, and must not be lost while the former program is still ending.
 func TestConfigRunQuitsDuringARestart(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	publishYAML(t, home, "app", "count: 1")
 	run := home.Launch(t, "config", "run", "app", "--quiet-time", "10ms", "--grace", "2m", "--", "sh", "-c",
 		`trap 'echo ending >log; until test -e may-end; do sleep 0.02; done; exit' TERM; echo $$ >pid; while :; do sleep 0.02; done`)
@@ -132,8 +129,7 @@ func TestConfigRunQuitsDuringARestart(t *testing.T) {
 
 func TestValuesBecomeTheTextThatWasTyped(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	const yaml = "zip: &zip 01234\nbase: &base {version: 1.10}\napp: {<<: *base, phone: +4930123456, zip: *zip}\n" +
 		"debug: False\nratio: 1.0\nlist: [01234, 1.10, 0x1F, True, 0644, +2]\n"
 	published := home.RunWithInput(t, yaml, "config", "publish", "a", "-", "--type", "yaml")
@@ -156,8 +152,7 @@ true true 32`, got.Stdout, got.Stderr)
 
 func TestConfigRunRestartsOneAtATime(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	publishYAML(t, home, "app", "v: 1")
 	launch := func(name string, flags ...string) *process.Command {
 		args := append([]string{"config", "run", "app", "--quiet-time", "10ms"}, flags...)

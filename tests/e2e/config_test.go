@@ -204,8 +204,7 @@ func TestWhatWasPublishedStaysPublished(t *testing.T) {
 
 func TestReplacingARolloutChangesOnlyWhatIsNamed(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	publishYAML(t, home, "app", "v: 1")
 	for _, step := range []struct{ command, rollout string }{
 		{"publish app - --label ring=canary --percent 10", "version 2 to 10 % of map[ring:canary]\n"},

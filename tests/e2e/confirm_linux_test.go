@@ -30,7 +30,7 @@ func TestDeletionsRequireConfirmation(t *testing.T) {
 		}
 		t.Run(strings.TrimSuffix(command, operator), func(t *testing.T) {
 			// With job control each command gets its own process group, as in an interactive shell.
-			s, ended := runScript(t, home, node, "set -m; flotilla "+command+`; echo "exit code $?"`)
+			s, ended := runScript(t, home, "set -m; flotilla "+command+`; echo "exit code $?"`)
 			s.press(t, "n\n")
 			waitEnd(t, ended)
 			s.waitFor(t, "exit code")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -28,30 +29,31 @@ func in(t *testing.T, home *process.Home, parts ...string) *process.Home {
 
 // TestCommandsGoToTheNodeOfTheirDirectory, or to one that runs, and say so where that is not plain.
 func TestCommandsGoToTheNodeOfTheirDirectory(t *testing.T) {
-	t.Parallel()
-	account := process.NewHome(t)
-	shop, game := in(t, account, "shop"), in(t, account, "game")
-	nodes := map[string]*process.Process{
-		"shop": shop.Dev(t, filepath.Join(shop.Dir, "flotilla-data")), "game": game.Dev(t, filepath.Join(game.Dir, "data")),
-	}
-	for name, node := range nodes {
-		curlOf(node).put(t, "/v1/kv/k", name).ok(t)
-	}
-	require.Equal(t, "shop", shop.Run(t, "kv", "get", "k").Stdout)
-	require.Equal(t, "shop", in(t, account, "shop", "src", "api").Run(t, "kv", "get", "k").Stdout)
-	require.Equal(t, "game", game.Run(t, "kv", "get", "k").Stdout, "also with another name for its data")
-	require.Equal(t, "game", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "it started last")
-	require.Equal(t, "shop", game.Run(t, "kv", "get", "k", "--data-dir", filepath.Join("..", "shop", "flotilla-data")).Stdout)
-	require.Contains(t, game.Run(t, "kv", "get", "k", "--data-dir", "nowhere").Stderr, "no dev node has run in nowhere")
+	inprocess.Test(t, func(t *testing.T) {
+		account := process.NewHome(t)
+		shop, game := in(t, account, "shop"), in(t, account, "game")
+		nodes := map[string]*process.Process{
+			"shop": shop.Dev(t, filepath.Join(shop.Dir, "flotilla-data")), "game": game.Dev(t, filepath.Join(game.Dir, "data")),
+		}
+		for name, node := range nodes {
+			curlOf(node).put(t, "/v1/kv/k", name).ok(t)
+		}
+		require.Equal(t, "shop", shop.Run(t, "kv", "get", "k").Stdout)
+		require.Equal(t, "shop", in(t, account, "shop", "src", "api").Run(t, "kv", "get", "k").Stdout)
+		require.Equal(t, "game", game.Run(t, "kv", "get", "k").Stdout, "also with another name for its data")
+		require.Equal(t, "game", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "it started last")
+		require.Equal(t, "shop", game.Run(t, "kv", "get", "k", "--data-dir", filepath.Join("..", "shop", "flotilla-data")).Stdout)
+		require.Contains(t, game.Run(t, "kv", "get", "k", "--data-dir", "nowhere").Stderr, "no dev node has run in nowhere")
 
-	require.Empty(t, shop.Run(t, "kv", "put", "other", "1").Stderr, "it is plain where that goes")
-	far := in(t, account, "elsewhere").Run(t, "kv", "delete", "other").Stderr
-	require.Contains(t, far, "this goes to the dev node of "+filepath.Join(game.Dir, "data")+", tenant dev")
-	require.Contains(t, in(t, account, "elsewhere").Run(t, "tenant", "create", "acme").Stderr, "this goes to the dev node of "+game.Dir)
-	require.Empty(t, in(t, account, "elsewhere").Run(t, "tenant", "list").Stderr)
+		require.Empty(t, shop.Run(t, "kv", "put", "other", "1").Stderr, "it is plain where that goes")
+		far := in(t, account, "elsewhere").Run(t, "kv", "delete", "other").Stderr
+		require.Contains(t, far, "this goes to the dev node of "+filepath.Join(game.Dir, "data")+", tenant dev")
+		require.Contains(t, in(t, account, "elsewhere").Run(t, "tenant", "create", "acme").Stderr, "this goes to the dev node of "+game.Dir)
+		require.Empty(t, in(t, account, "elsewhere").Run(t, "tenant", "list").Stderr)
 
-	nodes["game"].Stop(t)
-	require.Equal(t, "shop", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "the other one does not run")
+		nodes["game"].Stop(t)
+		require.Equal(t, "shop", in(t, account, "elsewhere").Run(t, "kv", "get", "k").Stdout, "the other one does not run")
+	})
 }
 
 // TestNodeOfTheDirectoryDoesNotRun: another project's node is read with a word, and never written.
@@ -123,95 +125,99 @@ func TestKeyOfAStoppedNodeStaysHere(t *testing.T) {
 
 // TestNodeIsFoundWithoutTheList, which earlier versions write anew.
 func TestNodeIsFoundWithoutTheList(t *testing.T) {
-	t.Parallel()
-	account := process.NewHome(t)
-	shop, game := in(t, account, "shop"), in(t, account, "game")
-	node, other := shop.Dev(t, filepath.Join(shop.Dir, "flotilla-data")), game.Dev(t, filepath.Join(game.Dir, "flotilla-data"))
-	curlOf(node).put(t, "/v1/kv/k", "shop").ok(t)
-	earlier := `{"dev_file":"` + filepath.Join(other.DataDir, "dev.json") + `"}`
-	require.NoError(t, os.WriteFile(filepath.Join(account.Dir, "config", "flotilla", "context.json"), []byte(earlier), 0o600))
-	require.Equal(t, "shop", in(t, account, "shop", "src").Run(t, "kv", "get", "k").Stdout)
+	inprocess.Test(t, func(t *testing.T) {
+		account := process.NewHome(t)
+		shop, game := in(t, account, "shop"), in(t, account, "game")
+		node, other := shop.Dev(t, filepath.Join(shop.Dir, "flotilla-data")), game.Dev(t, filepath.Join(game.Dir, "flotilla-data"))
+		curlOf(node).put(t, "/v1/kv/k", "shop").ok(t)
+		earlier := `{"dev_file":"` + filepath.Join(other.DataDir, "dev.json") + `"}`
+		require.NoError(t, os.WriteFile(filepath.Join(account.Dir, "config", "flotilla", "context.json"), []byte(earlier), 0o600))
+		require.Equal(t, "shop", in(t, account, "shop", "src").Run(t, "kv", "get", "k").Stdout)
 
-	file := filepath.Join(node.DataDir, "dev.json")
-	require.NoError(t, os.Chmod(file, 0o644)) // as a checkout has it
-	got := shop.Run(t, "kv", "get", "k")
-	require.Equal(t, notFound, got.Code, "what others may have put there is not followed")
+		file := filepath.Join(node.DataDir, "dev.json")
+		require.NoError(t, os.Chmod(file, 0o644)) // as a checkout has it
+		got := shop.Run(t, "kv", "get", "k")
+		require.Equal(t, notFound, got.Code, "what others may have put there is not followed")
+	})
 }
 
 // TestWhereActsGoIsSaidRightly: not of what only reads, nor of a node that gives nothing but its name.
 func TestWhereActsGoIsSaidRightly(t *testing.T) {
-	t.Parallel()
-	account, other := process.NewHome(t), process.Dev(t)
-	shop, elsewhere := in(t, account, "shop"), in(t, account, "elsewhere")
-	node := shop.Dev(t, filepath.Join(shop.Dir, "flotilla-data"))
-	require.Contains(t, elsewhere.Run(t, "kv", "put", "a", "1").Stderr, "this goes to the dev node of "+node.DataDir)
-	for _, line := range [][]string{{"kv", "export"}, {"key", "token"}} {
-		got := elsewhere.Run(t, line...)
-		require.Zero(t, got.Code)
-		require.Empty(t, got.Stderr)
-	}
-	got := shop.Run(t, "kv", "put", "a", "1", "--api-url", other.Info.APIURL)
-	require.Equal(t, usage, got.Code)
-	require.Contains(t, got.Stderr, "no API key")
-	require.NotContains(t, got.Stderr, "this goes to")
-	require.NotContains(t, elsewhere.Run(t, "kv", "put", "a", "1", "--api-url", other.Info.APIURL).Stderr, "this goes to")
+	inprocess.Test(t, func(t *testing.T) {
+		account, other := process.NewHome(t), process.Dev(t)
+		shop, elsewhere := in(t, account, "shop"), in(t, account, "elsewhere")
+		node := shop.Dev(t, filepath.Join(shop.Dir, "flotilla-data"))
+		require.Contains(t, elsewhere.Run(t, "kv", "put", "a", "1").Stderr, "this goes to the dev node of "+node.DataDir)
+		for _, line := range [][]string{{"kv", "export"}, {"key", "token"}} {
+			got := elsewhere.Run(t, line...)
+			require.Zero(t, got.Code)
+			require.Empty(t, got.Stderr)
+		}
+		got := shop.Run(t, "kv", "put", "a", "1", "--api-url", other.Info.APIURL)
+		require.Equal(t, usage, got.Code)
+		require.Contains(t, got.Stderr, "no API key")
+		require.NotContains(t, got.Stderr, "this goes to")
+		require.NotContains(t, elsewhere.Run(t, "kv", "put", "a", "1", "--api-url", other.Info.APIURL).Stderr, "this goes to")
+	})
 }
 
 func TestNamedContexts(t *testing.T) {
-	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
-	other := process.Dev(t)
-	curlOf(node).put(t, "/v1/kv/k", "dev").ok(t)
-	curlOf(other).put(t, "/v1/kv/k", "other").ok(t)
-	require.NoError(t, os.WriteFile(filepath.Join(home.Dir, "key"), []byte("\ufeff"+other.Info.APIKey+"\r\n"), 0o600))
-	run := func(code int, args ...string) process.Result {
-		t.Helper()
-		got := home.Run(t, args...)
-		require.Equal(t, code, got.Code, "%v: %s%s", args, got.Stdout, got.Stderr)
-		return got
-	}
-	run(0, "context", "set", "production", "--api-url", other.Info.APIURL, "--api-token-file", "key")
-	require.Equal(t, "dev", run(0, "kv", "get", "k").Stdout, "it is not in use yet")
-	require.Equal(t, "other", run(0, "kv", "get", "k", "--context", "production").Stdout)
-	run(0, "context", "use", "production")
-	require.Equal(t, "other", run(0, "kv", "get", "k").Stdout)
-	require.Contains(t, run(0, "kv", "put", "k", "new").Stderr, "this goes to the context production")
-	require.Equal(t, "dev", run(0, "kv", "get", "k", "--context", "dev").Stdout)
-	require.Regexp(t, `(?m)^\*\s+production\s+`+other.Info.APIURL, run(0, "context", "list").Stdout)
-	require.Equal(t, "dev", home.With("FLOTILLA_CONTEXT=dev").Run(t, "kv", "get", "k").Stdout)
+	inprocess.Test(t, func(t *testing.T) {
+		home := process.NewHome(t)
+		node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
+		other := process.Dev(t)
+		curlOf(node).put(t, "/v1/kv/k", "dev").ok(t)
+		curlOf(other).put(t, "/v1/kv/k", "other").ok(t)
+		require.NoError(t, os.WriteFile(filepath.Join(home.Dir, "key"), []byte("\ufeff"+other.Info.APIKey+"\r\n"), 0o600))
+		run := func(code int, args ...string) process.Result {
+			t.Helper()
+			got := home.Run(t, args...)
+			require.Equal(t, code, got.Code, "%v: %s%s", args, got.Stdout, got.Stderr)
+			return got
+		}
+		run(0, "context", "set", "production", "--api-url", other.Info.APIURL, "--api-token-file", "key")
+		require.Equal(t, "dev", run(0, "kv", "get", "k").Stdout, "it is not in use yet")
+		require.Equal(t, "other", run(0, "kv", "get", "k", "--context", "production").Stdout)
+		run(0, "context", "use", "production")
+		require.Equal(t, "other", run(0, "kv", "get", "k").Stdout)
+		require.Contains(t, run(0, "kv", "put", "k", "new").Stderr, "this goes to the context production")
+		require.Equal(t, "dev", run(0, "kv", "get", "k", "--context", "dev").Stdout)
+		require.Regexp(t, `(?m)^\*\s+production\s+`+other.Info.APIURL, run(0, "context", "list").Stdout)
+		require.Equal(t, "dev", home.With("FLOTILLA_CONTEXT=dev").Run(t, "kv", "get", "k").Stdout)
 
-	run(usage, "context", "use", "nowhere")
-	run(usage, "kv", "get", "k", "--context", "nowhere")
-	run(usage, "context", "set", "dev", "--api-url", other.Info.APIURL)
-	run(usage, "context", "set", "Über", "--api-url", other.Info.APIURL)
-	home.Dev(t, filepath.Join(home.Dir, "another"))
-	require.Equal(t, "new", run(0, "kv", "get", "k").Stdout, "a dev node changes nothing about it")
-	run(0, "context", "delete", "production")
-	run(0, "kv", "get", "k", "--data-dir", "flotilla-data")
+		run(usage, "context", "use", "nowhere")
+		run(usage, "kv", "get", "k", "--context", "nowhere")
+		run(usage, "context", "set", "dev", "--api-url", other.Info.APIURL)
+		run(usage, "context", "set", "Über", "--api-url", other.Info.APIURL)
+		home.Dev(t, filepath.Join(home.Dir, "another"))
+		require.Equal(t, "new", run(0, "kv", "get", "k").Stdout, "a dev node changes nothing about it")
+		run(0, "context", "delete", "production")
+		run(0, "kv", "get", "k", "--data-dir", "flotilla-data")
+	})
 }
 
 // TestWhatIsTypedWinsOverTheEnvironment, whose key and URL are of another cluster.
 func TestWhatIsTypedWinsOverTheEnvironment(t *testing.T) {
-	t.Parallel()
-	home := process.NewHome(t)
-	node, other := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")), process.Dev(t)
-	curlOf(node).put(t, "/v1/kv/k", "dev").ok(t)
-	curlOf(other).put(t, "/v1/kv/k", "other").ok(t)
-	named := home.Run(t, "context", "set", "other", "--api-url", other.Info.APIURL, "--api-key", other.Info.APIKey, "--ops-url", other.Info.OpsURL, "--operator-token-file", other.Info.OperatorFile)
-	require.Zero(t, named.Code, named.Stderr)
-	operator, err := os.ReadFile(node.Info.OperatorFile)
-	require.NoError(t, err)
-	exported := home.With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY="+node.Info.APIKey, "FLOTILLA_OPERATOR_TOKEN="+string(operator), "FLOTILLA_OPS_URL="+node.Info.OpsURL)
-	require.Equal(t, "dev", exported.Run(t, "kv", "get", "k").Stdout)
-	require.Equal(t, "other", exported.Run(t, "kv", "get", "k", "--context", "other").Stdout)
-	made := exported.Run(t, "tenant", "create", "acme", "--context", "other")
-	require.Zero(t, made.Code, made.Stderr)
-	require.NotContains(t, exported.Run(t, "tenant", "list").Stdout, "acme")
-	require.Contains(t, exported.Run(t, "tenant", "list", "--context", "other").Stdout, "acme")
+	inprocess.Test(t, func(t *testing.T) {
+		home := process.NewHome(t)
+		node, other := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")), process.Dev(t)
+		curlOf(node).put(t, "/v1/kv/k", "dev").ok(t)
+		curlOf(other).put(t, "/v1/kv/k", "other").ok(t)
+		named := home.Run(t, "context", "set", "other", "--api-url", other.Info.APIURL, "--api-key", other.Info.APIKey, "--ops-url", other.Info.OpsURL, "--operator-token-file", other.Info.OperatorFile)
+		require.Zero(t, named.Code, named.Stderr)
+		operator, err := os.ReadFile(node.Info.OperatorFile)
+		require.NoError(t, err)
+		exported := home.With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY="+node.Info.APIKey, "FLOTILLA_OPERATOR_TOKEN="+string(operator), "FLOTILLA_OPS_URL="+node.Info.OpsURL)
+		require.Equal(t, "dev", exported.Run(t, "kv", "get", "k").Stdout)
+		require.Equal(t, "other", exported.Run(t, "kv", "get", "k", "--context", "other").Stdout)
+		made := exported.Run(t, "tenant", "create", "acme", "--context", "other")
+		require.Zero(t, made.Code, made.Stderr)
+		require.NotContains(t, exported.Run(t, "tenant", "list").Stdout, "acme")
+		require.Contains(t, exported.Run(t, "tenant", "list", "--context", "other").Stdout, "acme")
 
-	require.Zero(t, exported.Run(t, "context", "set", "bare", "--api-url", other.Info.APIURL).Code)
-	bare := exported.Run(t, "kv", "get", "k", "--context", "bare")
-	require.Equal(t, usage, bare.Code, "the key of the environment was not kept for it")
-	require.Contains(t, exported.Run(t, "context", "use", "other").Stderr, "FLOTILLA_API_URL is set")
+		require.Zero(t, exported.Run(t, "context", "set", "bare", "--api-url", other.Info.APIURL).Code)
+		bare := exported.Run(t, "kv", "get", "k", "--context", "bare")
+		require.Equal(t, usage, bare.Code, "the key of the environment was not kept for it")
+		require.Contains(t, exported.Run(t, "context", "use", "other").Stderr, "FLOTILLA_API_URL is set")
+	})
 }

@@ -36,7 +36,7 @@ func TestPeopleAreAskedAndScriptsAreNot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, ended := runScript(t, home, node, c.script)
+			s, ended := runScript(t, home, c.script)
 			if c.asks {
 				s.waitFor(t, "for good? (--yes goes on without asking) [y/N]")
 				s.press(t, "n\n")
@@ -54,8 +54,8 @@ func TestPeopleAreAskedAndScriptsAreNot(t *testing.T) {
 func TestNullDeviceIsNoTerminal(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
-	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
-	s, ended := runScript(t, home, node, `flotilla kv put a 1 >/dev/null; echo over`)
+	home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
+	s, ended := runScript(t, home, `flotilla kv put a 1 >/dev/null; echo over`)
 	s.waitFor(t, "over")
 	waitEnd(t, ended)
 	require.NotContains(t, s.text(), "this goes to")
@@ -65,8 +65,8 @@ func TestNullDeviceIsNoTerminal(t *testing.T) {
 func TestKeysAreForTerminals(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
-	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
-	s, ended := runScript(t, home, node, `flotilla dev --data-dir other --listen-api 127.0.0.1:0 --listen-ops 127.0.0.1:0 --listen-etcd 127.0.0.1:0`)
+	home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
+	s, ended := runScript(t, home, `flotilla dev --data-dir other --listen-api 127.0.0.1:0 --listen-ops 127.0.0.1:0 --listen-etcd 127.0.0.1:0`)
 	s.waitFor(t, "Ctrl-C stops it.")
 	require.Contains(t, s.text(), "export FLOTILLA_API_KEY=flk_")
 	s.press(t, "\x03")

@@ -24,7 +24,7 @@ func TestDemoOnATerminal(t *testing.T) {
 	start := func(t *testing.T, variables string) (s *terminal, end func()) {
 		t.Helper()
 		temp := t.TempDir()
-		s, ended := runScript(t, home, own, fmt.Sprintf(`%s TMPDIR=%q flotilla demo; echo "ended with $?"`, variables, temp))
+		s, ended := runScript(t, home, fmt.Sprintf(`%s TMPDIR=%q flotilla demo; echo "ended with $?"`, variables, temp))
 		return s, func() {
 			waitEnd(t, ended)
 			requireEmpty(t, temp)

@@ -38,7 +38,7 @@ func startDemo(t *testing.T, env ...string) *demoRun {
 	t.Cleanup(cancel)
 	r := &demoRun{cmd: exec.CommandContext(ctx, program, "demo"), home: t.TempDir(), temp: t.TempDir(), current: t.TempDir()}
 	r.cmd.Dir, r.cmd.Stderr = r.current, &r.stderr
-	r.cmd.Env = append([]string{"HOME=" + r.home, "TMPDIR=" + r.temp, "GOMEMLIMIT=512MiB", "GORACE=halt_on_error=1"}, env...)
+	r.cmd.Env = (&process.Home{Dir: r.home, Env: env}).With("TMPDIR=" + r.temp).Environ()
 	process.EndWithTest(r.cmd)
 	var err error
 	r.out, err = r.cmd.StdoutPipe()

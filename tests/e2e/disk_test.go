@@ -11,47 +11,49 @@ import (
 	"github.com/flotillakv/flotilla/ops/datadir"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // TestFullDisk asks the node to keep more free space than any disk has.
 func TestFullDisk(t *testing.T) {
-	t.Parallel()
-	node := process.Dev(t)
-	curlOf(node).put(t, "/v1/kv/k", "kept").ok(t)
-	node.Stop(t)
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t)
+		curlOf(node).put(t, "/v1/kv/k", "kept").ok(t)
+		node.Stop(t)
 
-	node.Start(t, "--disk-reserve-bytes", "1000000000000000000")
-	c := curlOf(node)
-	refused := c.put(t, "/v1/kv/k", "lost")
-	refused.refused(t, http.StatusInsufficientStorage, flotillav1.Reason_REASON_DISK_FULL)
-	require.NotEmpty(t, refused.header.Get("Retry-After"))
-	c.delete(t, "/v1/kv/k").refused(t, http.StatusInsufficientStorage, flotillav1.Reason_REASON_DISK_FULL)
-	require.Equal(t, "kept", c.get(t, "/v1/kv/k").ok(t).body, "reads are served")
-	kv := node.Client(t).Namespace(node.Info.Namespace).KV
-	_, err := kv.Put(t.Context(), "k", []byte("lost"), nil)
-	require.ErrorIs(t, err, flotilla.ErrDiskFull)
-	require.False(t, flotilla.OutcomeUnknown(err))
-	require.Equal(t, tryAgain, node.Home.Run(t, "kv", "put", "k", "lost").Code)
-	require.NoError(t, kv.Compact(t.Context(), 2), "what frees space is let in")
-	operators := curl{base: node.Info.OpsURL}
-	notReady := operators.get(t, "/readyz")
-	require.Equal(t, http.StatusServiceUnavailable, notReady.status)
-	require.Contains(t, notReady.body, "disk")
+		node.Start(t, "--disk-reserve-bytes", "1000000000000000000")
+		c := curlOf(node)
+		refused := c.put(t, "/v1/kv/k", "lost")
+		refused.refused(t, http.StatusInsufficientStorage, flotillav1.Reason_REASON_DISK_FULL)
+		require.NotEmpty(t, refused.header.Get("Retry-After"))
+		c.delete(t, "/v1/kv/k").refused(t, http.StatusInsufficientStorage, flotillav1.Reason_REASON_DISK_FULL)
+		require.Equal(t, "kept", c.get(t, "/v1/kv/k").ok(t).body, "reads are served")
+		kv := node.Client(t).Namespace(node.Info.Namespace).KV
+		_, err := kv.Put(t.Context(), "k", []byte("lost"), nil)
+		require.ErrorIs(t, err, flotilla.ErrDiskFull)
+		require.False(t, flotilla.OutcomeUnknown(err))
+		require.Equal(t, tryAgain, node.Home.Run(t, "kv", "put", "k", "lost").Code)
+		require.NoError(t, kv.Compact(t.Context(), 2), "what frees space is let in")
+		operators := curl{base: node.Info.OpsURL}
+		notReady := operators.get(t, "/readyz")
+		require.Equal(t, http.StatusServiceUnavailable, notReady.status)
+		require.Contains(t, notReady.body, "disk")
 
-	node.Stop(t)
-	free, err := datadir.FreeBytes(node.DataDir)
-	require.NoError(t, err)
-	node.Start(t, "--disk-reserve-bytes", fmt.Sprint(free/2*3))
-	c = curlOf(node)
-	c.put(t, "/v1/kv/other", "lost").refused(t, http.StatusInsufficientStorage, flotillav1.Reason_REASON_DISK_FULL)
-	c.delete(t, "/v1/kv/k").ok(t)
-	c.get(t, "/v1/kv/k").refused(t, http.StatusNotFound, flotillav1.Reason_REASON_KEY_NOT_FOUND)
+		node.Stop(t)
+		free, err := datadir.FreeBytes(node.DataDir)
+		require.NoError(t, err)
+		node.Start(t, "--disk-reserve-bytes", fmt.Sprint(free/2*3))
+		c = curlOf(node)
+		c.put(t, "/v1/kv/other", "lost").refused(t, http.StatusInsufficientStorage, flotillav1.Reason_REASON_DISK_FULL)
+		c.delete(t, "/v1/kv/k").ok(t)
+		c.get(t, "/v1/kv/k").refused(t, http.StatusNotFound, flotillav1.Reason_REASON_KEY_NOT_FOUND)
 
-	node.Stop(t)
-	node.Start(t, "--disk-reserve-bytes", "1048576")
-	c = curlOf(node)
-	c.put(t, "/v1/kv/k", "new").ok(t)
+		node.Stop(t)
+		node.Start(t, "--disk-reserve-bytes", "1048576")
+		c = curlOf(node)
+		c.put(t, "/v1/kv/k", "new").ok(t)
+	})
 }
 
 // TestNewClusterWithoutRoom: it says at once which setting is in the way, and does so
@@ -70,23 +72,24 @@ func TestNewClusterWithoutRoom(t *testing.T) {
 // TestNodeWithoutRoomLeavesTheLeadToOthers: it refuses the writes of the shards that it
 // leads, though the others could take them.
 func TestNodeWithoutRoomLeavesTheLeadToOthers(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 3, "--data-shards", "1")
-	c.WaitReplicated(t, 0, 3, time.Minute)
-	for _, node := range c.Nodes {
-		node.Stop(t)
-	}
-	// The first has been waiting for votes when the second comes: it wins them.
-	c.Nodes[0].Launch(t, "--disk-reserve-bytes", "1000000000000000000")
-	require.Eventually(t, func() bool { return c.Status(0) != nil }, time.Minute, 10*time.Millisecond)
-	c.Nodes[1].Launch(t)
-	kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
-	require.Eventually(t, func() bool {
-		_, err := kv.Put(t.Context(), "k", nil, nil)
-		return err == nil
-	}, time.Minute, 100*time.Millisecond)
-	require.Eventually(t, func() bool { return c.Status(1).NodeState("n1") == "full" }, time.Minute, 100*time.Millisecond)
-	for _, shard := range c.Status(0).Shards {
-		require.NotEqual(t, c.Status(0).NodeID, shard.LeaderNode)
-	}
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 3, "--data-shards", "1")
+		c.WaitReplicated(t, 0, 3, time.Minute)
+		for _, node := range c.Nodes {
+			node.Stop(t)
+		}
+		// The first has been waiting for votes when the second comes: it wins them.
+		c.Nodes[0].Launch(t, "--disk-reserve-bytes", "1000000000000000000")
+		require.Eventually(t, func() bool { return c.Status(0) != nil }, time.Minute, 10*time.Millisecond)
+		c.Nodes[1].Launch(t)
+		kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV
+		require.Eventually(t, func() bool {
+			_, err := kv.Put(t.Context(), "k", nil, nil)
+			return err == nil
+		}, time.Minute, 100*time.Millisecond)
+		require.Eventually(t, func() bool { return c.Status(1).NodeState("n1") == "full" }, time.Minute, 100*time.Millisecond)
+		for _, shard := range c.Status(0).Shards {
+			require.NotEqual(t, c.Status(0).NodeID, shard.LeaderNode)
+		}
+	})
 }

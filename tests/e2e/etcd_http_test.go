@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -111,24 +112,25 @@ func TestEtcdFigures(t *testing.T) {
 // TestEtcdOneLeader asks every member who leads: they agree, and one says that it does, also when
 // one of them has no replica.
 func TestEtcdOneLeader(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 3, "--data-shards", "4")
-	c.Add(t, "--roles", "gateway")
-	ctx := withToken(t.Context(), "token", c.Info.APIKey)
-	ask := func() (leaders map[uint64]int, leading int) {
-		leaders = make(map[uint64]int)
-		for _, endpoint := range c.EtcdEndpoints() {
-			status, err := pb.NewMaintenanceClient(dialEtcd(t, endpoint)).Status(ctx, new(pb.StatusRequest))
-			require.NoError(t, err)
-			leaders[status.GetLeader()]++
-			if status.GetLeader() == status.GetHeader().GetMemberId() {
-				leading++
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 3, "--data-shards", "4")
+		c.Add(t, "--roles", "gateway")
+		ctx := withToken(t.Context(), "token", c.Info.APIKey)
+		ask := func() (leaders map[uint64]int, leading int) {
+			leaders = make(map[uint64]int)
+			for _, endpoint := range c.EtcdEndpoints() {
+				status, err := pb.NewMaintenanceClient(dialEtcd(t, endpoint)).Status(ctx, new(pb.StatusRequest))
+				require.NoError(t, err)
+				leaders[status.GetLeader()]++
+				if status.GetLeader() == status.GetHeader().GetMemberId() {
+					leading++
+				}
 			}
+			return leaders, leading
 		}
-		return leaders, leading
-	}
-	require.Eventually(t, func() bool {
-		leaders, leading := ask()
-		return len(leaders) == 1 && leaders[0] == 0 && leading == 1
-	}, 20*time.Second, 100*time.Millisecond)
+		require.Eventually(t, func() bool {
+			leaders, leading := ask()
+			return len(leaders) == 1 && leaders[0] == 0 && leading == 1
+		}, 20*time.Second, 100*time.Millisecond)
+	})
 }

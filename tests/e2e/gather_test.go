@@ -118,22 +118,23 @@ func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
 
 // TestFullDiskCanBeLeftOutOfReadiness, for load balancers that have no other node.
 func TestFullDiskCanBeLeftOutOfReadiness(t *testing.T) {
-	t.Parallel()
-	c := process.NewCluster(t, 1, "--data-shards", "1")
-	free, err := datadir.FreeBytes(c.Nodes[0].DataDir)
-	require.NoError(t, err)
-	c.Nodes[0].Stop(t)
-	c.Nodes[0].Start(t, "--disk-reserve-bytes", strconv.FormatUint(2*free, 10))
-	ask := func(path string) string {
-		response, err := http.Get(c.OpsURL(0) + path)
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 1, "--data-shards", "1")
+		free, err := datadir.FreeBytes(c.Nodes[0].DataDir)
 		require.NoError(t, err)
-		defer response.Body.Close()
-		text, err := io.ReadAll(response.Body)
-		require.NoError(t, err)
-		return fmt.Sprint(response.StatusCode, " ", strings.TrimSpace(string(text)))
-	}
-	require.Equal(t, "503 read-only: the disk is nearly full", ask("/readyz"))
-	require.Equal(t, "200 ready", ask("/readyz?exclude=disk"))
+		c.Nodes[0].Stop(t)
+		c.Nodes[0].Start(t, "--disk-reserve-bytes", strconv.FormatUint(2*free, 10))
+		ask := func(path string) string {
+			response, err := http.Get(c.OpsURL(0) + path)
+			require.NoError(t, err)
+			defer response.Body.Close()
+			text, err := io.ReadAll(response.Body)
+			require.NoError(t, err)
+			return fmt.Sprint(response.StatusCode, " ", strings.TrimSpace(string(text)))
+		}
+		require.Equal(t, "503 read-only: the disk is nearly full", ask("/readyz"))
+		require.Equal(t, "200 ready", ask("/readyz?exclude=disk"))
+	})
 }
 
 func TestMakingAClusterGoesOnAfterACrash(t *testing.T) {

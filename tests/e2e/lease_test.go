@@ -23,7 +23,7 @@ const leaseService = "flotilla.v1.LeaseService/"
 // TestLeaseJSON speaks to the service by hand, and sends it what it cannot do.
 func TestLeaseJSON(t *testing.T) {
 	t.Parallel()
-	c := curlOf(process.Dev(t))
+	c := curlOf(process.Shared(t))
 	var granted struct{ ID, TTL string }
 	c.post(t, leaseService+"GrantLease", `{"ttl":"30s"}`).ok(t).decode(t, &granted)
 	require.Equal(t, "30s", granted.TTL)

@@ -39,8 +39,8 @@ func pidIn(t *testing.T, path string) (pid int) {
 
 func TestLockRunsCommands(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, t.TempDir())
+	node := process.Shared(t)
+	home := node.Home
 	ns := node.Client(t).Namespace("default")
 
 	ran := home.Run(t, "lock", "reports", "--", "sh", "-c", `echo "token $FLOTILLA_FENCING_TOKEN"; sleep 1000 & echo $!; exit 7`)
@@ -127,8 +127,8 @@ func TestLostLocksEndTheirCommands(t *testing.T) {
 // TestForcedReleasesEndCommands at once, with what they have started: the lease would last for long.
 func TestForcedReleasesEndCommands(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, t.TempDir())
+	node := process.Shared(t)
+	home := node.Home
 	ended := home.Begin(t, "", "lock", "reports", "--ttl", "1h", "--", "sh", "-c", "sleep 1000 & echo $! > pid.new; mv pid.new pid; wait")
 	child := pidIn(t, filepath.Join(home.Dir, "pid"))
 	got := home.Run(t, "lock", "force-release", "reports")
@@ -157,8 +157,8 @@ func parentOf(t *testing.T, pid int) (parent int) {
 // somebody else has the lock nothing runs of what the command has started.
 func TestCommandsEndWithoutTheirHolder(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, t.TempDir())
+	node := process.Shared(t)
+	home := node.Home
 	ns := node.Client(t).Namespace("default")
 	for name, tt := range map[string]struct {
 		signal syscall.Signal
@@ -198,8 +198,7 @@ func TestCommandsEndWithoutTheirHolder(t *testing.T) {
 // TestWhatOutlivesACommand is what takes a session of its own, as a daemon does.
 func TestWhatOutlivesACommand(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	got := home.Run(t, "lock", "deploy", "--", "sh", "-c",
 		`setsid sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 1000' > /dev/null 2>&1 & until test -e pid; do sleep 0.01; done`)
 	require.Zero(t, got.Code, got.Stderr)
@@ -210,8 +209,8 @@ func TestWhatOutlivesACommand(t *testing.T) {
 
 func TestElectionCommands(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, t.TempDir())
+	node := process.Shared(t)
+	home := node.Home
 	ns := node.Client(t).Namespace("default")
 	first := home.Begin(t, "", "election", "campaign", "scheduler", "--value", "one", "--", "sh", "-c", "echo $$ > pid.new; mv pid.new pid; exec sleep 1000")
 	leads := pidIn(t, filepath.Join(home.Dir, "pid"))
@@ -232,7 +231,7 @@ func TestElectionCommands(t *testing.T) {
 // TestCampaignsGoOnOverAnOutage that is longer than the TTL: the command ends, and runs again.
 func TestCampaignsGoOnOverAnOutage(t *testing.T) {
 	t.Parallel()
-	cluster := process.NewCluster(t, 1) // its ports stay over a restart
+	cluster := process.NewCluster(t, 1, "--data-shards", "1") // its ports stay over a restart
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+cluster.Info.APIURL, "FLOTILLA_API_KEY="+cluster.Info.APIKey)
 	ended := home.Begin(t, "", "election", "campaign", "scheduler", "--ttl", "2s", "--", "sh", "-c",
 		"test ! -e back || exit 7; echo $$ > pid.new; mv pid.new pid; exec sleep 1000")

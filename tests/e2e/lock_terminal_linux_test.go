@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -50,7 +49,7 @@ func (s *terminal) press(t *testing.T, keys string) {
 }
 
 // runScript runs a script of bash on a terminal, with flotilla as a command. ended is closed at its end.
-func runScript(t *testing.T, home *process.Home, node *process.Process, script string) (s *terminal, ended <-chan struct{}) {
+func runScript(t *testing.T, home *process.Home, script string) (s *terminal, ended <-chan struct{}) {
 	t.Helper()
 	keys, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	require.NoError(t, err)
@@ -61,14 +60,10 @@ func runScript(t *testing.T, home *process.Home, node *process.Process, script s
 	screen, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|syscall.O_NOCTTY, 0)
 	require.NoError(t, err)
 	defer screen.Close()
-	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", node.PID()))
-	require.NoError(t, err)
 
 	cmd := exec.Command("bash", "-c", `flotilla() { "$PROGRAM" "$@"; }; `+script)
 	cmd.Dir = home.Dir
-	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + home.Dir, "XDG_CONFIG_HOME=" + filepath.Join(home.Dir, "config"), "PROGRAM=" + program,
-	}
+	cmd.Env = home.With("PROGRAM=" + process.Program(t)).Environ()
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = screen, screen, screen
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
 	require.NoError(t, cmd.Start())
@@ -112,13 +107,13 @@ const ctrlC = "\x03"
 // TestLockOnATerminal has commands under a lock treated as they are without it.
 func TestLockOnATerminal(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, t.TempDir())
+	node := process.Shared(t)
+	home := node.Home
 	ns := node.Client(t).Namespace("default")
 
 	t.Run("Ctrl-C ends a script", func(t *testing.T) {
 		t.Parallel()
-		s, ended := runScript(t, home, node, `for i in 1 2; do flotilla lock a -- sh -c "echo round $i; exec sleep 1000"; done; echo over`)
+		s, ended := runScript(t, home, `for i in 1 2; do flotilla lock a -- sh -c "echo round $i; exec sleep 1000"; done; echo over`)
 		s.waitFor(t, "round 1")
 		s.press(t, ctrlC)
 		waitEnd(t, ended)
@@ -129,7 +124,7 @@ func TestLockOnATerminal(t *testing.T) {
 		t.Parallel()
 		_, err := ns.Locks.Acquire(t.Context(), "b", nil)
 		require.NoError(t, err)
-		s, ended := runScript(t, home, node, `for i in 1 2; do flotilla lock b -- true; echo "ended $i"; done`)
+		s, ended := runScript(t, home, `for i in 1 2; do flotilla lock b -- true; echo "ended $i"; done`)
 		s.waitFor(t, "waiting for")
 		s.press(t, ctrlC)
 		waitEnd(t, ended)
@@ -137,13 +132,13 @@ func TestLockOnATerminal(t *testing.T) {
 	})
 	t.Run("what is ignored stays ignored", func(t *testing.T) {
 		t.Parallel()
-		s, ended := runScript(t, home, node, `trap "" INT; flotilla lock e -- sh -c 'kill -INT $$; echo alive'`)
+		s, ended := runScript(t, home, `trap "" INT; flotilla lock e -- sh -c 'kill -INT $$; echo alive'`)
 		waitEnd(t, ended)
 		s.waitFor(t, "alive")
 	})
 	t.Run("a pager reads keys", func(t *testing.T) {
 		t.Parallel()
-		s, ended := runScript(t, home, node,
+		s, ended := runScript(t, home,
 			`flotilla lock c -- sh -c "echo begun; exec sleep 1000" | (read line; echo "$line"; read key < /dev/tty; echo "pressed $key"; read rest)`)
 		s.waitFor(t, "begun")
 		s.press(t, "k\n")
@@ -153,7 +148,7 @@ func TestLockOnATerminal(t *testing.T) {
 	})
 	t.Run("the command reads keys", func(t *testing.T) {
 		t.Parallel()
-		s, ended := runScript(t, home, node, `flotilla lock d -- sh -c 'echo begun; read key; echo "pressed $key"'`)
+		s, ended := runScript(t, home, `flotilla lock d -- sh -c 'echo begun; read key; echo "pressed $key"'`)
 		s.waitFor(t, "begun")
 		s.press(t, "k\n")
 		waitEnd(t, ended)

@@ -19,7 +19,7 @@ const lockService = "flotilla.v1.LockService/"
 // TestLockJSON speaks to the service by hand, and sends it what it cannot do.
 func TestLockJSON(t *testing.T) {
 	t.Parallel()
-	c := curlOf(process.Dev(t))
+	c := curlOf(process.Shared(t))
 	c.post(t, leaseService+"GrantLease", `{"ttl":"60s","id":"7"}`).ok(t)
 	var acquired struct{ Token string }
 	c.post(t, lockService+"AcquireLock", `{"name":"reports","lease":"7","requestId":"r"}`).ok(t).decode(t, &acquired)

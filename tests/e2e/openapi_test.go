@@ -184,7 +184,7 @@ func (d *description) pathOf(id string, parts ...string) string {
 // TestTheDescriptionHasEverything that the table and the protos have, and nothing else.
 func TestTheDescriptionHasEverything(t *testing.T) {
 	t.Parallel()
-	d := descriptionOf(t, process.Dev(t))
+	d := descriptionOf(t, process.Shared(t))
 	want := []string{"/openapi.json get", "/.well-known/jwks.json get"}
 	for _, e := range rest.Endpoints() {
 		for _, op := range e.Operations {

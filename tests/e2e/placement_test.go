@@ -76,7 +76,11 @@ func TestPlacementIsSteered(t *testing.T) {
 			ended <- nil
 		}()
 		require.Equal(t, done, run("placement apply").Code)
-		before := placementOf(t, run)
+		var before placementMap
+		require.Eventually(t, func() bool { // the system shard has no leader during a transfer
+			before = placementOf(t, run)
+			return before.acting() != ""
+		}, time.Minute, time.Millisecond)
 		acting := c.Nodes[before.acting()[1]-'1']
 		acting.Kill(t)
 		acting.Start(t)

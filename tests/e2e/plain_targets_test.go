@@ -32,7 +32,7 @@ func TestPrometheusGetsAllTargetsOrNone(t *testing.T) {
 				}
 			}
 		}
-		// list asks again, as Prometheus does, if a busy machine has made the request too slow.
+		// On the real clock, a busy machine can make the request time out. list then asks again, as Prometheus does.
 		list := func(prefix string) answer {
 			t.Helper()
 			for deadline := time.Now().Add(2 * time.Minute); ; {

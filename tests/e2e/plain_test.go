@@ -33,7 +33,7 @@ type plainList struct {
 
 func TestPlainHTTP(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	c := curlOf(node)
 
 	t.Run("conditions", func(t *testing.T) { plainConditions(t, c) })

@@ -69,7 +69,7 @@ func (p *proxy) start(t *testing.T, node string) string {
 // finds out, and goes another way.
 func TestTheClientWorksThroughProxies(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	for name, p := range map[string]*proxy{
 		"keeps requests back, HTTP/1.1 to the node":     {keeps: true, front: both, back: http1},
 		"passes requests on, HTTP/1.1 to the node":      {front: both, back: http1},

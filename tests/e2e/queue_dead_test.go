@@ -13,7 +13,7 @@ import (
 // TestAnExitStatusMakesADeadLetter: that which the flag names, and no other.
 func TestAnExitStatusMakesADeadLetter(t *testing.T) {
 	t.Parallel()
-	dev := process.Dev(t)
+	dev := process.Shared(t)
 	for _, wrong := range []string{"-1", "126"} {
 		require.Equal(t, usage, dev.Home.Run(t, "queue", "consume", "jobs", "--dead-letter-status", wrong, "--", "true").Code)
 	}

@@ -73,7 +73,7 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 // all, also by the command line.
 func TestTransactionsOverEverything(t *testing.T) {
 	t.Parallel()
-	home := process.Dev(t).Home
+	home := process.Shared(t).Home
 	run := func(code int, want string, args ...string) string {
 		t.Helper()
 		result := home.Run(t, args...)

@@ -21,6 +21,7 @@ import (
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/sdk/go/flotillagrpc"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -40,45 +41,46 @@ func until(t *testing.T, r *flotilla.Registry, service string, as func([]flotill
 // TestInstancesOutliveAnOutage: whoever follows a service sees its instances all the time, and those that the outage has
 // cost their leases register again.
 func TestInstancesOutliveAnOutage(t *testing.T) {
-	t.Parallel()
-	node := process.Dev(t)
-	ns := node.Client(t).Namespace("default")
-	_, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "orders", ID: "1", Address: "127.0.0.1"}, &flotilla.RegisterOptions{TTL: 2 * time.Second})
-	require.NoError(t, err)
-	first := until(t, ns.Registry, "orders", func(i []flotilla.Instance) bool { return len(i) == 1 })[0]
-	cache := ns.Registry.Cache()
-	defer cache.Close()
-	known, err := cache.Instances(t.Context(), "orders")
-	require.NoError(t, err)
-	require.Len(t, known, 1)
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t)
+		ns := node.Client(t).Namespace("default")
+		_, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "orders", ID: "1", Address: "127.0.0.1"}, &flotilla.RegisterOptions{TTL: 2 * time.Second})
+		require.NoError(t, err)
+		first := until(t, ns.Registry, "orders", func(i []flotilla.Instance) bool { return len(i) == 1 })[0]
+		cache := ns.Registry.Cache()
+		defer cache.Close()
+		known, err := cache.Instances(t.Context(), "orders")
+		require.NoError(t, err)
+		require.Len(t, known, 1)
 
-	watched := make(chan error, 1)
-	go func() {
-		for instances, err := range ns.Registry.Watch(t.Context(), "orders") {
-			if err != nil || len(instances) != 1 || instances[0].Lease != first.Lease {
-				if err == nil && len(instances) != 1 {
-					err = fmt.Errorf("%d instances are listed", len(instances))
+		watched := make(chan error, 1)
+		go func() {
+			for instances, err := range ns.Registry.Watch(t.Context(), "orders") {
+				if err != nil || len(instances) != 1 || instances[0].Lease != first.Lease {
+					if err == nil && len(instances) != 1 {
+						err = fmt.Errorf("%d instances are listed", len(instances))
+					}
+					watched <- err
+					return
 				}
-				watched <- err
-				return
 			}
-		}
-	}()
-	node.Kill(t)
-	lost, cancel := context.WithTimeout(t.Context(), 3*time.Second) // longer than the lease lasts by the program's own clock
-	<-lost.Done()
-	cancel()
-	known, err = cache.Instances(t.Context(), "orders")
-	require.NoError(t, err)
-	require.Len(t, known, 1, "what was known stays good")
-	node.Start(t)
-	require.NoError(t, <-watched, "it is on another lease, and was never gone")
+		}()
+		node.Kill(t)
+		lost, cancel := context.WithTimeout(t.Context(), 3*time.Second) // longer than the lease lasts by the program's own clock
+		<-lost.Done()
+		cancel()
+		known, err = cache.Instances(t.Context(), "orders")
+		require.NoError(t, err)
+		require.Len(t, known, 1, "what was known stays good")
+		node.Start(t)
+		require.NoError(t, <-watched, "it is on another lease, and was never gone")
+	})
 }
 
 // TestDNS asks as other programs do.
 func TestDNS(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	ns := node.Client(t).Namespace("default")
 	for i := range 40 {
 		_, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "orders", ID: strconv.Itoa(i), Address: fmt.Sprintf("10.0.0.%d", i), Port: 80, Weight: 7}, nil)
@@ -146,7 +148,7 @@ func TestDNS(t *testing.T) {
 // TestGRPCFindsServices: calls go to the instances of the zone, and to others when there are none.
 func TestGRPCFindsServices(t *testing.T) {
 	t.Parallel()
-	ns := process.Dev(t).Client(t).Namespace("default")
+	ns := process.Shared(t).Client(t).Namespace("default")
 	registered := map[string]*flotilla.Registration{}
 	addresses := map[string]string{}
 	for id, zone := range map[string]string{"1": "eu", "2": "us"} {
@@ -188,7 +190,7 @@ func TestGRPCFindsServices(t *testing.T) {
 // TestServiceRegister runs a program as an instance.
 func TestServiceRegister(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	ns := node.Client(t).Namespace("default")
 	listed := func(n int, health flotilla.Health) func([]flotilla.Instance) bool {
 		return func(i []flotilla.Instance) bool { return len(i) == n && (n == 0 || i[0].Health == health) }

@@ -106,7 +106,7 @@ func TestRequestIDIsForOneRequest(t *testing.T) {
 // TestKeptAnswerIsForWhoMayAsk has keys that allow a part send the request ids of others.
 func TestKeptAnswerIsForWhoMayAsk(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	admin := node.Client(t)
 	with := func(permissions ...*flotilla.Permission) *flotilla.KV {
 		_, secret, err := admin.CreateAPIKey(t.Context(), flotilla.APIKeySpec{Permissions: permissions})
@@ -143,7 +143,7 @@ func TestKeptAnswerIsForWhoMayAsk(t *testing.T) {
 // TestRetriedLeaseIsOneLease begins and ends leases twice. The server draws their ids.
 func TestRetriedLeaseIsOneLease(t *testing.T) {
 	t.Parallel()
-	c := curlOf(process.Dev(t))
+	c := curlOf(process.Shared(t))
 	const service = "flotilla.v1.LeaseService/"
 	grant := func(fields string) answer {
 		return c.post(t, service+"GrantLease", `{"requestId":"grant","ttl":"60s"`+fields+`}`)

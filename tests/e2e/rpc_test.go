@@ -18,7 +18,7 @@ const kvService = "flotilla.v1.KVService/"
 // TestRPCProtocols calls the API by each protocol that it is served by.
 func TestRPCProtocols(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	h2 := &http.Client{Transport: &http.Transport{Protocols: protocols}}
@@ -107,7 +107,7 @@ func callPipeline(t *testing.T, kv flotillav1connect.KVServiceClient) {
 
 func TestConnectJSON(t *testing.T) {
 	t.Parallel()
-	c := curlOf(process.Dev(t))
+	c := curlOf(process.Shared(t))
 	c.post(t, kvService+"Put", `{"key":"aw==","value":"djE="}`).ok(t)
 	var got struct {
 		Revision string

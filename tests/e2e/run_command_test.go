@@ -22,8 +22,7 @@ func TestCommandsEndWithWhoRunsThem(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			home := process.NewHome(t)
-			home.Dev(t, t.TempDir())
+			home := process.Shared(t).Home
 			require.Zero(t, home.Run(t, "queue", "send", "jobs", "1").Code)
 			home.Begin(t, "", args...)
 			child := pidIn(t, filepath.Join(home.Dir, "pid"))
@@ -38,8 +37,7 @@ func TestCommandsEndWithWhoRunsThem(t *testing.T) {
 // A server is asked to end by itself. What a shell has started, which does not pass that on, ends after it.
 func TestRegisteredCommandsEndWhole(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	home.Dev(t, t.TempDir())
+	home := process.Shared(t).Home
 	ended := home.Begin(t, "", "service", "register", "orders", "--port", "1", "--address", "localhost", "--", "sh", "-c", "sleep 1000 & echo $! > pid.new; mv pid.new pid; wait")
 	child := pidIn(t, filepath.Join(home.Dir, "pid"))
 	require.NoError(t, syscall.Kill(parentOf(t, parentOf(t, parentOf(t, child))), syscall.SIGTERM))
@@ -50,8 +48,8 @@ func TestRegisteredCommandsEndWhole(t *testing.T) {
 // A job that is interrupted by a deployment, which signals the worker and what it has started, has not failed.
 func TestDeploymentsAreNoFailedDeliveries(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, t.TempDir())
+	node := process.Shared(t)
+	home := node.Home
 	require.Zero(t, home.Run(t, "queue", "set", "jobs", "--deliveries-max", "1", "--dead-letter-queue", "dead").Code)
 	require.Zero(t, home.Run(t, "queue", "send", "jobs", "1").Code)
 	for _, commandFirst := range []bool{true, false} {

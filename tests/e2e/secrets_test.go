@@ -25,6 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -197,36 +198,37 @@ func requireSealed(t *testing.T, dir string, found secrets) {
 // TestFirstOperator: a new cluster has one credential of an operator, in a file for
 // its owner's eyes only, and a start that was cut short goes on with it.
 func TestFirstOperator(t *testing.T) {
-	t.Parallel()
-	node := process.Dev(t)
-	path := filepath.Join(node.DataDir, "operator.token")
-	first, err := os.ReadFile(path)
-	require.NoError(t, err)
-	info, err := os.Stat(path)
-	require.NoError(t, err)
-	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
-	list := func(credential string) (*adminv1.ListOperatorsResponse, error) {
-		client := adminv1connect.NewAdminServiceClient(http.DefaultClient, node.Info.OpsURL, connect.WithInterceptors(process.Bearer(strings.TrimSpace(credential))))
-		return client.ListOperators(t.Context(), &adminv1.ListOperatorsRequest{})
-	}
-	before, err := list(string(first))
-	require.NoError(t, err)
-	require.Len(t, before.GetOperators(), 1)
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t)
+		path := filepath.Join(node.DataDir, "operator.token")
+		first, err := os.ReadFile(path)
+		require.NoError(t, err)
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
+		list := func(credential string) (*adminv1.ListOperatorsResponse, error) {
+			client := adminv1connect.NewAdminServiceClient(http.DefaultClient, node.Info.OpsURL, connect.WithInterceptors(process.Bearer(strings.TrimSpace(credential))))
+			return client.ListOperators(t.Context(), &adminv1.ListOperatorsRequest{})
+		}
+		before, err := list(string(first))
+		require.NoError(t, err)
+		require.Len(t, before.GetOperators(), 1)
 
-	node.Stop(t)
-	node.Start(t)
-	again, err := os.ReadFile(path)
-	require.NoError(t, err)
-	require.Equal(t, first, again)
-	after, err := list(string(first))
-	require.NoError(t, err)
-	require.True(t, proto.Equal(before, after), "no other one is made")
+		node.Stop(t)
+		node.Start(t)
+		again, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.Equal(t, first, again)
+		after, err := list(string(first))
+		require.NoError(t, err)
+		require.True(t, proto.Equal(before, after), "no other one is made")
 
-	require.NoError(t, os.Remove(path))
-	node.Stop(t)
-	node.Start(t)
-	_, err = os.Stat(path)
-	require.True(t, os.IsNotExist(err), "who has removed the file gets no other credential")
-	_, err = list(string(first))
-	require.NoError(t, err)
+		require.NoError(t, os.Remove(path))
+		node.Stop(t)
+		node.Start(t)
+		_, err = os.Stat(path)
+		require.True(t, os.IsNotExist(err), "who has removed the file gets no other credential")
+		_, err = list(string(first))
+		require.NoError(t, err)
+	})
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -46,7 +47,7 @@ func manualTemplate(t *testing.T, name string) string {
 
 func newHAProxy(t *testing.T, home *process.Home, address string) realProxy {
 	t.Helper()
-	program, master := process.Installed(t, "haproxy"), process.FreeAddress(t)
+	program, master := integration.Installed(t, "haproxy"), process.FreeAddress(t)
 	writeIn(t, home, "in", "global\n  maxconn 100\n"+strings.Replace(manualTemplate(t, "haproxy.cfg.tmpl"), "127.0.0.1:8000", address, 1))
 	masterLine := regexp.MustCompile(`master +(\d+)`)
 	return realProxy{
@@ -74,7 +75,7 @@ func newHAProxy(t *testing.T, home *process.Home, address string) realProxy {
 
 func newNginx(t *testing.T, home *process.Home, address string) realProxy {
 	t.Helper()
-	nginx := []string{process.Installed(t, "nginx"), "-p", home.Dir, "-c", "nginx.conf", "-e", "stderr"}
+	nginx := []string{integration.Installed(t, "nginx"), "-p", home.Dir, "-c", "nginx.conf", "-e", "stderr"}
 	writeIn(t, home, "in", manualTemplate(t, "orders.conf.tmpl"))
 	writeIn(t, home, "nginx.conf", `daemon off; pid pid; error_log proxy.log notice; events {}
 http {
@@ -179,7 +180,7 @@ func keepCalling(t *testing.T, url string) (stop func() (requests int, failures 
 // reloads must be that of the changes to the list: changes that leave the list as it is lie between them.
 func TestIntegrationProxiesServeOverATemplate(t *testing.T) {
 	t.Parallel()
-	process.Integration(t)
+	integration.Test(t)
 	for name, newProxy := range map[string]func(*testing.T, *process.Home, string) realProxy{"HAProxy": newHAProxy, "nginx": newNginx} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -91,8 +91,8 @@ func TestTemplateFollowsDataOverAnOutage(t *testing.T) {
 
 func TestTemplateRefusesByName(t *testing.T) {
 	t.Parallel()
-	home := process.NewHome(t)
-	node := home.Dev(t, t.TempDir())
+	node := process.Shared(t)
+	home := node.Home
 	_, err := node.Client(t).Namespace("default").Registry.Register(t.Context(), flotilla.Instance{Service: "orders", Address: "::1", Port: 80}, &flotilla.RegisterOptions{TTL: time.Hour})
 	require.NoError(t, err)
 	for name, text := range map[string]string{

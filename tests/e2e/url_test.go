@@ -13,7 +13,7 @@ import (
 // Who takes another port or path for the API's is told so at once.
 func TestAURLThatIsNotTheAPIsIsTold(t *testing.T) {
 	t.Parallel()
-	node := process.Dev(t)
+	node := process.Shared(t)
 	for name, c := range map[string]struct{ url, told string }{
 		"the port of etcd's clients": {node.Info.EtcdURL, "speaks gRPC alone"},
 		"the operators' port":        {node.Info.OpsURL, "is the URL right"},

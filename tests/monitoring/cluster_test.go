@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/ops/clock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -62,8 +63,8 @@ type watched struct {
 // dashboards and rules, and then kills nodes.
 func TestIntegrationQueries(t *testing.T) {
 	t.Parallel()
-	process.Integration(t)
-	process.Installed(t, "prometheus")
+	integration.Test(t)
+	integration.Installed(t, "prometheus")
 	certs := process.Certificates(t, 3)
 	c := &watched{Cluster: process.NewCluster(t, 3, "--cert-dir", certs, "--data-shards", "2", "--backup-to", t.TempDir())}
 	c.http = &http.Client{Transport: &http.Transport{TLSClientConfig: c.TLS.Clone()}}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -19,7 +20,7 @@ import (
 // TestIntegrationPrometheusDiscovery: Prometheus scrapes a registered instance, by the manual's configuration, for as long as it is.
 func TestIntegrationPrometheusDiscovery(t *testing.T) {
 	t.Parallel()
-	process.Integration(t)
+	integration.Test(t)
 	node, dir := process.Dev(t), t.TempDir()
 	exporter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprintln(w, "orders_total 7") }))
 	defer exporter.Close()

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -38,7 +39,7 @@ func write(t *testing.T, dir, name, text string) string {
 
 func promtool(t *testing.T, args ...string) {
 	t.Helper()
-	output, err := exec.CommandContext(t.Context(), process.Installed(t, "promtool"), args...).CombinedOutput()
+	output, err := exec.CommandContext(t.Context(), integration.Installed(t, "promtool"), args...).CombinedOutput()
 	require.NoError(t, err, "%s", output)
 }
 
@@ -99,7 +100,7 @@ func dashboards(t *testing.T) (all []dashboard) {
 
 func TestIntegrationRulesAreValid(t *testing.T) {
 	t.Parallel()
-	process.Integration(t)
+	integration.Test(t)
 	promtool(t, "check", "rules", "--lint-fatal", deployed+"/alerts.yaml")
 	for _, a := range alerts(t) {
 		require.Contains(t, []string{"warning", "critical"}, a.Labels["severity"], a.Alert)

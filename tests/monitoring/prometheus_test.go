@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -40,7 +41,7 @@ func runPrometheus(t *testing.T, config string) *prometheus {
 	promtool(t, "check", "config", config)
 
 	address := process.FreeAddress(t)
-	cmd := exec.CommandContext(t.Context(), process.Installed(t, "prometheus"),
+	cmd := exec.CommandContext(t.Context(), integration.Installed(t, "prometheus"),
 		"--config.file", config, "--storage.tsdb.path", filepath.Join(filepath.Dir(config), "data"), "--web.listen-address", address)
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output

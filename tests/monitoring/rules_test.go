@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/flotillakv/flotilla/tests/process"
+	"github.com/flotillakv/flotilla/internal/integration"
 )
 
 // A scenario is an entry of testdata/alerts.yaml, which explains the fields.
@@ -29,7 +29,7 @@ type scenario struct {
 // alerts that the scenario lists must fire, so each scenario also shows that all others stay quiet.
 func TestIntegrationAlertsFire(t *testing.T) {
 	t.Parallel()
-	process.Integration(t)
+	integration.Test(t)
 	var file struct {
 		Node, Tenant map[string]string
 		Scenarios    []scenario

@@ -6,7 +6,9 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -126,4 +128,17 @@ func (j *job) running() bool {
 func (j *job) kill() {
 	_ = j.Signal(os.Kill)
 	<-j.exited
+}
+
+// discard ends a job that is no longer needed. When coverage is measured, a process first gets the chance to exit normally,
+// because only then does it write its counters.
+func (j *job) discard() {
+	if _, ok := j.Instance.(child); ok && os.Getenv(coverageVariable) != "" {
+		_ = j.Signal(syscall.SIGTERM)
+		select {
+		case <-j.exited:
+		case <-time.After(10 * time.Second):
+		}
+	}
+	j.kill()
 }

@@ -113,7 +113,10 @@ func (c *Cluster) node(t *testing.T, flags ...string) *Process {
 	t.Helper()
 	i := len(c.Nodes)
 	c.ports = append(c.ports, c.newPorts(t, i))
-	p := &Process{Home: c.Home.With(faultsVariable + "=" + c.faultsFile(i)), DataDir: filepath.Join(c.dir, nodeName(i))}
+	p := &Process{Home: c.Home.With(), DataDir: filepath.Join(c.dir, nodeName(i))}
+	if c.cfg.Faults {
+		p.Home = c.Home.With(faultsVariable + "=" + c.faultsFile(i))
+	}
 	if c.cfg.Disks && Slow() {
 		if p.disk = newDisk(t, p.DataDir); p.disk != nil {
 			p.DataDir = filepath.Join(p.DataDir, "data")

@@ -15,6 +15,9 @@ import (
 // commandTimeout is when a command that does not end is killed.
 const commandTimeout = 60 * time.Second
 
+// coverageVariable names the directory to which a binary built with -cover writes its counters.
+const coverageVariable = "FLOTILLA_COVERAGE"
+
 // A Home is the surroundings of commands that belong together: a home
 // directory of their own, so that a context file is neither found nor left
 // behind, and an environment without settings of the machine.
@@ -49,6 +52,7 @@ func (h *Home) Environ() []string {
 		"XDG_CONFIG_HOME=" + filepath.Join(h.Dir, "config"),
 		"GOMEMLIMIT=512MiB", // several run at the same time
 		"GORACE=halt_on_error=1",
+		"GOCOVERDIR=" + os.Getenv(coverageVariable),
 	}, h.Env...)
 }
 

@@ -82,11 +82,15 @@ func (h *Home) Dev(t *testing.T, dataDir string, flags ...string) *Process {
 // newDev is a dev node that does not run yet.
 func newDev(t *testing.T, h *Home, dataDir string) *Process {
 	t.Helper()
-	p := &Process{Home: h, DataDir: dataDir, infoFile: "dev.json", args: []string{
-		"dev", "--data-dir", dataDir, "--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0",
-	}}
+	p := devOn(h, dataDir)
 	t.Cleanup(func() { p.cleanup(t) })
 	return p
+}
+
+func devOn(h *Home, dataDir string) *Process {
+	return &Process{Home: h, DataDir: dataDir, infoFile: "dev.json", args: []string{
+		"dev", "--data-dir", dataDir, "--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0",
+	}}
 }
 
 // Start starts the node again after it ended, and waits until it is ready.
@@ -183,6 +187,7 @@ func (p *Process) End(t *testing.T, twice bool) (code int, took time.Duration) {
 
 func (p *Process) signal(t *testing.T, signal os.Signal) {
 	t.Helper()
+	require.NotNil(t, p.job, "this test did not start the node")
 	if err := p.job.Signal(signal); !errors.Is(err, os.ErrProcessDone) {
 		require.NoError(t, err)
 	}
@@ -230,7 +235,7 @@ func (p *Process) cleanup(t *testing.T) {
 		if t.Failed() {
 			p.endWithStacks() // a node that hangs says where
 		}
-		p.job.kill()
+		p.job.discard()
 	}
 	if t.Failed() && p.out != nil {
 		t.Logf("output of the node on %s:\n%s", p.DataDir, p.out.all())

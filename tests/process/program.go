@@ -1,6 +1,7 @@
 package process
 
 import (
+	"debug/buildinfo"
 	"encoding/json"
 	"fmt"
 	"io/fs"
@@ -9,6 +10,8 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -19,22 +22,16 @@ import (
 
 const programPackage = "github.com/flotillakv/flotilla/ops/cmd/flotilla"
 
-// programs are the built programs of this test binary.
-var programs struct {
-	mu sync.Mutex
-	// dir is made with the first; Main removes it.
-	dir string
-	// byTags are the paths, by the tags that they were built with, or why there is
-	// none.
-	byTags map[string]program
+// builds are the binaries of this test run, by their build tags. Each is built on first use.
+var builds = map[string]func() (path string, err error){
+	"":       sync.OnceValues(func() (string, error) { return build("") }),
+	"faults": sync.OnceValues(func() (string, error) { return build("faults") }),
 }
 
-type program struct {
-	path string
-	err  error
-}
+// buildDir holds those binaries. Main creates and removes it.
+var buildDir string
 
-// Main runs the tests of a package and removes what they built. It returns the
+// Main runs the tests of a package, then stops their shared node and removes what they built. It returns the
 // exit code for os.Exit.
 func Main(m *testing.M) int {
 	// Under nohup, or in the background of a script, programs would inherit that these are ignored. They inherit nothing of a signal that is caught.
@@ -43,11 +40,16 @@ func Main(m *testing.M) int {
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
 	}
+	var err error
+	if buildDir, err = os.MkdirTemp("", "flotilla-program-"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	defer os.RemoveAll(buildDir)
 	code := m.Run()
-	if programs.dir != "" {
-		if err := os.RemoveAll(programs.dir); err != nil {
-			fmt.Fprintln(os.Stderr, "remove the built programs:", err)
-		}
+	if err := stopShared(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
 	}
 	return code
 }
@@ -69,7 +71,7 @@ func Program(t *testing.T) string {
 func GoCaches(t *testing.T) (env []string) {
 	t.Helper()
 	buildBuckets(t) // a command has less time than the first build takes
-	output, err := exec.Command("go", "env", "-json", "GOCACHE", "GOFLAGS", "GOMODCACHE").Output()
+	output, err := exec.Command("go", "env", "-json", "CGO_ENABLED", "GOCACHE", "GOFLAGS", "GOMODCACHE").Output()
 	require.NoError(t, err)
 	var variables map[string]string
 	require.NoError(t, json.Unmarshal(output, &variables))
@@ -99,22 +101,10 @@ func buildBuckets(t *testing.T) (path string) {
 // detector if the tests have it, and returns its path.
 func programPath(t *testing.T, tags string) string {
 	t.Helper()
-	programs.mu.Lock()
-	defer programs.mu.Unlock()
-	p, ok := programs.byTags[tags]
-	if !ok {
-		if p.err = readSources(); p.err == nil {
-			p.path, p.err = build(tags)
-		}
-		if programs.byTags == nil {
-			programs.byTags = make(map[string]program)
-		}
-		programs.byTags[tags] = p
-	}
-	if p.err != nil {
-		t.Fatal(p.err)
-	}
-	return p.path
+	require.NotEmpty(t, buildDir, "the package's TestMain must call process.Main")
+	path, err := builds[tags]()
+	require.NoError(t, err)
+	return path
 }
 
 // readSources lists the product's directories. That makes them inputs of Go's test cache, which cannot see what a
@@ -134,17 +124,15 @@ func readSources() error {
 	return nil
 }
 
-// build builds the program, unless the Makefile has built it for the whole run. It needs the lock of programs.
+// build builds the program, unless the Makefile has built a suitable one for the whole run.
 func build(tags string) (path string, err error) {
-	if built := os.Getenv("FLOTILLA_PROGRAM"); built != "" && tags == "" && !raceDetector {
+	if err := readSources(); err != nil {
+		return "", err
+	}
+	if built := os.Getenv("FLOTILLA_PROGRAM"); built != "" && !raceDetector && (tags == "" || hasTags(built, tags)) {
 		return built, nil
 	}
-	if programs.dir == "" {
-		if programs.dir, err = os.MkdirTemp("", "flotilla-program-"); err != nil {
-			return "", err
-		}
-	}
-	path = filepath.Join(programs.dir, "flotilla-"+tags)
+	path = filepath.Join(buildDir, "flotilla-"+tags)
 	// go run keeps what it has linked, where go build would link for each package that has tests anew.
 	args := []string{"run", "-exec", "cp", "-tags", tags}
 	if raceDetector {
@@ -157,4 +145,9 @@ func build(tags string) (path string, err error) {
 		return "", fmt.Errorf("build %s: %w\n%s", programPackage, err, output)
 	}
 	return path, nil
+}
+
+func hasTags(program, tags string) bool {
+	info, err := buildinfo.ReadFile(program)
+	return err == nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-tags", Value: tags})
 }

@@ -38,7 +38,7 @@ func (f Finding) Place() string {
 // String is the finding with its reason.
 func (f Finding) String() string { return f.Place() + ". Why: " + f.Why }
 
-// Checks returns all rules.
+// Checks returns the rules that need no third-party program.
 func Checks() []Check {
 	return []Check{
 		{Name: "imports", Run: checkImports},
@@ -54,9 +54,11 @@ func Checks() []Check {
 		{Name: "changelog", Run: checkChangelog},
 		{Name: "test_command", Run: checkTestCommand},
 		{Name: "strays", Run: checkStrays},
-		{Name: "generated", Run: checkGenerated},
 	}
 }
+
+// generatedCheck is separate from Checks, because it needs buf and builds the code generators.
+func generatedCheck() Check { return Check{Name: "generated", Run: checkGenerated} }
 
 func sortFindings(findings []Finding) {
 	slices.SortFunc(findings, func(a, b Finding) int {

@@ -3,13 +3,15 @@ package tidy
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
 // checkMarkers asks for a reference behind every marker of unfinished work in
 // comments and documents.
 func checkMarkers(t *Tree) ([]Finding, error) {
-	const words = `\b(TODO|FIXME|XXX|HACK)\b(\(#\d+\))?`
+	markers := []string{"TODO", "FIXME", "XXX", "HACK"}
+	words := `\b(` + strings.Join(markers, "|") + `)\b(\(#\d+\))?`
 	inComment, inDocument := regexp.MustCompile(`(?://|#|\*|<!--).*?`+words), regexp.MustCompile(words)
 	var findings []Finding
 	for _, f := range t.Files {
@@ -21,6 +23,9 @@ func checkMarkers(t *Tree) ([]Finding, error) {
 			marker = inDocument
 		}
 		for i, line := range f.lines() {
+			if !slices.ContainsFunc(markers, func(word string) bool { return strings.Contains(line, word) }) {
+				continue // much faster than the regular expression
+			}
 			if m := marker.FindStringSubmatch(line); m != nil && m[2] == "" {
 				findings = append(findings, Finding{
 					Path: f.Path, Line: i + 1, What: m[1] + " without a reference like " + m[1] + "(#12)",

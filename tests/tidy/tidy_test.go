@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/tools/txtar"
+
+	"github.com/flotillakv/flotilla/internal/integration"
 )
 
 const repository = "../.."
@@ -21,44 +23,61 @@ func TestTree(t *testing.T) {
 	for _, check := range Checks() {
 		t.Run(check.Name, func(t *testing.T) {
 			t.Parallel()
-			findings, err := check.Run(tree)
-			require.NoError(t, err)
-			sortFindings(findings)
-			for _, finding := range findings {
-				t.Error(finding)
-			}
+			requireNoFindings(t, check, tree)
 		})
 	}
 }
 
-// TestChecksCanFail runs each check over a small tree that breaks its rule. The
-// tree is an archive in testdata; the archive's file "want" lists the findings.
 func TestChecksCanFail(t *testing.T) {
 	t.Parallel()
 	for _, check := range Checks() {
 		t.Run(check.Name, func(t *testing.T) {
 			t.Parallel()
-			archive, err := txtar.ParseFile("testdata/" + check.Name + ".txtar")
-			require.NoError(t, err)
-			root := t.TempDir()
-			if check.Name == "generated" {
-				copyGeneratorInput(t, root)
-			}
-			want := plant(t, archive, root)
-			tree, err := Load(root)
-			require.NoError(t, err)
-			findings, err := check.Run(tree)
-			require.NoError(t, err)
-			sortFindings(findings)
-			var got []string
-			for _, finding := range findings {
-				require.NotEmpty(t, finding.Why)
-				got = append(got, finding.Place())
-			}
-			require.NotEmpty(t, want)
-			require.Equal(t, want, got)
+			requireCanFail(t, check, t.TempDir())
 		})
 	}
+}
+
+func TestIntegrationGeneratedCodeIsFresh(t *testing.T) {
+	t.Parallel()
+	integration.Test(t)
+	tree, err := Load(repository)
+	require.NoError(t, err)
+	requireNoFindings(t, generatedCheck(), tree)
+	root := t.TempDir()
+	copyGeneratorInput(t, root)
+	requireCanFail(t, generatedCheck(), root)
+}
+
+func requireNoFindings(t *testing.T, check Check, tree *Tree) {
+	t.Helper()
+	findings, err := check.Run(tree)
+	require.NoError(t, err)
+	sortFindings(findings)
+	for _, finding := range findings {
+		t.Error(finding)
+	}
+}
+
+// requireCanFail runs a check over a small tree that breaks its rule. The tree is an archive in testdata, which is
+// unpacked into root. The archive's file "want" lists the findings.
+func requireCanFail(t *testing.T, check Check, root string) {
+	t.Helper()
+	archive, err := txtar.ParseFile("testdata/" + check.Name + ".txtar")
+	require.NoError(t, err)
+	want := plant(t, archive, root)
+	tree, err := Load(root)
+	require.NoError(t, err)
+	findings, err := check.Run(tree)
+	require.NoError(t, err)
+	sortFindings(findings)
+	var got []string
+	for _, finding := range findings {
+		require.NotEmpty(t, finding.Why)
+		got = append(got, finding.Place())
+	}
+	require.NotEmpty(t, want)
+	require.Equal(t, want, got)
 }
 
 // TestStateMachineLinksNoServer: what computes the same on every replica has no use for one, not even by way of generated code.

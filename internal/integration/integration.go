@@ -1,4 +1,6 @@
-package process
+// Package integration marks the tests that make test leaves to make test-integration, because they need third-party
+// programs or modules that take minutes to build.
+package integration
 
 import (
 	"os"
@@ -9,11 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Integration skips a test that needs third-party programs or heavy modules, except in make test-integration.
-func Integration(t *testing.T) {
+// Enabled reports whether this run includes the integration tests.
+func Enabled() bool { return os.Getenv("FLOTILLA_INTEGRATION") != "" }
+
+// Test skips the test unless integration tests are enabled.
+func Test(t *testing.T) {
 	t.Helper()
 	require.True(t, strings.HasPrefix(t.Name(), "TestIntegration"), "make test-integration selects tests by the prefix TestIntegration")
-	if os.Getenv("FLOTILLA_INTEGRATION") == "" {
+	if !Enabled() {
 		t.Skip("make test-integration runs it")
 	}
 }
@@ -21,7 +26,7 @@ func Integration(t *testing.T) {
 // Installed returns the path of a program that an integration test needs. The test fails if it is missing.
 func Installed(t *testing.T, program string) string {
 	t.Helper()
-	Integration(t)
+	Test(t)
 	path, err := exec.LookPath(program)
 	if err != nil {
 		path, err = exec.LookPath("/usr/sbin/" + program)
