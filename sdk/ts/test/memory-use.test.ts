@@ -3,12 +3,8 @@ import { it } from "node:test";
 import { queryObjects } from "node:v8";
 import { client } from "./node.js";
 
-/** A leak keeps at least one promise per step, or 320 in the measured steps. Calls in flight account for about 50. */
-const steps = 400;
-const growthMax = 200;
-
-/** grown is how many promises more there are in the end than after a fifth of the steps. */
-async function grown(step: () => Promise<unknown>): Promise<number> {
+/** grown is how many promises more there are in the end than after a fifth of so many steps. */
+async function grown(steps: number, step: () => Promise<unknown>): Promise<number> {
   let early = 0;
   for (let i = 0; i < steps; i++) {
     if (i === steps / 5) {
@@ -20,23 +16,23 @@ async function grown(step: () => Promise<unknown>): Promise<number> {
 }
 
 // Version 2.3 of @connectrpc/connect keeps each message of a stream until that ends, and streams may last for months.
-it("keeps nothing of what streams have carried", async (t) => {
+it("keeps nothing of what streams have carried", async () => {
   const { revision } = await client.kv.put("counter", "0");
   const changes = client.kv.watch("counter", { from: revision });
   await changes.next();
-  const more = await grown(() => Promise.all([client.kv.put("counter", "1"), client.kv.get("other"), changes.next()]));
+  const more = await grown(1000, () => Promise.all([client.kv.put("counter", "1"), client.kv.get("other"), changes.next()]));
   await changes.return();
-  t.diagnostic(`${more} more promises`);
-  assert.ok(more < growthMax, `there are ${more} promises more`);
+  assert.ok(more < 200, `there are ${more} promises more`);
 });
 
-it("keeps nothing of the messages that a consumer has dealt with", async (t) => {
+it("keeps nothing of the messages that a consumer has dealt with", async () => {
   const queue = client.queue("many");
-  await queue.sendAll(Array.from({ length: steps }, String));
+  await queue.sendAll(Array.from({ length: 1000 }, String));
   const ended = new AbortController();
   let handled = () => {};
   const consumer = queue.consume(() => handled(), { concurrency: 1, signal: ended.signal });
   const more = await grown(
+    1000,
     () =>
       new Promise<void>((resolve) => {
         handled = resolve;
@@ -44,6 +40,5 @@ it("keeps nothing of the messages that a consumer has dealt with", async (t) => 
   );
   ended.abort();
   await consumer;
-  t.diagnostic(`${more} more promises`);
-  assert.ok(more < growthMax, `there are ${more} promises more`);
+  assert.ok(more < 200, `there are ${more} promises more`);
 });

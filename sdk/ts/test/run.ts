@@ -6,7 +6,7 @@ import { sharedDirVariable, startServer } from "./server.js";
 const server = await startServer();
 try {
   // The timeout applies to each file. A failed test can leave a socket open, which would block the run forever.
-  const args = ["--test", "--test-reporter=spec", "--test-timeout=180000", ...process.argv.slice(2)];
+  const args = ["--test", "--test-reporter=spec", "--test-timeout=600000", ...process.argv.slice(2)];
   const tests = spawn(process.execPath, args, { stdio: "inherit", env: { ...process.env, [sharedDirVariable]: server.dataDir } });
   for (const signal of ["SIGINT", "SIGTERM"] as const) {
     process.on(signal, () => tests.kill(signal));
