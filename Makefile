@@ -144,7 +144,7 @@ test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) program ## Test with third-p
 	@command -v google-chrome >/dev/null || $(call need,chromium,chromium)
 	@$(call need-modules,botocore,python3-botocore)
 	npm ci --prefix tests/sqs --no-audit --no-fund
-	@MAKE='$(MAKE)' tests/run.sh test-programs test-modules test-browser
+	@MAKE='$(MAKE)' tests/run.sh test-programs+test-modules test-browser+test-wheel
 
 .PHONY: test-go
 test-go: $(GOTESTSUM) faults-program
@@ -170,12 +170,16 @@ test-browser: $(TS_MODULES) program ## Test the TypeScript SDK and the console i
 
 .PHONY: python-modules
 python-modules:
-	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
+	@$(call need-modules,httpx,python3-httpx)
 
 .PHONY: test-python
-test-python: python-modules faults-program ## Test the Python SDK, also as an installed wheel
+test-python: python-modules faults-program ## Test the Python SDK
 	@$(IN_PY) $(TEST_ENV) $(PYTHON) -m unittest -v
-	@$(IN_PY) $(TEST_ENV) $(PYTHON) -m unittest -v tests.hosts.Gevent
+
+.PHONY: test-wheel
+test-wheel: program
+	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
+	@$(IN_PY) $(INTEGRATION_ENV) $(PYTHON) -m unittest -v tests.installed tests.hosts.Gevent
 
 .PHONY: test-python-hosts
 test-python-hosts: ## Run the Python SDK under gevent, gunicorn, uvicorn, uWSGI and Celery
