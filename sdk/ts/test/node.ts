@@ -1,4 +1,5 @@
 // Gives a test file its own tenant on the node that run.ts has started. A file that runs alone starts a node itself.
+// Do not delete namespaces on that node: it raises the first revision of all later namespaces, which other tests expect to be 1.
 import { after, before } from "node:test";
 import { type Client, createClient } from "@flotilla/client";
 import { type Account, createTenant, type Server, sharedDirVariable, startServer } from "./server.js";

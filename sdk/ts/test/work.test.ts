@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { AccessError, createClient, LostError, type Partition, permanent } from "@flotilla/client";
-import { createMemoryClient } from "@flotilla/client/testing";
+import { createMemoryClient, DevNode } from "@flotilla/client/testing";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
+import { flags } from "./server.js";
 import { eventually, shortTtlMs } from "./timing.js";
 
 describe("a work group", () => {
@@ -156,6 +157,8 @@ describe("a transaction", () => {
 
 describe("a tenant", () => {
   it("has namespaces, keys and tokens that allow less", async () => {
+    await using node = await DevNode.start({ flags }); // not the shared node, because this test deletes a namespace
+    using client = node.client();
     await client.tenant.createNamespaces(["staging"]);
     await client.namespace("staging").kv.put("a", "1");
     const names = [];
