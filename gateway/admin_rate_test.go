@@ -11,6 +11,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
@@ -18,24 +19,25 @@ import (
 // TestActsOfAdministrators come at a rate of their own, which keeps one tenant from
 // filling the catalog and the audit log.
 func TestActsOfAdministrators(t *testing.T) {
-	t.Parallel()
-	s := serve(t, gateway.Config{})
-	client := flotillav1connect.NewTenantServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
-	var refused error
-	for range 5000 {
-		_, err := client.RevokeAPIKey(t.Context(), &flotillav1.RevokeAPIKeyRequest{Id: "wrong"})
-		if connect.CodeOf(err) != connect.CodeInvalidArgument {
-			refused = err
-			break
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, gateway.Config{})
+		client := flotillav1connect.NewTenantServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
+		var refused error
+		for range 5000 {
+			_, err := client.RevokeAPIKey(t.Context(), &flotillav1.RevokeAPIKeyRequest{Id: "wrong"})
+			if connect.CodeOf(err) != connect.CodeInvalidArgument {
+				refused = err
+				break
+			}
 		}
-	}
-	info := infoOf(t, refused)
-	require.Equal(t, "acts_per_second", info.GetMetadata()["limit"])
-	require.Positive(t, info.GetRetryAfter().AsDuration())
-	_, err := client.GetLimits(t.Context(), &flotillav1.GetLimitsRequest{})
-	require.NoError(t, err, "it changes nothing")
-	_, err = s.holders().locks.ForceReleaseLock(t.Context(), &flotillav1.ForceReleaseLockRequest{Name: "a"})
-	require.Equal(t, "acts_per_second", infoOf(t, err).GetMetadata()["limit"], "the audit log tells of it too")
+		info := infoOf(t, refused)
+		require.Equal(t, "acts_per_second", info.GetMetadata()["limit"])
+		require.Positive(t, info.GetRetryAfter().AsDuration())
+		_, err := client.GetLimits(t.Context(), &flotillav1.GetLimitsRequest{})
+		require.NoError(t, err, "it changes nothing")
+		_, err = s.holders().locks.ForceReleaseLock(t.Context(), &flotillav1.ForceReleaseLockRequest{Name: "a"})
+		require.Equal(t, "acts_per_second", infoOf(t, err).GetMetadata()["limit"], "the audit log tells of it too")
+	})
 }
 
 // TestAuditEntriesAreShort holds entries, which stay for ever, to a size, whatever a

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
@@ -24,42 +25,43 @@ func infoOf(t *testing.T, err error) *flotillav1.ErrorInfo {
 // TestRequestsOverTheRate has all doors refuse what comes too fast, and say when to
 // come again.
 func TestRequestsOverTheRate(t *testing.T) {
-	t.Parallel()
-	s := serve(t, gateway.Config{})
-	s.limit(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 3})
-	kv := s.kv()
-	for range 3 {
-		_, err := kv.Put(t.Context(), &flotillav1.PutRequest{Key: []byte("key"), Value: []byte("value")})
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, gateway.Config{})
+		s.limit(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 3})
+		kv := s.kv()
+		for range 3 {
+			_, err := kv.Put(t.Context(), &flotillav1.PutRequest{Key: []byte("key"), Value: []byte("value")})
+			require.NoError(t, err)
+		}
+		_, err := kv.Put(t.Context(), &flotillav1.PutRequest{Key: []byte("key")})
+		info := infoOf(t, err)
+		require.Equal(t, flotillav1.Reason_REASON_QUOTA_EXCEEDED, info.GetReason())
+		require.Equal(t, "requests_per_second", info.GetMetadata()["limit"])
+		require.Positive(t, info.GetRetryAfter().AsDuration())
+		require.LessOrEqual(t, info.GetRetryAfter().AsDuration(), time.Second)
+		var refused *connect.Error
+		require.ErrorAs(t, err, &refused)
+		require.Equal(t, "1", refused.Meta().Get("Retry-After"))
+
+		batch, err := kv.Batch(t.Context(), &flotillav1.BatchRequest{Operations: []*flotillav1.Operation{{
+			Operation: &flotillav1.Operation_Get{Get: &flotillav1.GetRequest{Key: []byte("key")}},
+		}}})
 		require.NoError(t, err)
-	}
-	_, err := kv.Put(t.Context(), &flotillav1.PutRequest{Key: []byte("key")})
-	info := infoOf(t, err)
-	require.Equal(t, flotillav1.Reason_REASON_QUOTA_EXCEEDED, info.GetReason())
-	require.Equal(t, "requests_per_second", info.GetMetadata()["limit"])
-	require.Positive(t, info.GetRetryAfter().AsDuration())
-	require.LessOrEqual(t, info.GetRetryAfter().AsDuration(), time.Second)
-	var refused *connect.Error
-	require.ErrorAs(t, err, &refused)
-	require.Equal(t, "1", refused.Meta().Get("Retry-After"))
+		require.Equal(t, flotillav1.Reason_REASON_QUOTA_EXCEEDED, batch.GetResults()[0].GetError().GetInfo().GetReason())
 
-	batch, err := kv.Batch(t.Context(), &flotillav1.BatchRequest{Operations: []*flotillav1.Operation{{
-		Operation: &flotillav1.Operation_Get{Get: &flotillav1.GetRequest{Key: []byte("key")}},
-	}}})
-	require.NoError(t, err)
-	require.Equal(t, flotillav1.Reason_REASON_QUOTA_EXCEEDED, batch.GetResults()[0].GetError().GetInfo().GetReason())
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/v1/kv/key", http.NoBody)
+		require.NoError(t, err)
+		request.Header.Set("Authorization", "Bearer "+s.key)
+		response, err := http1().Do(request)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		require.Equal(t, http.StatusTooManyRequests, response.StatusCode)
+		require.Equal(t, "1", response.Header.Get("Retry-After"))
 
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/v1/kv/key", http.NoBody)
-	require.NoError(t, err)
-	request.Header.Set("Authorization", "Bearer "+s.key)
-	response, err := http.DefaultClient.Do(request)
-	require.NoError(t, err)
-	defer response.Body.Close()
-	require.Equal(t, http.StatusTooManyRequests, response.StatusCode)
-	require.Equal(t, "1", response.Header.Get("Retry-After"))
-
-	w := s.watch(s.key)
-	w.create(onKey("key"))
-	require.Equal(t, "0: canceled QUOTA_EXCEEDED @0", w.next())
+		w := s.watch(s.key)
+		w.create(onKey("key"))
+		require.Equal(t, "0: canceled QUOTA_EXCEEDED @0", w.next())
+	})
 }
 
 // TestUnaryCallsTellTheirCost reads the headers of all doors.

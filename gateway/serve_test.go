@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
-	"net"
 	"net/http"
 	"sync"
 	"testing"
@@ -61,7 +60,7 @@ func serve(t *testing.T, cfg gateway.Config) *served {
 	require.NoError(t, err)
 	s.key = s.newKey()
 
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	listener, err := listenLocal(t.Context())
 	require.NoError(t, err)
 	s.url = "http://" + listener.Addr().String()
 	cfg.ClusterID = catalogtest.ClusterID
@@ -146,7 +145,7 @@ func (bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.St
 func http2() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	return &http.Client{Transport: &http.Transport{Protocols: protocols}}
+	return &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: dialLocal}}
 }
 
 func (s *served) kv() flotillav1connect.KVServiceClient {

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 )
 
 // The frames of HTTP/2 that the tests below write and read (RFC 9113).
@@ -47,7 +48,7 @@ type ungrateful struct {
 
 func (s *served) connectUngrateful() *ungrateful {
 	s.t.Helper()
-	conn, err := new(net.Dialer).DialContext(s.t.Context(), "tcp", strings.TrimPrefix(s.url, "http://"))
+	conn, err := dialLocal(s.t.Context(), "tcp", strings.TrimPrefix(s.url, "http://"))
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { _ = conn.Close() })
 	noWindow := []byte{0, 4, 0, 0, 0, 0}
@@ -91,27 +92,27 @@ func (u *ungrateful) read(within time.Duration) (ended int) {
 
 // TestSmallAnswersThatNobodyTakes are given up once a tenant has some MB of them, and keep none of its other callers from theirs.
 func TestSmallAnswersThatNobodyTakes(t *testing.T) {
-	t.Parallel()
-	s := serve(t, gateway.Config{})
-	status, _ := s.send(http.MethodPut, "/v1/kv/small", strings.Repeat("x", 3000))
-	require.Equal(t, http.StatusOK, status)
-	protocols := new(http.Protocols)
-	protocols.SetUnencryptedHTTP2(true)
-	client := &http.Client{Transport: &http.Transport{Protocols: protocols}}
-	defer client.CloseIdleConnections()
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, gateway.Config{})
+		s.put("small", strings.Repeat("x", 3000))
+		protocols := new(http.Protocols)
+		protocols.SetUnencryptedHTTP2(true)
+		client := &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: dialLocal}}
+		defer client.CloseIdleConnections()
 
-	const connections, streams = 8, 900
-	ended := 0
-	for range connections {
-		u := s.connectUngrateful()
-		u.ask(s.key, "/v1/kv/small", streams)
-		ended += u.read(time.Second)
-		for range 20 {
-			status, leave := s.begin(client, http.MethodGet, "/v1/kv/small", "")
-			require.Equal(t, http.StatusOK, status)
-			leave()
+		const connections, streams = 8, 900
+		ended := 0
+		for range connections {
+			u := s.connectUngrateful()
+			u.ask(s.key, "/v1/kv/small", streams)
+			ended += u.read(time.Second)
+			for range 20 {
+				status, leave := s.begin(client, http.MethodGet, "/v1/kv/small", "")
+				require.Equal(t, http.StatusOK, status)
+				leave()
+			}
 		}
-	}
-	// About 2,000 have room. The others are sure to be given up, some after the last look.
-	require.Greater(t, ended, connections*streams/4)
+		// About 2,000 have room. The others are sure to be given up, some after the last look.
+		require.Greater(t, ended, connections*streams/4)
+	})
 }

@@ -314,7 +314,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 			}
 			// Streams end a little later, and what was written is written again only
 			// after a second.
-			for until := time.Now().Add(5 * time.Second); !counted(); <-time.After(200 * time.Millisecond) {
+			for until := time.Now().Add(waitMax); !counted(); <-time.After(200 * time.Millisecond) {
 				require.True(t, time.Now().Before(until), "got %v", got)
 			}
 		})

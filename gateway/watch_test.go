@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
@@ -302,51 +303,52 @@ func TestWatchesEndWhenTheServerStops(t *testing.T) {
 // A caller that takes nothing is cut off after a while. Until then what waits for
 // it is bounded, and another watch of the same keys sees everything at once.
 func TestACallerThatTakesNothingIsCutOff(t *testing.T) {
-	t.Parallel()
-	s := serve(t, gateway.Config{StallMax: 500 * time.Millisecond})
-	idle := s.watch(s.key)
-	idle.create(onKey("a"))
-	require.Equal(t, "1: created @1", idle.next())
-	taking := s.watch(s.key)
-	taking.create(onKey("a"))
-	require.Equal(t, "1: created @1", taking.next())
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, gateway.Config{StallMax: 500 * time.Millisecond})
+		idle := s.watch(s.key)
+		idle.create(onKey("a"))
+		require.Equal(t, "1: created @1", idle.next())
+		taking := s.watch(s.key)
+		taking.create(onKey("a"))
+		require.Equal(t, "1: created @1", taking.next())
 
-	const writes, size = 40, 1 << 20
-	most := float64(0)
-	for i := range writes {
-		value := fmt.Sprintf("%d:%s", i, strings.Repeat("v", size))
-		s.put("a", value)
-		require.Equal(t, fmt.Sprintf("1: a=%s @%d", value, i+2), taking.next())
-		most = max(most, s.metric("flotilla_watch_waiting_bytes"))
-	}
-	require.LessOrEqual(t, most, float64(34*size), "of %d MiB written", writes*size>>20)
-	require.Eventually(t, func() bool { return s.metric("flotilla_watch_watches") == 1 }, waitMax, 10*time.Millisecond,
-		"the one that takes its events is left")
+		const writes, size = 40, 1 << 20
+		most := float64(0)
+		for i := range writes {
+			value := fmt.Sprintf("%d:%s", i, strings.Repeat("v", size))
+			s.put("a", value)
+			require.Equal(t, fmt.Sprintf("1: a=%s @%d", value, i+2), taking.next())
+			most = max(most, s.metric("flotilla_watch_waiting_bytes"))
+		}
+		require.LessOrEqual(t, most, float64(34*size), "of %d MiB written", writes*size>>20)
+		require.Eventually(t, func() bool { return s.metric("flotilla_watch_watches") == 1 }, waitMax, 10*time.Millisecond,
+			"the one that takes its events is left")
 
-	// It finds what was on its way, and then that the stream was cut.
-	last := uint64(1)
-	for {
-		a, err := idle.Receive()
-		if err != nil {
-			require.NotErrorIs(t, err, io.EOF)
-			break
+		// It finds what was on its way, and then that the stream was cut.
+		last := uint64(1)
+		for {
+			a, err := idle.Receive()
+			if err != nil {
+				require.NotErrorIs(t, err, io.EOF)
+				break
+			}
+			last = a.GetRevision()
 		}
-		last = a.GetRevision()
-	}
-	require.Less(t, last, uint64(writes))
-	again := s.watch(s.key)
-	rest := onKey("a")
-	rest.StartRevision = last + 1
-	again.create(rest)
-	require.Equal(t, fmt.Sprintf("1: created @%d", last), again.next())
-	for last < writes+1 {
-		a, err := again.Receive()
-		require.NoError(t, err)
-		for _, e := range a.GetEvents() {
-			last++
-			require.Equal(t, last, e.GetKv().GetModRevision())
+		require.Less(t, last, uint64(writes))
+		again := s.watch(s.key)
+		rest := onKey("a")
+		rest.StartRevision = last + 1
+		again.create(rest)
+		require.Equal(t, fmt.Sprintf("1: created @%d", last), again.next())
+		for last < writes+1 {
+			a, err := again.Receive()
+			require.NoError(t, err)
+			for _, e := range a.GetEvents() {
+				last++
+				require.Equal(t, last, e.GetKv().GetModRevision())
+			}
 		}
-	}
+	})
 }
 
 // Proxies end what is silent: whoever watches hears something, asked for or not.
@@ -385,13 +387,14 @@ func TestAStreamIsNotSilentForLong(t *testing.T) {
 
 // Streams that are silent are not taken for stalled.
 func TestASilentStreamIsNotCutOff(t *testing.T) {
-	t.Parallel()
-	s := serve(t, gateway.Config{StallMax: time.Second, WatchProgressInterval: 1300 * time.Millisecond})
-	w := s.watch(s.key)
-	c := onKey("a")
-	c.ProgressNotify = true
-	w.create(c)
-	require.Equal(t, "1: created @1", w.next())
-	require.Equal(t, "1: @1", w.next())
-	require.Equal(t, "1: @1", w.next())
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, gateway.Config{StallMax: time.Second, WatchProgressInterval: 1300 * time.Millisecond})
+		w := s.watch(s.key)
+		c := onKey("a")
+		c.ProgressNotify = true
+		w.create(c)
+		require.Equal(t, "1: created @1", w.next())
+		require.Equal(t, "1: @1", w.next())
+		require.Equal(t, "1: @1", w.next())
+	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
@@ -20,5 +21,5 @@ func TestSecretsThatBeginAsTokensDo(t *testing.T) {
 	_, err := users.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: parts[1], Password: parts[2]})
 	require.NoError(t, err)
 	_, err = users.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: parts[1], Password: "ey" + strings.Repeat("a", 50)})
-	require.ErrorContains(t, err, "authentication failed")
+	require.Equal(t, rpctypes.ErrAuthFailed, rpctypes.Error(err))
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/etcd"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -55,7 +56,7 @@ func (c webCaller) ask(method, path, body string) answer {
 			r.Host = value
 		}
 	}
-	response, err := http.DefaultClient.Do(r)
+	response, err := http1().Do(r)
 	require.NoError(c.t, err)
 	c.t.Cleanup(func() { _ = response.Body.Close() })
 	return answer{response.StatusCode, response.Header, response.Body}
@@ -170,26 +171,27 @@ func TestJSONRefuses(t *testing.T) {
 
 // TestJSONCounts holds callers of HTTP to the limits of their tenant, and tells them the cost.
 func TestJSONCounts(t *testing.T) {
-	t.Parallel()
-	s := serve(t, etcd.Config{})
-	c := s.web(s.newTenant("tenant"))
-	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{
-		RequestsPerSecond: 1, RequestsBurst: 2,
-	}})
-	require.NoError(t, err)
-	put := `{"key": "YQ==", "value": "` + strings.Repeat("YWFh", 1000) + `"}`
-	response := c.ask(http.MethodPost, "/v3/kv/put", put)
-	require.Equal(t, http.StatusOK, response.status)
-	require.Equal(t, "3", response.header.Get("Flotilla-Write-Units"))
-	for response.status == http.StatusOK {
-		_, _ = io.Copy(io.Discard, response.body)
-		response = c.ask(http.MethodPost, "/v3/kv/put", put)
-	}
-	require.Equal(t, http.StatusTooManyRequests, response.status)
-	require.Equal(t, "1", response.header.Get("Retry-After"))
-	text, err := io.ReadAll(response.body)
-	require.NoError(t, err)
-	require.JSONEq(t, `{"code": 8, "message": "etcdserver: too many requests"}`, string(text))
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, etcd.Config{})
+		c := s.web(s.newTenant("tenant"))
+		_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{
+			RequestsPerSecond: 1, RequestsBurst: 2,
+		}})
+		require.NoError(t, err)
+		put := `{"key": "YQ==", "value": "` + strings.Repeat("YWFh", 1000) + `"}`
+		response := c.ask(http.MethodPost, "/v3/kv/put", put)
+		require.Equal(t, http.StatusOK, response.status)
+		require.Equal(t, "3", response.header.Get("Flotilla-Write-Units"))
+		for response.status == http.StatusOK {
+			_, _ = io.Copy(io.Discard, response.body)
+			response = c.ask(http.MethodPost, "/v3/kv/put", put)
+		}
+		require.Equal(t, http.StatusTooManyRequests, response.status)
+		require.Equal(t, "1", response.header.Get("Retry-After"))
+		text, err := io.ReadAll(response.body)
+		require.NoError(t, err)
+		require.JSONEq(t, `{"code": 8, "message": "etcdserver: too many requests"}`, string(text))
+	})
 }
 
 // TestJSONWatch reads the events of a watch as they happen.

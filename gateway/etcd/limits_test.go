@@ -15,40 +15,42 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/etcd"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 // TestRequestsOverTheRate has requests refused with etcd's own error, and renewals
 // of leases wait: clients take a refusal for the end of all their leases.
 func TestRequestsOverTheRate(t *testing.T) {
-	t.Parallel()
-	s := serve(t, etcd.Config{})
-	ctx := as(t.Context(), s.newTenant("tenant"))
-	_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{
-		RequestsPerSecond: 2, RequestsBurst: 3,
-	}})
-	require.NoError(t, err)
-	conn := dial(t, s.address)
-	kv, leases := pb.NewKVClient(conn), pb.NewLeaseClient(conn)
-	lease, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60})
-	require.NoError(t, err)
-	for range 2 {
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, etcd.Config{})
+		ctx := as(t.Context(), s.newTenant("tenant"))
+		_, err := s.catalog.SetTenantLimits(t.Context(), "tenant", catalog.TenantLimits{Own: &flotillav1.Limits{
+			RequestsPerSecond: 2, RequestsBurst: 3,
+		}})
+		require.NoError(t, err)
+		conn := dial(t, s.address)
+		kv, leases := pb.NewKVClient(conn), pb.NewLeaseClient(conn)
+		lease, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60})
+		require.NoError(t, err)
+		for range 2 {
+			_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("key"), Value: []byte("value")})
+			require.NoError(t, err)
+		}
 		_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("key"), Value: []byte("value")})
-		require.NoError(t, err)
-	}
-	_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("key"), Value: []byte("value")})
-	require.Equal(t, rpctypes.ErrTooManyRequests, rpctypes.Error(err))
+		require.Equal(t, rpctypes.ErrTooManyRequests, rpctypes.Error(err))
 
-	stream, err := leases.LeaseKeepAlive(ctx)
-	require.NoError(t, err)
-	begin := time.Now()
-	for range 2 {
-		require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: lease.GetID()}))
-		kept, err := stream.Recv()
+		stream, err := leases.LeaseKeepAlive(ctx)
 		require.NoError(t, err)
-		require.EqualValues(t, 60, kept.GetTTL())
-	}
-	require.Greater(t, time.Since(begin), 500*time.Millisecond, "they have waited for their turn")
+		begin := time.Now()
+		for range 2 {
+			require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: lease.GetID()}))
+			kept, err := stream.Recv()
+			require.NoError(t, err)
+			require.EqualValues(t, 60, kept.GetTTL())
+		}
+		require.Greater(t, time.Since(begin), 500*time.Millisecond, "they have waited for their turn")
+	})
 }
 
 // TestConnectionsOfATenant counts connections of gRPC and of JSON. Only an idle one makes way for a new one.

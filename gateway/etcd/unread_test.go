@@ -18,6 +18,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/etcd"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3electionpb"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -38,51 +39,55 @@ func awaitEnd[A any](t *testing.T, stream grpc.ServerStreamingClient[A]) error {
 // TestUnreadSnapshots leaves a snapshot unread. Other tenants' are made all the
 // same, and its own again once it was ended.
 func TestUnreadSnapshots(t *testing.T) {
-	t.Parallel()
-	s := serve(t, etcd.Config{StallMax: stallMax})
-	conn := dial(t, s.address)
-	client := pb.NewMaintenanceClient(conn)
-	mine := as(t.Context(), s.newTenant("mine"))
-	fill(mine, t, conn, 8, 1<<20)
-	unread, err := client.Snapshot(mine, new(pb.SnapshotRequest))
-	require.NoError(t, err)
-	_, err = unread.Header()
-	require.NoError(t, err, "its first part is on its way")
-
-	second, err := client.Snapshot(mine, new(pb.SnapshotRequest))
-	require.NoError(t, err)
-	_, err = second.Recv()
-	require.Equal(t, rpctypes.ErrTooManyRequests, rpctypes.Error(err))
-
-	for _, other := range []tenancy.TenantID{"first", "second", "third"} {
-		stream, err := client.Snapshot(as(t.Context(), s.newTenant(other)), new(pb.SnapshotRequest))
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, etcd.Config{StallMax: stallMax})
+		conn := dial(t, s.address)
+		client := pb.NewMaintenanceClient(conn)
+		mine := as(t.Context(), s.newTenant("mine"))
+		fill(mine, t, conn, 8, 1<<20)
+		unread, err := client.Snapshot(mine, new(pb.SnapshotRequest))
 		require.NoError(t, err)
-		require.ErrorIs(t, awaitEnd(t, stream), io.EOF)
-	}
-	require.Eventually(t, func() bool {
-		again, err := client.Snapshot(mine, new(pb.SnapshotRequest))
-		return err == nil && errors.Is(awaitEnd(t, again), io.EOF)
-	}, waitMax, 50*time.Millisecond)
-	err = awaitEnd(t, unread)
-	require.Equal(t, codes.Unavailable, status.Code(err))
-	require.ErrorContains(t, err, "the snapshot was not read for 500ms")
+		_, err = unread.Header()
+		require.NoError(t, err, "its first part is on its way")
+
+		second, err := client.Snapshot(mine, new(pb.SnapshotRequest))
+		require.NoError(t, err)
+		_, err = second.Recv()
+		require.Equal(t, rpctypes.ErrTooManyRequests, rpctypes.Error(err))
+
+		for _, other := range []tenancy.TenantID{"first", "second", "third"} {
+			stream, err := client.Snapshot(as(t.Context(), s.newTenant(other)), new(pb.SnapshotRequest))
+			require.NoError(t, err)
+			require.ErrorIs(t, awaitEnd(t, stream), io.EOF)
+		}
+		require.Eventually(t, func() bool {
+			again, err := client.Snapshot(mine, new(pb.SnapshotRequest))
+			return err == nil && errors.Is(awaitEnd(t, again), io.EOF)
+		}, waitMax, 50*time.Millisecond)
+		err = awaitEnd(t, unread)
+		require.Equal(t, codes.Unavailable, status.Code(err))
+		require.ErrorContains(t, err, "the snapshot was not read for 500ms")
+	})
 }
 
 // TestUnreadRangeStream leaves a streamed range unread.
 func TestUnreadRangeStream(t *testing.T) {
-	t.Parallel()
-	s := serve(t, etcd.Config{StallMax: stallMax})
-	conn := dial(t, s.address)
-	ctx := as(t.Context(), s.newTenant("tenant"))
-	fill(ctx, t, conn, 16, 1<<20)
-	all := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
-	stream, err := pb.NewKVClient(conn).RangeStream(ctx, all)
-	require.NoError(t, err)
-	s.awaitStall(t, stream, "/etcdserverpb.KV/RangeStream")
-	require.ErrorContains(t, awaitEnd(t, stream), "the range was not read for 500ms")
-	stream, err = pb.NewKVClient(conn).RangeStream(ctx, all)
-	require.NoError(t, err)
-	require.ErrorIs(t, awaitEnd(t, stream), io.EOF)
+	fakeclock.Test(t, func(t *testing.T) {
+		s := serve(t, etcd.Config{StallMax: stallMax})
+		conn := dial(t, s.address)
+		ctx := as(t.Context(), s.newTenant("tenant"))
+		fill(ctx, t, conn, 16, 1<<20)
+		all := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
+		stream, err := pb.NewKVClient(conn).RangeStream(ctx, all)
+		require.NoError(t, err)
+		s.awaitStall(t, stream, "/etcdserverpb.KV/RangeStream")
+		err = awaitEnd(t, stream)
+		require.Equal(t, codes.Unavailable, status.Code(err))
+		require.ErrorContains(t, err, "the range was not read for 500ms")
+		stream, err = pb.NewKVClient(conn).RangeStream(ctx, all)
+		require.NoError(t, err)
+		require.ErrorIs(t, awaitEnd(t, stream), io.EOF)
+	})
 }
 
 // TestRevocationEndsDownloads revokes a key in the middle of a snapshot and of a streamed range.
