@@ -13,16 +13,16 @@ import (
 func TestLocksAreKeptForALeastTime(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("least")
-	const least = 2 * time.Second
+	const least = 8 * time.Second // a release and an attempt to acquire must fit into it
 	for name, gone := range map[string]bool{"released": false, "its process has ended": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey})
 			require.NoError(t, err)
 			defer client.Close()
-			lock, err := client.Namespace("least").Locks.TryAcquire(t.Context(), name, &flotilla.AcquireOptions{AtLeast: least, TTL: 3 * time.Second})
+			began := time.Now()
+			lock, err := client.Namespace("least").Locks.TryAcquire(t.Context(), name, &flotilla.AcquireOptions{AtLeast: least, TTL: 10 * time.Second})
 			require.NoError(t, err)
-			held := time.Now()
 			require.NoError(t, lock.Release(t.Context()))
 			require.NoError(t, lock.Release(t.Context()))
 			<-lock.Lost()
@@ -34,7 +34,7 @@ func TestLocksAreKeptForALeastTime(t *testing.T) {
 			require.ErrorIs(t, err, flotilla.ErrLockHeld)
 			next, err := ns.Locks.Acquire(t.Context(), name, nil)
 			require.NoError(t, err)
-			require.GreaterOrEqual(t, time.Since(held), least-100*time.Millisecond, "the client counts from a little later")
+			require.GreaterOrEqual(t, time.Since(began), least)
 			require.NoError(t, next.Release(t.Context()))
 		})
 	}

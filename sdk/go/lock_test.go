@@ -91,6 +91,7 @@ func TestLocksAreSharedAndCounted(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrLockDiffers)
 	require.ErrorContains(t, err, "it is a lock of 2 permits")
 	_, err = ns.Elections.TryCampaign(t.Context(), "shared", nil, nil)
+	require.ErrorIs(t, err, flotilla.ErrLockDiffers)
 	require.ErrorContains(t, err, "it is a lock that is not counted")
 	_, err = ns.Locks.TryAcquire(t.Context(), "shared", nil)
 	require.ErrorIs(t, err, flotilla.ErrLockHeld)
@@ -99,6 +100,7 @@ func TestLocksAreSharedAndCounted(t *testing.T) {
 		require.ErrorIs(t, err, flotilla.ErrInvalid, "%+v", wrong)
 	}
 	_, err = ns.Locks.Acquire(t.Context(), "b", &flotilla.AcquireOptions{TTL: -time.Second})
+	require.ErrorIs(t, err, flotilla.ErrInvalid)
 	require.ErrorContains(t, err, "ttl: ")
 	left := 0
 	for id, err := range ns.Leases.List(t.Context()) {
@@ -285,7 +287,7 @@ func TestLeadersLeadAgain(t *testing.T) {
 	ns := wholeNamespace("lead-again")
 	done := errors.New("done")
 	var tokens []uint64
-	err := ns.Elections.Lead(t.Context(), "e", []byte("one"), &flotilla.CampaignOptions{TTL: time.Second},
+	err := ns.Elections.Lead(t.Context(), "e", []byte("one"), &flotilla.CampaignOptions{TTL: 15 * time.Second},
 		func(ctx context.Context, l *flotilla.Leadership) error {
 			tokens = append(tokens, l.Token())
 			if len(tokens) == 2 {
@@ -417,7 +419,7 @@ func TestHoldersHearOfAForcedReleaseOverAnyWay(t *testing.T) {
 	cut := take("cut", way, 10*time.Minute)
 	require.Eventually(t, func() bool { return way.streams.Load() >= 1 }, time.Minute, time.Millisecond)
 	way.cut()
-	old := take("old", &http.Client{Transport: &http.Transport{}}, 3*time.Second)
+	old := take("old", &http.Client{Transport: &http.Transport{}}, 15*time.Second)
 	for _, held := range []*flotilla.Lock{cut, old} {
 		_, err := ns.Locks.ForceRelease(t.Context(), held.Name(), nil)
 		require.NoError(t, err)

@@ -42,6 +42,7 @@ func TestSendsTravelTogether(t *testing.T) {
 	require.Equal(t, 495, info.Ready)
 
 	results, err := q.SendAll(t.Context(), flotilla.NewMessage{Body: []byte("a")}, flotilla.NewMessage{SendOptions: flotilla.SendOptions{Priority: 10}})
+	require.ErrorIs(t, err, flotilla.ErrInvalid)
 	require.ErrorContains(t, err, "message 1")
 	require.NotNil(t, results[0])
 	require.Nil(t, results[1])

@@ -489,11 +489,17 @@ func TestReadinessAsInTheManual(t *testing.T) {
 		return w.Code
 	}
 	require.Equal(t, http.StatusOK, answer(), "it has not called yet")
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	_, err = client.Namespace("default").KV.Get(ctx, "k", nil)
-	require.Error(t, err)
+	failed := make(chan error, 1)
+	go func() {
+		_, err := client.Namespace("default").KV.Get(ctx, "k", nil)
+		failed <- err
+	}()
 	require.Eventually(t, func() bool { return answer() == http.StatusServiceUnavailable }, time.Minute, time.Millisecond)
+	cancel()
+	require.Error(t, <-failed)
+	require.Equal(t, http.StatusServiceUnavailable, answer())
 }
 
 // Resize is a job kind.
