@@ -206,6 +206,7 @@ func TestUnknownMarkIsNotBuiltOn(t *testing.T) {
 	require.False(t, goesOn(func(since *internalv1.ClusterMark) { since.Mark.Number += 100 }))
 	require.False(t, goesOn(func(since *internalv1.ClusterMark) { since.GetShards()[3].Token++ }))
 	_, err := m.PackTenants(t.Context(), &internalv1.ClusterMark{}, catalog.Selection{Limit: 1})
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
 	require.ErrorContains(t, err, "has not set this mark")
 }
 
@@ -266,6 +267,7 @@ func TestTenantsAreListedByNumber(t *testing.T) {
 	})
 	require.NoError(t, err)
 	_, _, err = m.BillPresent(ctx, 0, 5, 0, 0)
+	requireReason(t, err, flotillav1.Reason_REASON_SHARD_BUSY)
 	require.ErrorContains(t, err, "still indexing")
 	m.prepareBills()
 	_, err = m.DeleteTenant(ctx, "t-1", 0)

@@ -66,6 +66,7 @@ func TestTenantIsMadeAgain(t *testing.T) {
 		require.Equal(t, catalog.TenantSuspended, is.State, "nobody sees a part of it")
 	}
 	_, _, err = c.ExportTenant(ctx, "acme")
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
 	require.ErrorContains(t, err, "the tenant acme is being restored", "nor backs it up")
 	other := restore
 	other.Digest = []byte("two")
@@ -121,5 +122,7 @@ func TestTenantsThatAreNotRestored(t *testing.T) {
 	require.True(t, found.Replaces)
 	_, err = c.ResumeTenant(ctx, "acme")
 	require.NoError(t, err)
-	require.ErrorContains(t, c.EndTenantRestore(ctx, restore), "is not being restored from this backup")
+	err = c.EndTenantRestore(ctx, restore)
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
+	require.ErrorContains(t, err, "is not being restored from this backup")
 }

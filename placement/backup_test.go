@@ -96,7 +96,7 @@ func TestBackupIsRestored(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.load(saved, "empty"))
 	require.EqualValues(t, 20, b.countOf("empty"))
-	require.ErrorContains(t, b.load(saved, "live"), "is there already, and is not empty")
+	requireReason(t, b.load(saved, "live"), flotillav1.Reason_REASON_ALREADY_EXISTS)
 	require.Error(t, b.load(saved, "Bad name"))
 
 	// It is as good as any: it can be backed up, moved and deleted.
@@ -145,8 +145,11 @@ func TestBackupsThatNobodyGoesOnWith(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, backup, again)
 	_, err = b.BeginBackup(ctx, "acme", "live", "another")
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
 	require.ErrorContains(t, err, "it is being backed up")
-	require.ErrorContains(t, b.BeginMove(ctx, "acme", "live", 5-route.Shard, ""), "it is being backed up")
+	err = b.BeginMove(ctx, "acme", "live", 5-route.Shard, "")
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
+	require.ErrorContains(t, err, "it is being backed up")
 	mover := NewMover("here", leads("here"), b.Catalog, nil, func() time.Time { return b.now }, nil)
 	moves, err := b.Moves(ctx)
 	require.NoError(t, err)
@@ -164,6 +167,7 @@ func TestBackupsThatNobodyGoesOnWith(t *testing.T) {
 	for b.turn(b.Catalog) > 0 {
 	}
 	_, _, err = b.ReadBackup(ctx, backup, part.GetTo(), nil, 1)
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
 	require.ErrorContains(t, err, "there is no such backup")
 	require.NoError(t, b.EndBackup(ctx, backup))
 	b.write("another")
@@ -183,8 +187,11 @@ func TestBackupsThatNobodyGoesOnWith(t *testing.T) {
 	require.ErrorIs(t, err, catalog.ErrRestoring)
 	b.now = b.now.Add(2 * time.Minute)
 	b.reap(1)
-	require.ErrorContains(t, b.WriteRestore(ctx, id, 1, nil), "there is no such restore")
+	err = b.WriteRestore(ctx, id, 1, nil)
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
+	require.ErrorContains(t, err, "there is no such restore")
 	_, err = b.EndRestore(ctx, id, "acme", "copy", limits, saved.whole())
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
 	require.ErrorContains(t, err, "there is no such restore")
 
 	// One that is deleted while it is backed up leaves nothing.
@@ -194,6 +201,7 @@ func TestBackupsThatNobodyGoesOnWith(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.DeleteNamespaces(ctx, "acme", []string{"live"}))
 	_, _, err = b.ReadBackup(ctx, backup, part.GetTo(), nil, 1)
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
 	require.ErrorContains(t, err, "there is no such backup")
 	b.reap(1)
 }
@@ -290,7 +298,7 @@ func TestRestoreSparesWhatIsWrittenMeanwhile(t *testing.T) {
 	id, err := c.BeginRestore(t.Context(), "acme", "live", limits, saved.state)
 	require.NoError(t, err)
 	_, err = c.EndRestore(t.Context(), id, "acme", "live", limits, catalog.Restored{Backup: saved.state, Base: saved.state})
-	require.ErrorContains(t, err, "is not empty")
+	requireReason(t, err, flotillav1.Reason_REASON_ALREADY_EXISTS)
 	require.EqualValues(t, 1, b.countOf("live"))
 	b.write("another")
 	require.EqualValues(t, 2, b.countOf("live"))

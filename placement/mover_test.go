@@ -198,7 +198,9 @@ func TestNamespacesThatDoNotMove(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	require.NoError(t, b.BeginMove(ctx, "acme", "live", to, ""))
-	require.ErrorContains(t, b.BeginMove(ctx, "acme", "live", to, ""), "it is moving to shard")
+	err = b.BeginMove(ctx, "acme", "live", to, "")
+	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
+	require.ErrorContains(t, err, "it is moving to shard")
 	b.turn(&dying{steps: b.Catalog, last: 6}) // some of it is there
 	require.NoError(t, b.CancelMove(ctx, "acme", "live"))
 	for b.turn(b.Catalog) > 0 {

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/catalog"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -20,6 +21,7 @@ func TestTenantRestoreGoesOn(t *testing.T) {
 	require.NoError(t, err)
 	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
 	_, err = b.BeginTenantRestore(ctx, restore, false)
+	requireReason(t, err, flotillav1.Reason_REASON_ALREADY_EXISTS)
 	require.ErrorContains(t, err, "acme/live is there already, and is not empty")
 
 	_, err = b.DeleteTenant(ctx, "acme", 0)
@@ -54,5 +56,6 @@ func TestTenantRestoreGoesOn(t *testing.T) {
 	other := restore
 	other.Digest = []byte("two")
 	_, err = b.BeginTenantRestore(ctx, other, false)
+	requireReason(t, err, flotillav1.Reason_REASON_ALREADY_EXISTS)
 	require.ErrorContains(t, err, "acme/live is there already, and is not empty")
 }

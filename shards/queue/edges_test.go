@@ -254,11 +254,12 @@ func TestRedriveKeepsToBounds(t *testing.T) {
 	require.EqualValues(t, 2, moved.GetMoved())
 	require.True(t, moved.GetMore())
 	_, err := n.Do(t, &flotillav1.RedriveMessagesRequest{Queue: "dead"})
+	requireReason(t, err, flotillav1.Reason_REASON_QUOTA_EXCEEDED)
 	require.ErrorContains(t, err, "messages_max")
 	n.ack(n.receive("q", 9)...)
 	require.EqualValues(t, 1, do[*flotillav1.RedriveMessagesResponse](n, &flotillav1.RedriveMessagesRequest{Queue: "dead"}).GetMoved(), "past the one that was sent there")
 	_, err = n.Do(t, &flotillav1.RedriveMessagesRequest{Queue: "dead"})
-	require.ErrorContains(t, err, "come from no other queue")
+	require.Equal(t, "to", requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)["field"])
 	require.Equal(t, "plain", bodies(n.receive("dead", 9)))
 }
 

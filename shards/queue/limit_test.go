@@ -192,6 +192,7 @@ func TestWrongLimitsAreRefused(t *testing.T) {
 	} {
 		n := newNamespace(t, nil)
 		_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Settings: settings})
+		requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
 		require.ErrorContains(t, err, want)
 	}
 }

@@ -109,11 +109,11 @@ func TestOneDeadLetterIsSentBack(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("q", 9)))
 	require.Equal(t, "a c", bodies(n.peek("q/dead")))
 	_, err := n.Do(t, redrive)
-	require.ErrorContains(t, err, "has moved")
+	requireReason(t, err, flotillav1.Reason_REASON_SHARD_BUSY)
 	do[*flotillav1.SendMessagesResponse](n, &flotillav1.SendMessagesRequest{Queue: "q/dead", Messages: text("stray")})
 	stray := n.peek("q/dead")[2].GetId()
 	_, err = n.Do(t, &flotillav1.RedriveMessageRequest{Queue: "q/dead", Id: stray, FoundAt: n.look("q/dead", stray).GetFoundAt()})
-	require.ErrorContains(t, err, "comes from no other queue")
+	require.Equal(t, "to", requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)["field"])
 	require.EqualValues(t, 2, do[*flotillav1.RedriveMessagesResponse](n, &flotillav1.RedriveMessagesRequest{Queue: "q/dead"}).GetMoved())
 }
 
@@ -123,7 +123,7 @@ func TestOrderedMessagesKeepTheirOrder(t *testing.T) {
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, DeliveriesMax: 2, DeadLetterQueue: "dead", Stops: true})
 	first := n.send(text("a", "b", "c")...)[0].GetId()
 	n.nack(time.Hour, false, n.receive("q", 1)...)
-	require.ErrorContains(t, n.reschedule(n.all()[1], time.Minute), "they keep their order")
+	require.Equal(t, "delay", requireReason(t, n.reschedule(n.all()[1], time.Minute), flotillav1.Reason_REASON_INVALID_FIELD)["field"])
 	require.Empty(t, n.receive("q", 1))
 	require.NoError(t, n.reschedule(first, 0))
 	got := n.receive("q", 1)

@@ -37,6 +37,7 @@ func TestPeekSkips(t *testing.T) {
 		require.Equal(t, all[min(2*skip, len(all)):min(2*skip+4, len(all))], page(skip, 2), "after %d", skip)
 	}
 	_, err := n.Do(t, &flotillav1.PeekMessagesRequest{Queue: "q", Skip: 10_001})
+	requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
 	require.ErrorContains(t, err, "skip: must be at most 10,000")
 }
 

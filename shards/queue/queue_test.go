@@ -248,7 +248,7 @@ func TestDeadLetters(t *testing.T) {
 	require.NoError(t, err, "nothing to do")
 	n.pass(time.Minute)
 	_, err = n.Do(t, &flotillav1.RedriveMessagesRequest{Queue: "other"})
-	require.ErrorContains(t, err, "come from no other queue")
+	require.Equal(t, "to", requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)["field"])
 	require.Equal(t, "b", bodies(n.receive("other", 9)), "nothing is lost")
 }
 
@@ -477,6 +477,7 @@ func TestSettingsThatCannotBe(t *testing.T) {
 		"takes deliveries_max":          {Stops: true, Fifo: true},
 	} {
 		_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Settings: settings})
+		requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
 		require.ErrorContains(t, err, message)
 	}
 	n.send(text("a")...)

@@ -80,9 +80,15 @@ func TestWrongReasonsAreRefused(t *testing.T) {
 	} {
 		req.Queue, req.Receipts = "q", got
 		_, err := n.Do(t, req)
+		reason := flotillav1.Reason_REASON_INVALID_FIELD
+		if len(req.GetReason()) > 1024 {
+			reason = flotillav1.Reason_REASON_TOO_LARGE
+		}
+		requireReason(t, err, reason)
 		require.ErrorContains(t, err, want)
 	}
 	require.Equal(t, "0 ready, 1 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
 	_, err := n.Do(t, &flotillav1.NackMessagesRequest{Queue: strings.Repeat("q", 252), Receipts: got, DeadLetter: true})
+	requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
 	require.ErrorContains(t, err, "its name would be too long")
 }

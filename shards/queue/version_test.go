@@ -59,7 +59,7 @@ func TestNotesStayUntilTheQueueIsRemoved(t *testing.T) {
 	do[proto.Message](n, &flotillav1.PurgeQueueRequest{Queue: "q"})
 	n.Pass(n.t, 3_600_000)
 	_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Notes: notes("a", strings.Repeat("b", 128<<10))})
-	require.ErrorContains(t, err, "queue_notes_bytes_max")
+	require.Equal(t, "queue_notes_bytes_max", requireReason(t, err, flotillav1.Reason_REASON_TOO_LARGE)["limit"])
 	require.Equal(t, map[string]string{"a": "b"}, n.described().GetNotes().GetNotes())
 
 	do[proto.Message](n, &flotillav1.PurgeQueueRequest{Queue: "q", Remove: true})
@@ -112,5 +112,5 @@ func TestNotesAreBoundedInNumber(t *testing.T) {
 	do[proto.Message](n, &flotillav1.SetQueueRequest{Queue: "q", Notes: many})
 	many.Notes["one more"] = ""
 	_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Notes: many})
-	require.ErrorContains(t, err, "queue_notes_max")
+	require.Equal(t, "queue_notes_max", requireReason(t, err, flotillav1.Reason_REASON_TOO_LARGE)["limit"])
 }

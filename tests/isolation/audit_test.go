@@ -215,5 +215,6 @@ func TestAuditPages(t *testing.T) {
 	}
 	require.Empty(t, entriesOf(t, &adminv1.ListAuditRequest{Tenant: "nobody"}))
 	_, err := admin(shared.owner).ListAudit(t.Context(), &adminv1.ListAuditRequest{PageToken: "../tenants/"})
+	requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
 	require.ErrorContains(t, err, "page_token")
 }

@@ -134,7 +134,7 @@ func TestDeletedNamespacesLeaveNothing(t *testing.T) {
 	_, err = s.tenants.DeleteNamespaces(t.Context(), &flotillav1.DeleteNamespacesRequest{Names: []string{ns}})
 	require.NoError(t, err)
 	_, err = s.kv.Get(t.Context(), &flotillav1.GetRequest{Namespace: ns, Key: walkKey()})
-	require.ErrorContains(t, err, "the namespace does not exist")
+	requireReason(t, err, flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND)
 	_, err = s.tenants.CreateNamespaces(t.Context(), &flotillav1.CreateNamespacesRequest{Names: []string{ns}})
 	require.NoError(t, err)
 	found, err := s.kv.Range(t.Context(), &flotillav1.RangeRequest{Namespace: ns})

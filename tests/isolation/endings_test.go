@@ -161,7 +161,7 @@ func TestRotationOverlaps(t *testing.T) {
 	require.False(t, time.Now().Before(rotated.GetReplaced().GetExpireTime().AsTime()), "it ended too early")
 	require.Equal(t, served, get(rotated.GetSecret()))
 	_, err = as(a.key).tenants.RevokeAPIKey(t.Context(), &flotillav1.RevokeAPIKeyRequest{Id: a.id()})
-	require.ErrorContains(t, err, "last API key")
+	requireReason(t, err, flotillav1.Reason_REASON_LAST_API_KEY)
 }
 
 // TestSuspendedTenantsComeBack with all that they had.
@@ -184,7 +184,7 @@ func TestSuspendedTenantsComeBack(t *testing.T) {
 		require.NoError(t, away())
 		_, err = as(a.key).kv.Get(t.Context(), &flotillav1.GetRequest{Key: walkKey()})
 		require.Equal(t, denied, answer{err: err}.verdict())
-		require.ErrorContains(t, err, "suspended or being deleted")
+		requireReason(t, err, flotillav1.Reason_REASON_TENANT_SUSPENDED)
 		_, err = operators.ResumeTenant(t.Context(), &adminv1.ResumeTenantRequest{Tenant: a.name})
 		require.NoError(t, err)
 		got, err := as(a.key).kv.Get(t.Context(), &flotillav1.GetRequest{Key: walkKey()})

@@ -139,5 +139,6 @@ func TestIssuersAreOfTheirTenant(t *testing.T) {
 
 	i.record.Audience = "flotilla:" + a.name
 	_, err = as(b.key).tenants.SetIssuer(t.Context(), &flotillav1.SetIssuerRequest{Issuer: i.record})
+	requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
 	require.ErrorContains(t, err, "audience", "nobody lets in for another tenant")
 }

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 // verdict is what became of a call, as far as permissions are concerned.
@@ -136,4 +138,19 @@ func known[R any](t *testing.T, table map[string]R, methods []protoreflect.Metho
 	for name := range table {
 		require.True(t, names[name], "%s does not exist any more", name)
 	}
+}
+
+// requireReason checks the reason in the details of an RPC error.
+func requireReason(t *testing.T, err error, want flotillav1.Reason) {
+	t.Helper()
+	var failed *connect.Error
+	require.ErrorAs(t, err, &failed)
+	var got flotillav1.Reason
+	for _, detail := range failed.Details() {
+		value, _ := detail.Value() // nil for an unknown type
+		if info, ok := value.(*flotillav1.ErrorInfo); ok {
+			got = info.GetReason()
+		}
+	}
+	require.Equal(t, want, got, "%v", err)
 }
