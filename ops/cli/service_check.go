@@ -101,7 +101,8 @@ func (c *healthCheck) once(ctx context.Context, i *flotilla.Instance) error {
 		command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGKILL) }
 		command.WaitDelay = time.Second
-		if err := command.Run(); err != nil {
+		// ErrWaitDelay means that the command succeeded, but its output is still open.
+		if err := command.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 			line, _, _ := strings.Cut(strings.TrimSpace(string(output)), "\n")
 			return errors.New(strings.TrimSpace(fmt.Sprintf("the check failed (%v) %s", err, line)))
 		}

@@ -35,3 +35,10 @@ func TestHealthIsSaid(t *testing.T) {
 	require.True(t, strings.HasPrefix(notes[0], "the check failed (exit status 1) üü"), notes[0])
 	require.Equal(t, "flotilla: callers do not know that orders is critical: nobody serves there\n", stderr.String())
 }
+
+func TestCheckPassesWhileItsOutputStaysOpen(t *testing.T) {
+	t.Parallel()
+	// The background process exits when the pipe is closed.
+	check := healthCheck{command: `while echo; do sleep 0.1; done & exit 0`, timeout: time.Minute}
+	require.NoError(t, check.once(t.Context(), &flotilla.Instance{}))
+}
