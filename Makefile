@@ -282,7 +282,7 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 	done
 
 .PHONY: tidy
-tidy: ## Check the rules of the repository: import law, pure packages, documents
+tidy: ## Check the rules of the repository: import rules, pure packages, documents
 	FLOTILLA_INTEGRATION=1 $(GO) test -count 1 ./tests/tidy
 
 .PHONY: check

@@ -52,7 +52,7 @@ func TestRequestsOverTheRate(t *testing.T) {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/v1/kv/key", http.NoBody)
 		require.NoError(t, err)
 		request.Header.Set("Authorization", "Bearer "+s.key)
-		response, err := http1().Do(request)
+		response, err := fakeclock.HTTPClient().Do(request)
 		require.NoError(t, err)
 		defer response.Body.Close()
 		require.Equal(t, http.StatusTooManyRequests, response.StatusCode)

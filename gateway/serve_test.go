@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards"
@@ -60,7 +61,7 @@ func serve(t *testing.T, cfg gateway.Config) *served {
 	require.NoError(t, err)
 	s.key = s.newKey()
 
-	listener, err := listenLocal(t.Context())
+	listener, err := fakeclock.Listen(t.Context())
 	require.NoError(t, err)
 	s.url = "http://" + listener.Addr().String()
 	cfg.ClusterID = catalogtest.ClusterID
@@ -145,7 +146,7 @@ func (bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.St
 func http2() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	return &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: dialLocal}}
+	return &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: fakeclock.Dial}}
 }
 
 func (s *served) kv() flotillav1connect.KVServiceClient {

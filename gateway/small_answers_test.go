@@ -48,7 +48,7 @@ type ungrateful struct {
 
 func (s *served) connectUngrateful() *ungrateful {
 	s.t.Helper()
-	conn, err := dialLocal(s.t.Context(), "tcp", strings.TrimPrefix(s.url, "http://"))
+	conn, err := fakeclock.Dial(s.t.Context(), "tcp", strings.TrimPrefix(s.url, "http://"))
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { _ = conn.Close() })
 	noWindow := []byte{0, 4, 0, 0, 0, 0}
@@ -97,7 +97,7 @@ func TestSmallAnswersThatNobodyTakes(t *testing.T) {
 		s.put("small", strings.Repeat("x", 3000))
 		protocols := new(http.Protocols)
 		protocols.SetUnencryptedHTTP2(true)
-		client := &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: dialLocal}}
+		client := &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: fakeclock.Dial}}
 		defer client.CloseIdleConnections()
 
 		const connections, streams = 8, 900

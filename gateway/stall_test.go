@@ -22,7 +22,7 @@ import (
 func (s *served) kvClient() flotillav1connect.KVServiceClient {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	transport := &http.Transport{Protocols: protocols, DialContext: dialLocal}
+	transport := &http.Transport{Protocols: protocols, DialContext: fakeclock.Dial}
 	s.t.Cleanup(transport.CloseIdleConnections)
 	return flotillav1connect.NewKVServiceClient(&http.Client{Transport: transport}, s.url, connect.WithInterceptors(bearer(s.key)),
 		connect.WithAcceptCompression("gzip", nil, nil))

@@ -56,7 +56,7 @@ func (c webCaller) ask(method, path, body string) answer {
 			r.Host = value
 		}
 	}
-	response, err := http1().Do(r)
+	response, err := fakeclock.HTTPClient().Do(r)
 	require.NoError(c.t, err)
 	c.t.Cleanup(func() { _ = response.Body.Close() })
 	return answer{response.StatusCode, response.Header, response.Body}

@@ -23,6 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -65,7 +66,7 @@ func serve(t *testing.T, cfg etcd.Config) *served {
 func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	s.t.Helper()
 	cfg.TempDir = s.t.TempDir()
-	listener, err := listenLocal(s.t.Context())
+	listener, err := fakeclock.Listen(s.t.Context())
 	require.NoError(s.t, err)
 	server := etcd.New(cfg, route.NewKV(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter), node{s.host}, intercept.NewAuthenticator(intercept.AuthConfig{
 		Records: s.catalog, Guard: intercept.NewGuard(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
@@ -135,7 +136,9 @@ func dial(tb testing.TB, address string, opts ...grpc.DialOption) *grpc.ClientCo
 	tb.Helper()
 	opts = append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1 << 30)),
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return dialLocal(ctx, "tcp", address) }),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return fakeclock.Dial(ctx, "tcp", address)
+		}),
 	}, opts...)
 	conn, err := grpc.NewClient("passthrough:///"+address, opts...)
 	require.NoError(tb, err)

@@ -49,7 +49,7 @@ func libraries() []library {
 	}
 }
 
-// checkImports enforces the import law of ARCHITECTURE.md.
+// checkImports enforces the import rules of ARCHITECTURE.md.
 func checkImports(t *Tree) ([]Finding, error) {
 	var findings []Finding
 	for _, f := range t.GoFiles() {
@@ -59,7 +59,7 @@ func checkImports(t *Tree) ([]Finding, error) {
 		if roomOf(f.Dir()) == "" {
 			findings = append(findings, Finding{
 				Path: f.Path, What: "is in none of the rooms",
-				Why: "every package has its place in the import law, see ARCHITECTURE.md",
+				Why: "every package has its place in the import rules, see ARCHITECTURE.md",
 			})
 			continue
 		}
@@ -113,7 +113,7 @@ func lawBroken(dir, inner string) string {
 	case from == to:
 		return ""
 	case to == "":
-		return "every package has its place in the import law, see ARCHITECTURE.md"
+		return "every package has its place in the import rules, see ARCHITECTURE.md"
 	case to == testsRoom:
 		return "nobody imports tests: what the product needs does not live among its tests"
 	case to == opsRoom:
