@@ -46,8 +46,12 @@ SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation ./sdk/go .
 CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host ./shards/raftlog ./shards/transport ./shards/turns ./shards/watch
 CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeIsFilledAgain
+# It also runs the tests that depend on cgo, because it is the only target that builds with it.
+CGO_TESTS := TestMemoryIsDivided|TestChosenCacheCounts|TestContainerIsNotOverfull
 # The seed of randomized tests. `make chaos` and a plain `go test` use random ones.
 SEED ?= 1
+# rapid reads its seed too early for Go's test cache to notice it.
+TESTFLAGS ?= $(if $(filter-out 1,$(SEED)),-count=1)
 # Tests and linters share one build. Like a release it has no cgo, which also makes linking fast. It has no debug information.
 # With the tag, the same binary serves the tests that inject faults. Integration tests run the binary without the tag.
 TEST_BUILD := CGO_ENABLED=0 GOGC=400 GOFLAGS='$(strip $(shell $(GO) env GOFLAGS) -gcflags=all=-dwarf=false -tags=faults)'
@@ -114,6 +118,7 @@ lint: $(BUF) ## Lint Go, proto, TypeScript and Python files; builds the linter a
 	$(BUF) lint
 	$(BUF) format --diff --exit-code
 	$(LINT) run
+	$(LINT) run --build-tags=nofaults ./shards/fault ./shards/store
 	@set -e; for module in $(filter-out tests/conformance,$(NESTED)); do echo "lint $$module"; (cd "$$module" && $(LINT) run); done
 	cd tests/conformance && $(TEST_BUILD) $(GO) vet ./...
 	$(MAKE) lint-ts lint-python
@@ -132,7 +137,8 @@ lint-python: ## Check the types and the style of the Python SDK
 	cd $(PY) && $(PYTHON) -m mypy
 
 .PHONY: test
-test: ## Test every Go package and the three SDKs
+test: ## Test the Go packages and the three SDKs
+	@$(call need,curl,curl)
 	@$(MAKE) --no-print-directory -j3 faults-program $(TS_MODULES) python-modules
 	@MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
 
@@ -141,6 +147,8 @@ test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) program ## Test with third-p
 	@$(call need,promtool,prometheus)
 	@$(call need,nginx,nginx-light)
 	@$(call need,haproxy,haproxy)
+	@$(call need,dig,bind9-dnsutils)
+	@$(call need,curl,curl)
 	@command -v google-chrome >/dev/null || $(call need,chromium,chromium)
 	@$(call need-modules,botocore,python3-botocore)
 	npm ci --prefix tests/sqs --no-audit --no-fund
@@ -150,12 +158,12 @@ test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) program ## Test with third-p
 test-go: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $(TESTED)
 
+# Integration tests are never cached, because Go's test cache sees neither installed programs nor the sources of other modules.
 .PHONY: test-programs
 test-programs: $(BUF) $(GOTESTSUM) program
-	@$(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -run '^TestIntegration' \
+	@$(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -count=1 -run '^TestIntegration' \
 		$$(for dir in $(TESTED); do grep -q '^func TestIntegration' "$$dir"/*_test.go && echo "$$dir"; done)
 
-# Go's test cache cannot see the product's sources from another module.
 .PHONY: test-modules
 test-modules: $(GOTESTSUM) program
 	@status=0; for module in $(NESTED); do (cd "$$module" && $(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -count=1 ./...) || status=1; done; exit $$status
@@ -177,7 +185,7 @@ test-python: python-modules faults-program ## Test the Python SDK
 	@$(IN_PY) $(TEST_ENV) $(PYTHON) -m unittest -v
 
 .PHONY: test-wheel
-test-wheel: program
+test-wheel: program ## Test the Python SDK as an installed wheel, and under gevent
 	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
 	@$(IN_PY) $(INTEGRATION_ENV) $(PYTHON) -m unittest -v tests.installed tests.hosts.Gevent
 
@@ -217,7 +225,7 @@ picture-console:
 .PHONY: test-race
 test-race: $(GOTESTSUM) faults-program ## Test the concurrent packages and a cluster with the race detector
 	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race $(CONCURRENT)
-	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race -run '^($(CONCURRENT_CLUSTERS))$$' ./tests/chaos
+	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race -run '^($(CONCURRENT_CLUSTERS)|$(CGO_TESTS))$$' ./tests/chaos ./ops/cli
 
 .PHONY: test-slow
 test-slow: ## Test at length: more crashes, longer histories, larger data

@@ -6,6 +6,9 @@ set -uo pipefail
 
 logs=$(mktemp -d) || exit
 trap 'rm -rf "$logs"' EXIT
+# Each suite is a process group, so that a signal can stop all of it.
+groups=
+trap 'kill -TERM -- $groups 2>/dev/null; wait; exit 130' INT TERM HUP
 
 # label NAME prefixes each line, because suites print at the same time.
 label() {
@@ -14,7 +17,6 @@ label() {
 
 run() {
 	local began=$SECONDS result=ok
-	trap - INT QUIT # a background job would ignore Ctrl-C
 	"${MAKE:-make}" --no-print-directory -o program -o faults-program "$1" 2>&1 | tee "$logs/$1.log" | label "${1#test-}" || result=FAILED
 	printf '%-7s %-22s %4d s\n' "$result" "$1" $((SECONDS - began)) >>"$logs/results"
 }
@@ -32,15 +34,19 @@ started=0
 for stage in "$@"; do
 	for suite in ${stage//+/ }; do
 		printf '\n==> %s\n' "$suite"
-		run "$suite" &
+		set -m
+		run "$suite" </dev/null &
+		set +m
+		groups+=" -$!"
 		started=$((started + 1))
 	done
 	wait
+	groups=
 done
 
 # The expressions match gotestsum, node --test and Python's unittest.
 printf '\n==> Summary (%d s)\n' $SECONDS
-list Skipped 's/^=== SKIP: (.*) \(.*/  \1/p' 's/^ *﹣ (.*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(test\w+ \(.*\)) \.\.\. skipped.*/  Python: \1/p'
+list Skipped 's/^=== SKIP: (.*) \(.*/  \1/p' 's/^ *﹣ (.*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(.*) \.\.\. skipped.*/  Python: \1/p'
 list Failed 's/^=== FAIL: (.*) \(.*/  \1/p' 's/^ *✖ ([^ ].*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(FAIL|ERROR): (\w+ \(.*\)).*/  Python: \2/p'
 echo
 cat "$logs/results"

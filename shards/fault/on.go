@@ -50,7 +50,7 @@ func present() settings {
 // read reads a file. A test sees that it was not understood: nothing is wrong then.
 func read(path string) *settings {
 	s := &settings{}
-	data, err := os.ReadFile(path) //nolint:gosec // who starts the program names it
+	data, err := os.ReadFile(path)
 	if err != nil || json.Unmarshal(data, s) != nil {
 		return &settings{}
 	}

@@ -102,6 +102,8 @@ func TestLeaseGoesOnAfterARestart(t *testing.T) {
 		}, waitMax, 10*time.Millisecond)
 		before, _ := n.remaining(1, 7)
 		n.stop()
+		const downtime = 15 * time.Second
+		<-time.After(downtime)
 		n.start()
 		after, ok := n.remaining(1, 7)
 		require.True(t, ok)
@@ -109,7 +111,7 @@ func TestLeaseGoesOnAfterARestart(t *testing.T) {
 		require.Less(t, before-after, 10*time.Second, "the time in which no node ran is not counted")
 		require.NotNil(t, n.get(1, "k"))
 		n.awaitGone(1, "k")
-		require.Greater(t, time.Since(granted), 2*time.Second)
+		require.Greater(t, time.Since(granted), downtime+2*time.Second)
 	})
 }
 

@@ -156,9 +156,8 @@ until etcdctl --endpoints $ETCD endpoint health; do :; done`)
 			t.Logf("%s: left out, %s: %s", c.line, why, c.text)
 			continue
 		}
-		if _, err := exec.LookPath("dig"); err != nil && strings.HasPrefix(typed, "dig ") {
-			t.Logf("%s: left out, as dig is not installed: %s", c.line, c.text)
-			continue
+		if strings.HasPrefix(typed, "dig ") {
+			integration.Installed(t, "dig")
 		}
 		if until, of := lookUp(r.goOn, c.text); of != "" {
 			delete(unused, of)

@@ -198,10 +198,11 @@ func TestBackupsOutliveKills(t *testing.T) {
 		require.NoError(t, err)
 	}
 	operator := []string{"--ops-url", c.OpsURL(0), "--operator-token-file", filepath.Join(c.Nodes[0].DataDir, "operator.token")}
+	random := rand.New(rand.NewPCG(process.Seed(t), 0))
 	disturbed := func(latest time.Duration, args ...string) (result process.Result) {
 		for result.Stderr == "" || strings.Contains(result.Stderr, "nobody serves there") { // it had not begun
 			end := c.Home.Begin(t, "", append(args, operator...)...)
-			<-time.After(rand.N(latest)) // any moment
+			<-time.After(time.Duration(random.Int64N(int64(latest)))) // any moment
 			c.Nodes[0].Kill(t)
 			c.Nodes[0].Start(t)
 			if result = end(); result.Code == done {

@@ -1,1 +1,1 @@
-"""The tests of the Python client. `make test-python` runs them against bin/flotilla, or $FLOTILLA_PROGRAM."""
+"""The tests of the Python client. They run against $FLOTILLA_PROGRAM, which `make test-python` sets."""
