@@ -49,10 +49,7 @@ func newShell(t *testing.T, home *process.Home) *shell {
 	require.NoError(t, err)
 	cmd := exec.Command("bash", "--norc", "--noprofile", "-O", "expand_aliases")
 	cmd.Dir = home.Dir
-	cmd.Env = append([]string{
-		"PATH=" + filepath.Join(home.Dir, "go", "bin") + ":" + bin + ":" + os.Getenv("PATH"), "HOME=" + home.Dir,
-		"XDG_CONFIG_HOME=" + filepath.Join(home.Dir, "config"), "GOMEMLIMIT=512MiB",
-	}, home.Env...)
+	cmd.Env = home.With("PATH=" + filepath.Join(home.Dir, "go", "bin") + ":" + bin + ":" + os.Getenv("PATH")).Environ()
 	cmd.Stdout, cmd.Stderr = write, write
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	input, err := cmd.StdinPipe()
