@@ -114,7 +114,7 @@ fmt: $(BUF) ## Format Go and proto files
 	$(BUF) format --write
 
 .PHONY: lint
-lint: $(BUF) ## Lint Go, proto, TypeScript and Python files; builds the linter at first, about two minutes
+lint: $(BUF) ## Lint Go, proto, TypeScript and Python files; the first run takes several minutes
 	$(BUF) lint
 	$(BUF) format --diff --exit-code
 	$(LINT) run

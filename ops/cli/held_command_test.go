@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 		os.Exit(Main(context.Background(), System(), os.Args[1:]))
 	}
 	// Commands would warn of these variables of the test run.
-	for _, name := range []string{"FLOTILLA_PROGRAM", "FLOTILLA_SEED", "FLOTILLA_INTEGRATION", "FLOTILLA_REAL_PROCESSES"} {
+	for _, name := range []string{"FLOTILLA_PROGRAM", "FLOTILLA_SEED", "FLOTILLA_INTEGRATION", "FLOTILLA_REAL_PROCESSES", "FLOTILLA_COVERAGE"} {
 		_ = os.Unsetenv(name)
 	}
 	os.Exit(m.Run())
