@@ -63,7 +63,7 @@ INTEGRATION_ENV := $(TEST_ENV) FLOTILLA_PROGRAM=$(PROGRAM) FLOTILLA_INTEGRATION=
 GOTESTSUM := $(CURDIR)/bin/gotestsum
 GO_TEST = $(GOTESTSUM) --format pkgname --format-hide-empty-pkg -- -vet=off -p $(PACKAGES) -parallel $(PACKAGES) -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
 # Listing the packages that have tests avoids building those that have none, such as the cloud clients.
-TESTED = $$($(GO) list -find -tags=faults -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}' ./...)
+TESTED = $$($(GO) list -e -find -tags=faults -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}' ./...)
 LINT := $(TEST_BUILD) GOMEMLIMIT=4GiB $(GO) tool -modfile=$(CURDIR)/ops/tools/go.mod golangci-lint
 TS_MODULES := $(TS)/node_modules/.package-lock.json
 
@@ -143,7 +143,7 @@ test: ## Test the Go packages and the three SDKs
 	@MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
 
 .PHONY: test-integration
-test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
+test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) wheel-modules program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
 	@$(call need,promtool,prometheus)
 	@$(call need,nginx,nginx-light)
 	@$(call need,haproxy,haproxy)
@@ -184,9 +184,12 @@ python-modules:
 test-python: python-modules faults-program ## Test the Python SDK
 	@$(IN_PY) $(TEST_ENV) $(PYTHON) -m unittest -v
 
-.PHONY: test-wheel
-test-wheel: program ## Test the Python SDK as an installed wheel, and under gevent
+.PHONY: wheel-modules
+wheel-modules:
 	@$(call need-modules,httpx gevent build setuptools wheel pip,python3-httpx python3-gevent python3-build python3-setuptools python3-wheel python3-pip)
+
+.PHONY: test-wheel
+test-wheel: wheel-modules program ## Test the Python SDK as an installed wheel, and under gevent
 	@$(IN_PY) $(INTEGRATION_ENV) $(PYTHON) -m unittest -v tests.installed tests.hosts.Gevent
 
 .PHONY: test-python-hosts
