@@ -1,4 +1,5 @@
 import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { createServer } from "node:net";
@@ -131,19 +132,30 @@ export class Cluster {
   }
 }
 
-/** Ports that this process has given out, and on which a node may not listen yet. */
-const given = new Set<number>();
+/** claim reserves a port number against all other tests until this process exits, by binding its UDP port. The Go tests do the same. */
+function claim(port: number): Promise<boolean> {
+  const socket = createSocket("udp4").unref();
+  return new Promise((resolve) => {
+    socket.once("error", () => {
+      socket.close();
+      resolve(false);
+    });
+    socket.bind(port, "127.0.0.1", () => resolve(true));
+  });
+}
 
 /** freeAddresses are below those that the system gives to connections, so that they stay free while a node is down. */
 async function freeAddresses(): Promise<Node["addresses"]> {
   const found: string[] = [];
   while (found.length < ports.length) {
     const port = 10_240 + Math.floor(Math.random() * 22_000);
+    if (!(await claim(port))) {
+      continue;
+    }
     const server = createServer();
     const free = await new Promise((resolve) => server.once("error", () => resolve(false)).listen(port, "127.0.0.1", () => resolve(true)));
     await new Promise((resolve) => server.close(resolve));
-    if (free && !given.has(port)) {
-      given.add(port);
+    if (free) {
       found.push(`127.0.0.1:${port}`);
     }
   }
