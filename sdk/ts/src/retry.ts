@@ -23,6 +23,7 @@ const passing: ReadonlySet<string> = new Set([
   "SHUTTING_DOWN",
   "SHARD_BUSY",
   "OUTCOME_UNKNOWN",
+  "DEADLINE_EXCEEDED", // the server limits each attempt, even if the caller has more time
   "STREAM_STALLED",
   "UNREACHABLE",
 ]);
