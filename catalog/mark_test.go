@@ -51,7 +51,7 @@ type marked struct {
 func newMarked(t *testing.T, tenants int) marked {
 	t.Helper()
 	running := shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
-	running.SetLevel(machine.Level)
+	shardstest.RaiseLevel(t, running, 2, 3)
 	m := marked{t: t, host: &markedHost{Host: catalogtest.NewHost(running)}}
 	m.Catalog = catalogtest.New(t, m.host, 2, 3)
 	require.NoError(t, m.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))

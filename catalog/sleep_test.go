@@ -21,7 +21,7 @@ import (
 func TestManyWakeAtOnce(t *testing.T) {
 	t.Parallel()
 	running, ctx := shardstest.Start(t, prometheus.NewRegistry(), 2, 3), t.Context()
-	running.SetLevel(machine.Level)
+	shardstest.RaiseLevel(t, running, 2, 3)
 	host := catalogtest.NewHost(running)
 	require.NoError(t, catalogtest.New(t, host, 2, 3).UpgradeAlone(ctx, catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
 	catalogs := []*catalog.Catalog{follow(t, host, catalog.Config{}).Catalog, follow(t, host, catalog.Config{}).Catalog}

@@ -34,7 +34,7 @@ func TestUsageOutlivesTheNamespace(t *testing.T) {
 func testUsageOutlives(t *testing.T, level uint32, rest time.Duration, rowsMax uint64) {
 	t.Helper()
 	shards := shardstest.Start(t, prometheus.NewRegistry(), 2)
-	shards.SetLevel(machine.Level)
+	shardstest.RaiseLevel(t, shards, 2)
 	host := catalogtest.NewHost(shards)
 	now := time.Now()
 	catalogtest.New(t, host, 2)

@@ -13,6 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/shardstest"
 )
 
 // ask is send with a header, and returns the response's too.
@@ -58,7 +59,7 @@ func TestAnswersAreNotStored(t *testing.T) {
 func TestNamespaceThatIsMadeAgain(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
-	s.host.SetLevel(machine.Level)
+	shardstest.RaiseLevel(t, s.host, 2)
 	require.NoError(t, s.catalog.UpgradeAlone(t.Context(), catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level, Version: "new"}))
 	call := func(method, body string) map[string]any {
 		t.Helper()

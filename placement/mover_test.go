@@ -34,7 +34,7 @@ type moverBench struct {
 func newMoverBench(t *testing.T) *moverBench {
 	t.Helper()
 	host := shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
-	host.SetLevel(machine.Level)
+	shardstest.RaiseLevel(t, host, 2, 3)
 	b := &moverBench{t: t, host: catalogtest.NewHost(host), now: time.Now()}
 	catalogtest.New(t, b.host, 2, 3)
 	var err error
@@ -44,12 +44,6 @@ func newMoverBench(t *testing.T) *moverBench {
 	require.NoError(t, b.CreateTenant(t.Context(), "acme"))
 	_, err = b.CreateNamespaces(t.Context(), "acme", []string{"live"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
-	for _, shard := range []shards.ShardID{2, 3} { // its leader tells it the level
-		require.Eventually(t, func() bool {
-			_, err := b.TakeMoveStep(t.Context(), catalog.Route{Namespace: 9999, Shard: shard, Epoch: 1}, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW})
-			return err == nil
-		}, time.Minute, time.Millisecond)
-	}
 	return b
 }
 

@@ -10,9 +10,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/store"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // waitMax is how long shards may take to start or to stop on a busy machine.
@@ -58,4 +61,17 @@ func StartWithStore(tb testing.TB, metrics prometheus.Registerer, data ...shards
 	defer cancel()
 	require.NoError(tb, host.WaitReady(ctx))
 	return host, st
+}
+
+// RaiseLevel brings the system shard and the data shards to the newest feature level before it returns.
+// Host.SetLevel alone does so in the background, and a test that goes on at once may find a shard at its old level.
+func RaiseLevel(tb testing.TB, host *host.Host, data ...shards.ShardID) {
+	tb.Helper()
+	host.SetLevel(machine.Level)
+	for _, shard := range append([]shards.ShardID{shards.SystemShard}, data...) {
+		_, err := host.Propose(tb.Context(), shard, tenancy.SystemTenant, &internalv1.Command{
+			Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: machine.Level}},
+		})
+		require.NoError(tb, err)
+	}
 }
