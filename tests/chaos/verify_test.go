@@ -11,14 +11,12 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// verify holds a node to what its writers were told. Nobody writes meanwhile.
+// verify checks the stored keys against the responses that the writers received. The writers must have finished.
 func (l *ledger) verify(t *testing.T, kv *flotilla.KV) {
 	t.Helper()
-	stored := make(map[string]*flotilla.KeyValue)
+	stored, revision := readAll(t, kv)
 	var writes uint64 // there are no deletions, so versions count all writes
-	for found, err := range kv.Range(t.Context(), flotilla.AllKeys(), nil) {
-		require.NoError(t, err)
-		stored[found.Key] = found
+	for _, found := range stored {
 		writes += found.Version
 	}
 	l.verifyUnique(t, stored)
@@ -29,11 +27,23 @@ func (l *ledger) verify(t *testing.T, kv *flotilla.KV) {
 		l.verifyList(t, list, items, stored[list])
 	}
 
+	require.GreaterOrEqual(t, revision, l.revision, "the revision went back")
+	require.Equal(t, 1+writes, revision, "each write takes one revision, from 2")
+	l.revision = revision
+}
+
+// readAll returns the current revision and all keys at that revision. Both must come from one snapshot,
+// because a write whose caller has timed out can still be applied while the keys are read.
+func readAll(t *testing.T, kv *flotilla.KV) (stored map[string]*flotilla.KeyValue, revision uint64) {
+	t.Helper()
 	state, err := kv.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{flotilla.OpGet("none")}})
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, state.Revision, l.revision, "the revision went back")
-	require.Equal(t, 1+writes, state.Revision, "each write takes one revision, from 2")
-	l.revision = state.Revision
+	stored = make(map[string]*flotilla.KeyValue)
+	for found, err := range kv.Range(t.Context(), flotilla.AllKeys(), &flotilla.RangeOptions{Revision: state.Revision}) {
+		require.NoError(t, err)
+		stored[found.Key] = found
+	}
+	return stored, state.Revision
 }
 
 func (l *ledger) verifyUnique(t *testing.T, stored map[string]*flotilla.KeyValue) {
@@ -72,7 +82,8 @@ func (l *ledger) verifyCounter(t *testing.T, counter string, counts [3]int, foun
 	}
 	require.GreaterOrEqual(t, value, counts[acknowledged], "%s lost acknowledged additions", counter)
 	require.LessOrEqual(t, value, counts[acknowledged]+counts[unknown], "%s has refused or repeated additions", counter)
-	l.counted[counter] = [3]int{acknowledged: value}
+	// One addition that timed out can still be applied later. The others then fail their condition.
+	l.counted[counter] = [3]int{acknowledged: value, unknown: min(1, counts[acknowledged]+counts[unknown]-value)}
 }
 
 func (l *ledger) verifyList(t *testing.T, list string, items [3][]string, found *flotilla.KeyValue) {
@@ -92,9 +103,13 @@ func (l *ledger) verifyList(t *testing.T, list string, items [3][]string, found 
 		require.Equal(t, 1, there[item], "%s lost %q", list, item)
 		delete(there, item)
 	}
+	var pending []string // timed out, and can still be applied later
 	for _, item := range items[unknown] {
+		if there[item] == 0 {
+			pending = append(pending, item)
+		}
 		delete(there, item)
 	}
 	require.Empty(t, there, "%s has items that were refused, or that nobody appended", list)
-	l.listed[list] = [3][]string{acknowledged: order}
+	l.listed[list] = [3][]string{acknowledged: order, unknown: pending}
 }
