@@ -215,9 +215,10 @@ func (s *server) logTail() []byte {
 
 // freeAddress is an address of this machine at which nobody listens. Its port is
 // below those that the kernel gives to connections, so that none takes it before
-// the server does, nor while the server is restarted.
+// the server does, nor while the server is restarted. It is also below the ports of
+// tests/process, whose tests may run at the same time.
 func freeAddress() (string, error) {
-	const portMin, portMax, attempts = 20_000, 32_000, 100
+	const portMin, portMax, attempts = 2_000, 10_000, 100
 	var err error
 	for range attempts {
 		address := fmt.Sprintf("127.0.0.1:%d", portMin+rand.IntN(portMax-portMin))
