@@ -57,25 +57,45 @@ func newShell(t *testing.T, home *process.Home) *shell {
 	require.NoError(t, cmd.Start())
 	require.NoError(t, write.Close())
 	t.Cleanup(func() {
-		endSession(cmd.Process.Pid)
+		// The home directory is removed next, which fails if a process still creates files in it.
+		require.Eventually(t, func() bool { return !killSession(cmd.Process.Pid) }, commandTimeout, 10*time.Millisecond)
 		_ = cmd.Wait()
 		_ = read.Close()
+		if t.Failed() {
+			logServers(t, home.Dir)
+		}
 	})
-	_, err = io.WriteString(input, "set -m; set -o pipefail\n") // what is in the background has a group to be ended as, and hears Ctrl-C
+	// With job control, each background command has its own process group and receives Ctrl-C. The trap stops those commands if the test is killed.
+	_, err = io.WriteString(input, "set -m; set -o pipefail; trap 'for job in $(jobs -p); do kill -KILL -$job; done' EXIT\n")
 	require.NoError(t, err)
 	return &shell{dir: home.Dir, input: input, output: read, lines: bufio.NewReader(read), mark: rand.Text(), running: make(map[string][]string)}
 }
 
-// endSession ends a terminal with all that was started in it.
-func endSession(id int) {
+// killSession kills a terminal and everything that was started in it. It reports whether any of those processes was still running.
+func killSession(id int) (running bool) {
+	const state, session, threads = 0, 3, 17 // the fields after the name, which may contain spaces; see proc(5)
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range stats {
-		stat, _ := os.ReadFile(path) // one that has ended has none
-		// The name of a program, in brackets, may have spaces: state, parent, group and session follow.
+		stat, _ := os.ReadFile(path) // the process may be gone
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path))); err == nil && len(fields) > 3 && fields[3] == strconv.Itoa(id) {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
+		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path)))
+		if err != nil || len(fields) <= threads || fields[session] != strconv.Itoa(id) {
+			continue
 		}
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+		// A process is shown as a zombie as soon as its first thread has exited.
+		running = running || fields[state] != "Z" || fields[threads] != "1"
+	}
+	return running
+}
+
+// logServers logs the output of the servers that a page started in the background.
+func logServers(t *testing.T, dir string) {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+	for _, path := range paths {
+		output, _ := os.ReadFile(path)
+		t.Logf("%s:\n%s", filepath.Base(path), output)
 	}
 }
 
