@@ -21,11 +21,16 @@ run() {
 	printf '%-7s %-22s %4d s\n' "$result" "$1" $((SECONDS - began)) >>"$logs/results"
 }
 
+# output prints the logs without colors.
+output() {
+	LC_ALL=C sed -E 's/\x1b\[[0-9;]*m//g' "$logs"/*.log
+}
+
 # list TITLE EXPRESSION... prints the test names that sed expressions find in the logs.
 list() {
 	local title=$1 names
 	shift
-	names=$(LC_ALL=C sed -E 's/\x1b\[[0-9;]*m//g' "$logs"/*.log | LC_ALL=C sed -nE "${@/#/-e}" | sort -u)
+	names=$(output | LC_ALL=C sed -nE "${@/#/-e}" | sort -u)
 	printf '\n%s: %d\n' "$title" "$(grep -c . <<<"$names")"
 	[ -z "$names" ] || printf '%s\n' "$names"
 }
@@ -47,10 +52,16 @@ done
 # The expressions match gotestsum, node --test and Python's unittest.
 printf '\n==> Summary (%d s)\n' $SECONDS
 list Skipped 's/^=== SKIP: (.*) \(.*/  \1/p' 's/^ *﹣ (.*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(.*) \.\.\. skipped.*/  Python: \1/p'
+passed=$(grep -c '^ok' "$logs/results")
+if [ "$passed" != "$started" ]; then
+	# The first errors are repeated here, because a CI system may keep only the end of a long log.
+	printf '\nFirst errors:\n'
+	output | grep -aE -A8 'Error Trace:|TempDir RemoveAll|^(panic|fatal error|FAIL|ERROR): |^✖ failing tests' | head -n 60 | cut -c1-300
+fi
 list Failed 's/^=== FAIL: (.*) \(.*/  \1/p' 's/^ *✖ ([^ ].*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(FAIL|ERROR): (\w+ \(.*\)).*/  Python: \2/p'
 echo
 cat "$logs/results"
-[ "$(grep -c '^ok' "$logs/results")" = "$started" ] && exit
+[ "$passed" = "$started" ] && exit
 trap - EXIT
 echo "The output of each suite is in $logs."
 exit 1
