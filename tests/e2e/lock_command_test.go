@@ -254,7 +254,7 @@ func TestLocksByHand(t *testing.T) {
 	require.NoError(t, err)
 	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "use", "locks.md"))
 	require.NoError(t, err)
-	_, script, _ := strings.Cut(string(page), "## By hand\n")
+	_, script, _ := strings.Cut(string(page), "## Without an SDK\n")
 	_, script, _ = strings.Cut(script, "```sh\n")
 	script, _, _ = strings.Cut(script, "```")
 	script = strings.NewReplacer("http://127.0.0.1:7700", node.Info.APIURL, "flotilla-data", node.DataDir).Replace(script)
