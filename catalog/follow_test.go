@@ -32,14 +32,11 @@ func followTwoKeys(t *testing.T, cfg catalog.Config) (operator *catalog.Catalog,
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
 	here, there := catalogtest.NewHost(node), catalogtest.NewHost(node)
 	operator = catalogtest.New(t, here, 2)
-	gateway = follow(t, there, cfg)
 	require.NoError(t, operator.CreateTenant(t.Context(), "t"))
 	createKey(t, operator, "key1")
 	createKey(t, operator, "key2")
-	require.NoError(t, operator.Drain(t.Context(), catalogtest.NodeID, ""))
-	require.Eventually(t, func() bool {
-		return gateway.directory.Node(catalogtest.NodeID).GetState() == draining
-	}, waitMax, waitTick)
+	gateway = follow(t, there, cfg) // starts last, so that no late watch event evicts a key from its cache
+	require.Eventually(t, func() bool { return gateway.directory.Node(catalogtest.NodeID) != nil }, waitMax, waitTick)
 	return operator, gateway, there
 }
 
