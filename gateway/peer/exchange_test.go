@@ -257,6 +257,11 @@ func TestQueriesGather(t *testing.T) {
 	groups, release := make(chan int, 100), make(chan struct{})
 	answer := echo([]byte("v"))
 	p.host.setQuery(func(ctx context.Context, b *shards.QueryBatch) error {
+		end, err := b.Begin(ctx) // before the wait, because a replica has only a second to begin
+		if err != nil {
+			return err
+		}
+		b.Begin = func(context.Context) (func(), error) { return end, nil }
 		groups <- len(b.Queries)
 		<-release
 		return answer(ctx, b)

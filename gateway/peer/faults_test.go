@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/peer"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -26,27 +27,31 @@ import (
 
 // A node that stands still, with its connections open, is noticed.
 func TestSilentNodeIsNoticed(t *testing.T) {
-	t.Parallel()
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer listener.Close()
-	server := grpc.NewServer()
-	frozen := &frozenNode{}
-	internalv1grpc.RegisterPeerServiceServer(server, frozen)
-	go func() { _ = server.Serve(listener) }()
-	defer server.Stop()
-	pool := peer.NewPool(t.Context(), peer.PoolConfig{
-		Address: func(string) string { return listener.Addr().String() }, SilenceMax: 1500 * time.Millisecond,
+	fakeclock.Test(t, func(t *testing.T) {
+		listener, err := fakeclock.Listen(t.Context())
+		require.NoError(t, err)
+		defer listener.Close()
+		server := grpc.NewServer()
+		frozen := &frozenNode{}
+		internalv1grpc.RegisterPeerServiceServer(server, frozen)
+		go func() { _ = server.Serve(listener) }()
+		defer server.Stop()
+		pool := peer.NewPool(t.Context(), peer.PoolConfig{
+			Address: func(string) string { return listener.Addr().String() }, SilenceMax: 1500 * time.Millisecond,
+			Dial: func(ctx context.Context, _ *net.Dialer, address string) (net.Conn, error) {
+				return fakeclock.Dial(ctx, "tcp", address)
+			},
+		})
+		defer pool.Close()
+		encoded, err := proto.Marshal(command("a"))
+		require.NoError(t, err)
+		results := make(chan machine.Result, 1)
+		require.NoError(t, pool.Submit(there, shard, &shards.Call{Tenant: "t", Command: encoded, Done: func(r machine.Result) { results <- r }}, ""))
+		require.ErrorIs(t, result(t, results).Err, shards.ErrOutcomeUnknown)
+		require.Positive(t, frozen.pings.Load(), "it was asked for a sign of life")
+		var unreachable *shards.UnreachableError
+		require.ErrorAs(t, pool.QueryBatch(t.Context(), there, shard, &shards.QueryBatch{Queries: []shards.Query{getQuery("a")}}), &unreachable)
 	})
-	defer pool.Close()
-	encoded, err := proto.Marshal(command("a"))
-	require.NoError(t, err)
-	results := make(chan machine.Result, 1)
-	require.NoError(t, pool.Submit(there, shard, &shards.Call{Tenant: "t", Command: encoded, Done: func(r machine.Result) { results <- r }}, ""))
-	require.ErrorIs(t, result(t, results).Err, shards.ErrOutcomeUnknown)
-	require.Positive(t, frozen.pings.Load(), "it was asked for a sign of life")
-	var unreachable *shards.UnreachableError
-	require.ErrorAs(t, pool.QueryBatch(t.Context(), there, shard, &shards.QueryBatch{Queries: []shards.Query{getQuery("a")}}), &unreachable)
 }
 
 // frozenNode takes streams and says nothing.

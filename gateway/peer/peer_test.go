@@ -157,6 +157,7 @@ func newPair(tb testing.TB, options ...option) *pair {
 		}
 		return p.address
 	}}
+	pool.ConnectTimeout, pool.SilenceMax = waitMax/2, waitMax/2 // the defaults can expire on a busy machine
 	server := peer.ServerConfig{Local: p.host, DrainMax: 500 * time.Millisecond}
 	for _, o := range options {
 		o(&pool, &server)
