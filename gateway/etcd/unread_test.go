@@ -121,17 +121,19 @@ func (s *served) awaitStall(t *testing.T, stream grpc.ClientStream, procedure st
 	require.Eventually(t, func() bool { return s.openStreams(procedure) == 0 }, waitMax, 10*time.Millisecond)
 }
 
-// TestUnreadElection observes an election and reads nothing.
+// TestUnreadElection observes an election and reads only the first response.
 func TestUnreadElection(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StallMax: stallMax})
-	conn := dial(t, s.address)
+	conn := dial(t, s.address, grpc.WithStaticStreamWindowSize(64<<10)) // a dynamic window can grow to hold all values
 	ctx := as(t.Context(), s.newTenant("tenant"))
-	fill(ctx, t, conn, 1, 1<<20)
+	_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("e/1")})
+	require.NoError(t, err)
 	unread, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe")
 	require.NoError(t, err)
 	require.NoError(t, unread.SendMsg(&v3electionpb.LeaderRequest{Name: []byte("e")}))
 	require.NoError(t, unread.CloseSend())
+	require.NoError(t, unread.RecvMsg(new(v3electionpb.LeaderResponse)), "the server sends every value after this one")
 	for range 4 { // more than its window holds
 		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("e/1"), Value: make([]byte, 1<<20)})
 		require.NoError(t, err)
