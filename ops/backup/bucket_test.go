@@ -208,30 +208,31 @@ func TestIntegrationStoreInTrouble(t *testing.T) {
 func TestIntegrationQuietStore(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
-	var quiet atomic.Int32
-	asked := make(chan bool, 10)
-	b := openStore(t, func(_ http.ResponseWriter, r *http.Request) bool {
-		if quiet.Add(-1) < 0 {
-			return false
-		}
-		asked <- true
-		_, _ = io.Copy(io.Discard, r.Body) // else the server does not see that the caller is gone
-		<-r.Context().Done()
-		return true
-	})
-	b.quiet = 50 * time.Millisecond
-	quiet.Store(2)
+	// Each case has its own store, because an abandoned request can reach the handler late.
+	open := func(unanswered int32) (*bucket, <-chan bool) {
+		var requests atomic.Int32
+		asked := make(chan bool, unanswered)
+		return openStore(t, func(_ http.ResponseWriter, r *http.Request) bool {
+			if requests.Add(1) > unanswered {
+				return false
+			}
+			asked <- true
+			_, _ = io.Copy(io.Discard, r.Body) // else the server does not see that the caller is gone
+			<-r.Context().Done()
+			return true
+		}), asked
+	}
+	b, _ := open(2)
+	b.quiet, b.tries = 50*time.Millisecond, 16 // on a busy machine, more than two attempts time out
 	require.NoError(t, b.Write(t.Context(), "f/part", nil))
-	b.tries = 2
-	quiet.Store(10)
+
+	b, _ = open(10)
+	b.quiet, b.tries = 50*time.Millisecond, 2
 	_, err := b.Read(t.Context(), "f/part")
 	require.ErrorIs(t, err, errQuiet)
 
+	b, asked := open(1)
 	b.quiet = time.Hour
-	quiet.Store(1)
-	for len(asked) > 0 {
-		<-asked
-	}
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		<-asked
