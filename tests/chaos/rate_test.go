@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tests/inprocess"
@@ -136,34 +137,34 @@ func spendBurst(t *testing.T, clients []flotillav1connect.KVServiceClient, at fu
 // TestRateHoldsOverNodes sends ten times a tenant's rate to three nodes: to one of
 // them, now to this and now to that, and to all of them.
 func TestRateHoldsOverNodes(t *testing.T) {
-	t.Parallel()
-	const rate, seconds = 300, 10
-	var turn atomic.Int64
-	for name, at := range map[string]func() int{
-		"one node": func() int { return 0 },
-		"moving":   func() int { return int(time.Now().UnixMilli()/1500) % 3 },
-		"evenly":   func() int { return int(turn.Add(1)) % 3 },
-	} {
-		t.Run(name, func(t *testing.T) {
-			inprocess.Test(t, func(t *testing.T) {
-				c := startCluster(t)
-				setLimits(t, c, "requests_per_second=300", "requests_burst=300")
-				waitLimited(t, c, rate)
-				clients := nodeClients(c)
-				spendBurst(t, clients, at, rate)
-				l := &load{at: at}
-				begin := time.Now()
-				l.send(t, clients, 10*rate, seconds*time.Second)
-				allowed := rate * time.Since(begin).Seconds()
-				t.Logf("%d of %d let in, %.0f allowed", l.admitted.Load(), l.admitted.Load()+l.refused.Load(), allowed)
-				require.Less(t, float64(l.admitted.Load()), 1.05*allowed)
-				// Where the callers do not get to send what they should, little has to be refused,
-				// and nodes hardly get to run either, and are late to ask each other.
-				if sent := l.admitted.Load() + l.refused.Load(); sent > 10*rate*seconds*8/10 {
-					require.Greater(t, l.refused.Load(), l.admitted.Load())
-					require.Greater(t, float64(l.admitted.Load()), 0.9*allowed)
-				}
-			})
-		})
-	}
+	inprocess.Test(t, func(t *testing.T) {
+		const rate, seconds = 300, 10
+		c := startCluster(t)
+		setLimits(t, c, "requests_per_second=300", "requests_burst=300")
+		waitLimited(t, c, rate)
+		clients := nodeClients(c)
+		var turn atomic.Int64
+		for _, pattern := range []struct {
+			name string
+			at   func() int
+		}{ // on one cluster, so that the nodes must adapt to each change
+			{"evenly", func() int { return int(turn.Add(1)) % 3 }},
+			{"one node", func() int { return 0 }},
+			{"moving", func() int { return int(time.Now().UnixMilli()/1500) % 3 }},
+		} {
+			spendBurst(t, clients, pattern.at, rate)
+			l := &load{at: pattern.at}
+			begin := time.Now()
+			l.send(t, clients, 10*rate, seconds*time.Second)
+			allowed := rate * time.Since(begin).Seconds()
+			sent := l.admitted.Load() + l.refused.Load()
+			t.Logf("%s: %d of %d admitted, %.0f allowed", pattern.name, l.admitted.Load(), sent, allowed)
+			require.Less(t, float64(l.admitted.Load()), 1.05*allowed)
+			// On the real clock, a busy machine can keep the callers from sending enough, and delay the nodes too.
+			if fakeclock.Active() || sent > 10*rate*seconds*8/10 {
+				require.Greater(t, l.refused.Load(), l.admitted.Load())
+				require.Greater(t, float64(l.admitted.Load()), 0.9*allowed)
+			}
+		}
+	})
 }

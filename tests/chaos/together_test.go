@@ -10,50 +10,53 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
-	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
 // TestTogetherOrNotAtAll kills a node under transactions that each pass a message on: they acknowledge
 // it, release a lock, write a key, change a schedule and send the next message. However often the node
-// dies there is one message, and all else is as it says.
+// dies there is one message, and all else is as it says. The node is a real process, so that a kill can interrupt a write.
 func TestTogetherOrNotAtAll(t *testing.T) {
-	inprocess.Test(t, func(t *testing.T) {
-		rounds := 3
-		if process.Slow() {
-			rounds = 60
+	t.Parallel()
+	rounds := 3
+	if process.Slow() {
+		rounds = 60
+	}
+	random := rand.New(rand.NewPCG(process.Seed(t), 0))
+	node := process.Dev(t)
+	ns := node.Client(t).Namespace(node.Info.Namespace)
+	_, err := ns.Queue("relay").Send(t.Context(), []byte("0"), nil)
+	require.NoError(t, err)
+	for round := range rounds {
+		working, stop := context.WithCancel(context.WithoutCancel(t.Context()))
+		var workers sync.WaitGroup
+		for range 4 {
+			own := node.Client(t).Namespace(node.Info.Namespace)
+			workers.Go(func() {
+				for working.Err() == nil {
+					passOn(working, own)
+				}
+			})
 		}
-		random := rand.New(rand.NewPCG(process.Seed(t), 0))
-		node := process.Dev(t)
-		ns := node.Client(t).Namespace(node.Info.Namespace)
-		_, err := ns.Queue("relay").Send(t.Context(), []byte("0"), nil)
-		require.NoError(t, err)
-		for round := range rounds {
-			working, stop := context.WithCancel(context.WithoutCancel(t.Context()))
-			var workers sync.WaitGroup
-			for range 4 {
-				own := node.Client(t).Namespace(node.Info.Namespace)
-				workers.Go(func() {
-					for working.Err() == nil {
-						passOn(working, own)
-					}
-				})
-			}
-			moment(random, 100*time.Millisecond, time.Second)
-			node.Kill(t)
-			node.Start(t)
-			moment(random, 0, 200*time.Millisecond)
-			stop()
-			workers.Wait()
+		assert.Eventually(t, func() bool {
+			_, err := ns.KV.Get(t.Context(), "step/1", nil)
+			return err == nil
+		}, outageMax, 10*time.Millisecond, "no transaction was committed")
+		moment(random, 100*time.Millisecond, time.Second)
+		node.Kill(t)
+		node.Start(t)
+		moment(random, 0, 200*time.Millisecond)
+		stop()
+		workers.Wait()
 
-			last := requireTogether(t, ns)
-			t.Logf("round %d: the message was passed on %d times", round, last)
-			require.Positive(t, last)
-		}
-	})
+		last := requireTogether(t, ns)
+		t.Logf("round %d: the message was passed on %d times", round, last)
+		require.Positive(t, last)
+	}
 }
 
 // passOn takes one step, unless somebody else does. What it is told does not matter.

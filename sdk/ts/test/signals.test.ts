@@ -5,7 +5,7 @@ import { queryObjects } from "node:v8";
 import { client } from "./node.js";
 
 /** How many calls are measured. `FLOTILLA_CALLS=1000000` finds rarer leaks, and takes longer. */
-const measured = Number(process.env["FLOTILLA_CALLS"] ?? 10_000);
+const measured = Number(process.env["FLOTILLA_CALLS"] ?? 40_000);
 
 /** objects is how many are alive, functions included. Bytes would say less: the heap goes up and down by a megabyte while nothing leaks. */
 async function objects(): Promise<number> {
@@ -25,7 +25,7 @@ it("keeps nothing of the calls that one signal could have ended", async (t) => {
   await calls(measured);
   const more = (await objects()) - before;
   t.diagnostic(`there were ${before} objects, and ${more} more after ${measured} calls`);
-  assert.ok(more < 5000, `there are ${more} objects more`); // a leak keeps at least one of each call
+  assert.ok(more < 20_000, `there are ${more} objects more`); // a leak keeps at least one of each call
 });
 
 it("listens once to a signal, whatever it could end", async () => {
