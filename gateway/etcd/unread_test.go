@@ -26,6 +26,12 @@ import (
 // stallMax is how long callers of these tests may leave something unread.
 const stallMax = 500 * time.Millisecond
 
+// dialSmallWindow connects with a fixed flow control window. The default window can grow until it holds a whole unread response.
+func dialSmallWindow(t *testing.T, address string) *grpc.ClientConn {
+	t.Helper()
+	return dial(t, address, grpc.WithStaticStreamWindowSize(64<<10))
+}
+
 // awaitEnd reads a stream that was not read until it ends.
 func awaitEnd[A any](t *testing.T, stream grpc.ServerStreamingClient[A]) error {
 	t.Helper()
@@ -41,7 +47,7 @@ func awaitEnd[A any](t *testing.T, stream grpc.ServerStreamingClient[A]) error {
 func TestUnreadSnapshots(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{StallMax: stallMax})
-		conn := dial(t, s.address)
+		conn := dialSmallWindow(t, s.address)
 		client := pb.NewMaintenanceClient(conn)
 		mine := as(t.Context(), s.newTenant("mine"))
 		fill(mine, t, conn, 8, 1<<20)
@@ -74,7 +80,7 @@ func TestUnreadSnapshots(t *testing.T) {
 func TestUnreadRangeStream(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{StallMax: stallMax})
-		conn := dial(t, s.address)
+		conn := dialSmallWindow(t, s.address)
 		ctx := as(t.Context(), s.newTenant("tenant"))
 		fill(ctx, t, conn, 16, 1<<20)
 		all := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
@@ -95,7 +101,7 @@ func TestRevocationEndsDownloads(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StallMax: time.Hour})
 	s.newTenant("tenant")
-	conn, key := dial(t, s.address), s.newKey("tenant", "")
+	conn, key := dialSmallWindow(t, s.address), s.newKey("tenant", "")
 	ctx := as(t.Context(), key)
 	fill(ctx, t, conn, 16, 1<<20)
 	snapshot, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, new(pb.SnapshotRequest))
@@ -125,7 +131,7 @@ func (s *served) awaitStall(t *testing.T, stream grpc.ClientStream, procedure st
 func TestUnreadElection(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StallMax: stallMax})
-	conn := dial(t, s.address, grpc.WithStaticStreamWindowSize(64<<10)) // a dynamic window can grow to hold all values
+	conn := dialSmallWindow(t, s.address)
 	ctx := as(t.Context(), s.newTenant("tenant"))
 	_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("e/1")})
 	require.NoError(t, err)

@@ -65,6 +65,7 @@ func TestLocksAreServedInOrder(t *testing.T) {
 	defer cancel()
 	_, err = ns.Locks.Acquire(late, "a", nil)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
+	waitFor(t, ns, "a", 3)
 	_, err = ns.Locks.TryAcquire(t.Context(), "a", nil)
 	require.ErrorIs(t, err, flotilla.ErrLockHeld)
 
