@@ -43,7 +43,7 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 # The slowest packages start first, so that the others fill the gaps.
 SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation ./sdk/go ./gateway ./gateway/etcd ./ops/cli ./shards/host
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
-CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/route ./gateway/unread ./gateway/watching \
+CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host ./shards/raftlog ./shards/transport ./shards/turns ./shards/watch
 CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeIsFilledAgain
 # It also runs the tests that depend on cgo, because it is the only target that builds with it.
@@ -227,7 +227,14 @@ picture-console:
 
 .PHONY: test-race
 test-race: $(GOTESTSUM) faults-program ## Test the concurrent packages and a cluster with the race detector
+	@MAKE='$(MAKE)' tests/run.sh test-race-packages test-race-clusters
+
+.PHONY: test-race-packages
+test-race-packages: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race $(CONCURRENT)
+
+.PHONY: test-race-clusters
+test-race-clusters: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race -run '^($(CONCURRENT_CLUSTERS)|$(CGO_TESTS))$$' ./tests/chaos ./ops/cli
 
 .PHONY: test-slow
