@@ -40,8 +40,9 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
-# The slowest packages start first, so that the others fill the gaps.
-SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation ./sdk/go ./gateway ./gateway/etcd ./ops/cli ./shards/host
+# The slowest packages start first, so that the others fill the gaps. Packages that mostly wait alternate with CPU-bound packages.
+SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation ./sdk/go ./shards/host ./gateway ./gateway/meter \
+	./shards/store ./gateway/etcd ./shards/config/document ./ops/cli
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host ./shards/raftlog ./shards/transport ./shards/turns ./shards/watch

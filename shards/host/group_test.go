@@ -1,6 +1,7 @@
 package host_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,12 +76,12 @@ func (g *group) start(id string) *host.Host {
 	}
 	var err error
 	stored := g.stores[id]
-	stored.Dir = m.dir + "/state"
+	stored.Dir, stored.FS = m.dir+"/state", cmp.Or(stored.FS, fakeclock.FS())
 	m.store, err = store.Open(stored)
 	require.NoError(g.t, err)
 	cfg := g.cfg
 	cfg.NodeID, cfg.Dir, cfg.Transport = nodeID(id), m.dir+"/raft", g.network.Node(nodeID(id))
-	cfg.Ask = g.ask
+	cfg.Ask, cfg.FS = g.ask, fakeclock.FS()
 	m.host, err = host.Start(g.t.Context(), cfg, m.store, m.markers, prometheus.NewRegistry(), slog.New(slog.DiscardHandler),
 		func(err error) { g.t.Errorf("%s halted: %v", id, err) })
 	require.NoError(g.t, err)

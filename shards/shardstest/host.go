@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -42,10 +43,10 @@ func Start(tb testing.TB, metrics prometheus.Registerer, data ...shards.ShardID)
 func StartWithStore(tb testing.TB, metrics prometheus.Registerer, data ...shards.ShardID) (*host.Host, *store.Store) {
 	tb.Helper()
 	dir := tb.TempDir()
-	st, err := store.Open(store.Config{Dir: dir + "/state"})
+	st, err := store.Open(store.Config{Dir: dir + "/state", FS: fakeclock.FS()})
 	require.NoError(tb, err)
 	host, err := host.Start(tb.Context(), host.Config{
-		NodeID: "9f1c6d1e-4f0e-4f0a-9a70-9d3a2e0c5b11", Dir: dir + "/raft",
+		NodeID: "9f1c6d1e-4f0e-4f0a-9a70-9d3a2e0c5b11", Dir: dir + "/raft", FS: fakeclock.FS(),
 	}, st, noMarkers{}, metrics, slog.New(slog.DiscardHandler), func(err error) { tb.Errorf("halted: %v", err) })
 	require.NoError(tb, err)
 	for _, shard := range append([]shards.ShardID{shards.SystemShard}, data...) {

@@ -15,9 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/internal/memnet"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/ops/cli"
@@ -90,7 +90,7 @@ func (b *backend) Start(t *testing.T, call process.Invocation) process.Instance 
 	env := &cli.Env{
 		In: cmp.Or[io.Reader](call.Stdin, strings.NewReader("")), Out: call.Stdout, Err: call.Stderr,
 		LookupEnv: lookup, Environ: func() []string { return variables },
-		Embedded: &node.System{Listen: i.listen, Dial: i.host.Dial, FS: unsyncedFS{vfs.Default}},
+		Embedded: &node.System{Listen: i.listen, Dial: i.host.Dial, FS: fakeclock.FS()},
 	}
 	go func() {
 		defer close(i.exited)
