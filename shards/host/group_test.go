@@ -81,7 +81,7 @@ func (g *group) start(id string) *host.Host {
 	require.NoError(g.t, err)
 	cfg := g.cfg
 	cfg.NodeID, cfg.Dir, cfg.Transport = nodeID(id), m.dir+"/raft", g.network.Node(nodeID(id))
-	cfg.Ask, cfg.FS = g.ask, fakeclock.FS()
+	cfg.Ask, cfg.FS = g.ask, cmp.Or(cfg.FS, fakeclock.FS())
 	m.host, err = host.Start(g.t.Context(), cfg, m.store, m.markers, prometheus.NewRegistry(), slog.New(slog.DiscardHandler),
 		func(err error) { g.t.Errorf("%s halted: %v", id, err) })
 	require.NoError(g.t, err)

@@ -31,6 +31,7 @@ func TestTogetherOrNotAtAll(t *testing.T) {
 	ns := node.Client(t).Namespace(node.Info.Namespace)
 	_, err := ns.Queue("relay").Send(t.Context(), []byte("0"), nil)
 	require.NoError(t, err)
+	last := 0
 	for round := range rounds {
 		working, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 		var workers sync.WaitGroup
@@ -43,9 +44,9 @@ func TestTogetherOrNotAtAll(t *testing.T) {
 			})
 		}
 		assert.Eventually(t, func() bool {
-			_, err := ns.KV.Get(t.Context(), "step/1", nil)
+			_, err := ns.KV.Get(t.Context(), fmt.Sprint("step/", last+1), nil)
 			return err == nil
-		}, outageMax, 10*time.Millisecond, "no transaction was committed")
+		}, 2*outageMax, 10*time.Millisecond, "no transaction was committed")
 		moment(random, 100*time.Millisecond, time.Second)
 		node.Kill(t)
 		node.Start(t)
@@ -53,9 +54,10 @@ func TestTogetherOrNotAtAll(t *testing.T) {
 		stop()
 		workers.Wait()
 
-		last := requireTogether(t, ns)
+		before := last
+		last = requireTogether(t, ns)
 		t.Logf("round %d: the message was passed on %d times", round, last)
-		require.Positive(t, last)
+		require.Greater(t, last, before)
 	}
 }
 
