@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -34,6 +33,7 @@ func TestTogetherOrNotAtAll(t *testing.T) {
 	last := 0
 	for round := range rounds {
 		working, stop := context.WithCancel(context.WithoutCancel(t.Context()))
+		t.Cleanup(stop)
 		var workers sync.WaitGroup
 		for range 4 {
 			own := node.Client(t).Namespace(node.Info.Namespace)
@@ -43,7 +43,7 @@ func TestTogetherOrNotAtAll(t *testing.T) {
 				}
 			})
 		}
-		assert.Eventually(t, func() bool {
+		require.Eventually(t, func() bool {
 			_, err := ns.KV.Get(t.Context(), fmt.Sprint("step/", last+1), nil)
 			return err == nil
 		}, 2*outageMax, 10*time.Millisecond, "no transaction was committed")
