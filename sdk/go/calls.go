@@ -128,6 +128,7 @@ func (p *pipeline) tryStream(ctx context.Context) {
 	if err != nil {
 		return
 	}
+	context.AfterFunc(ctx, func() { _ = s.CloseResponse() }) // cancellation alone may not interrupt Receive: see serve
 	if err := s.Send(&flotillav1.PipelineRequest{Operations: []*flotillav1.Operation{{}}}); err != nil {
 		return
 	}

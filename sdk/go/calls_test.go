@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"sync"
@@ -120,4 +121,32 @@ func TestStreamsAreTriedAgainAndAgain(t *testing.T) {
 		require.Equal(t, 3, tries, "once in five minutes")
 		require.NotEmpty(t, answers.operations())
 	})
+}
+
+// Once the response headers have arrived, Go's HTTP/2 client does not notice a cancellation while it waits for more of the request body.
+func TestStreamThatStallsAfterItsHeadersIsAbandoned(t *testing.T) {
+	t.Parallel()
+	_, calls := flotillav1connect.NewKVServiceHandler(&narrow{applied: make(map[string]int)})
+	proxy := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/Pipeline") {
+			calls.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", r.Header.Get("Content-Type"))
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	}))
+	proxy.EnableHTTP2 = true
+	proxy.StartTLS()
+	defer proxy.Close()
+	defer proxy.CloseClientConnections()
+	client, err := flotilla.New(flotilla.Config{URL: proxy.URL, APIKey: "flk_test", HTTPClient: proxy.Client()})
+	require.NoError(t, err)
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	put, err := client.Namespace("n").KV.Put(ctx, "7", nil, nil)
+	require.NoError(t, err)
+	require.Equal(t, uint64(7), put.Revision)
+	require.NoError(t, client.Close())
 }

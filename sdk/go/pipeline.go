@@ -239,7 +239,9 @@ func (p *pipeline) serve(ctx context.Context) error {
 	p.done.Go(func() { p.listen(ctx, end, heard) })
 	sendErr := p.send(ctx, s, ended)
 	if errors.Is(context.Cause(ctx), errHeldBack) {
-		// The request must not come to its end now: then it would be let through.
+		// Ending the request would make a buffering proxy forward it. Closing the response resets the stream instead,
+		// which cancellation alone does not do once the response headers have arrived.
+		_ = s.CloseResponse()
 		<-ended
 		return errHeldBack
 	}
