@@ -43,8 +43,9 @@ async function burst(client: Client, prefix: string, count: number): Promise<Set
 }
 
 describe("calls that are made at once", () => {
-  it("take effect once over cut connections", async () => {
+  it("take effect once over cut connections", async (t) => {
     const relay = await Relay.start(node.url);
+    t.after(() => relay.stop());
     const client = clientOf(relay.url);
     for (let round = 0; round < 20; round++) {
       const written = burst(client, `cut/${round}/`, 300);
@@ -52,19 +53,18 @@ describe("calls that are made at once", () => {
       relay.cut();
       assert.deepEqual(await written, new Set([1n]), `round ${round}`);
     }
-    await relay.stop();
   });
 
-  it("are all tried again after a cut, however many they are", async () => {
+  it("are all tried again after a cut, however many they are", async (t) => {
     const relay = await Relay.start(node.url);
-    const client = clientOf(relay.url);
+    t.after(() => relay.stop());
+    const client = clientOf(relay.url, 480_000); // one deadline covers the CPU time of up to 60,000 attempts
     const written = burst(client, "many/", 10_000);
     for (let cuts = 0; cuts < 5; cuts++) {
       await client.kv.get("first");
       relay.cut();
     }
     assert.deepEqual(await written, new Set([1n]));
-    await relay.stop();
   });
 
   it("pass a proxy that speaks HTTP/1.1 alone, as all else does", async () => {
