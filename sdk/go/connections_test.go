@@ -174,6 +174,7 @@ func TestBrokenConnectionsAreNotKeptInMemory(t *testing.T) {
 				const broken = 20
 				for range broken {
 					require.NoError(t, post(t.Context(), c, scheme+"://localhost/"))
+					synctest.Wait() // net/http can finish a request before it has added the new connection to its pool
 					require.Error(t, post(t.Context(), c, scheme+"://localhost/break"))
 					synctest.Wait()
 				}
