@@ -153,6 +153,7 @@ func TestUnaskedProgress(t *testing.T) {
 
 		// A watch that told something is not asked.
 		s.put("a", "3")
+		synctest.Wait()
 		require.Len(t, c.next(), 2)
 		began = time.Now()
 		require.Equal(t, []string{"1: progress @3"}, c.next())
