@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -90,43 +91,44 @@ func (n *node) call(req proto.Message) {
 // TestWhoHasWaitedLongestIsNext: of those who wait for messages each gets his turn, and nobody who has just
 // come goes first.
 func TestWhoHasWaitedLongestIsNext(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, host.Config{})
-	holder := n.lineUp(10, 1)
-	told := make(chan int, 100)
-	wait := func(worker int) {
-		require.NoError(t, n.host.Await(dataShard, &shards.Wait{
-			Tenant: "tenant", Namespace: 10, Call: callOf(t, &flotillav1.AwaitMessagesRequest{Queue: "q"}),
-			Done: func(_ *internalv1.CallAnswer, err error) {
-				if err == nil {
-					told <- worker
-				}
-			},
-		}))
-	}
-	settled := func() { // who comes later has an answer: so all before him were looked at
-		_, had := n.await(10, holder)
-		require.NoError(t, <-had)
-	}
-	send := func() {
-		n.call(&flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{Body: []byte("x")}}})
-	}
-	const workers = 4
-	for worker := range workers {
-		wait(worker)
-	}
-	settled()
-	for i := range 3 * workers {
-		send()
-		require.Equal(t, i%workers, <-told)
-		n.call(&flotillav1.PurgeQueueRequest{Queue: "q"}) // it has the message
-		wait(i % workers)
+	fakeclock.Test(t, func(t *testing.T) { // on the real clock, a slow run wakes a second worker after one second
+		n := newNode(t, host.Config{})
+		holder := n.lineUp(10, 1)
+		told := make(chan int, 100)
+		wait := func(worker int) {
+			require.NoError(t, n.host.Await(dataShard, &shards.Wait{
+				Tenant: "tenant", Namespace: 10, Call: callOf(t, &flotillav1.AwaitMessagesRequest{Queue: "q"}),
+				Done: func(_ *internalv1.CallAnswer, err error) {
+					if err == nil {
+						told <- worker
+					}
+				},
+			}))
+		}
+		settled := func() { // who comes later has an answer: so all before him were looked at
+			_, had := n.await(10, holder)
+			require.NoError(t, <-had)
+		}
+		send := func() {
+			n.call(&flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{Body: []byte("x")}}})
+		}
+		const workers = 4
+		for worker := range workers {
+			wait(worker)
+		}
 		settled()
-	}
-	send()
-	require.Equal(t, 0, <-told) // and is gone
-	wait(workers)
-	require.Equal(t, 1, <-told)
+		for i := range 3 * workers {
+			send()
+			require.Equal(t, i%workers, <-told)
+			n.call(&flotillav1.PurgeQueueRequest{Queue: "q"}) // it has the message
+			wait(i % workers)
+			settled()
+		}
+		send()
+		require.Equal(t, 0, <-told) // and is gone
+		wait(workers)
+		require.Equal(t, 1, <-told)
+	})
 }
 
 // TestPlacesInLineAreKept when another node leads: who had waited longest there is the first here, whoever asks first.
