@@ -78,12 +78,13 @@ func leaseCases() []testCase {
 			w.noteEvents(t, w.watchFrom(w.base+3, 3, clientv3.WithPrefix()))
 		}},
 		{name: "time to live", run: func(t *testing.T, w *world) {
+			asked := time.Now()
 			id := grant(t, w, 1_000_000)
 			w.putOn(t, id, "b", "a")
 			for _, keys := range []bool{false, true} {
 				answer, err := rpc(w).LeaseTimeToLive(w.ctx, &pb.LeaseTimeToLiveRequest{ID: id, Keys: keys})
 				require.NoError(t, err)
-				require.InDelta(t, 1_000_000, answer.GetTTL(), 2)
+				require.InDelta(t, 1_000_000, answer.GetTTL(), 2+time.Since(asked).Seconds())
 				answer.TTL = 0
 				slices.SortFunc(answer.Keys, bytes.Compare) // etcd gives them in no order
 				w.answer("time to live", answer, err)
