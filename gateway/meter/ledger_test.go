@@ -112,6 +112,7 @@ func (c *counting) use(tenant string, requests int) {
 func untilHour(before time.Duration) {
 	now := time.Now()
 	<-time.After(now.Truncate(time.Hour).Add(time.Hour).Sub(now) - before)
+	synctest.Wait() // a flush may be due at the same instant
 }
 
 func TestLedger(t *testing.T) {
