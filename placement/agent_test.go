@@ -234,10 +234,12 @@ func TestAgentLeads(t *testing.T) {
 		require.Equal(t, map[uint64]internalv1.ReplicaState{1: voter}, p.states(2))
 		require.EqualValues(t, 7, h.level)
 
+		pass(t, agentIdle) // the agent pauses if its last worker found nothing to do
 		p.set(2, placedOn("", "me", voter, "a", adding, "b", adding))
 		synctest.Wait()
 		require.Equal(t, map[uint64]internalv1.ReplicaState{1: voter, 2: catchingUp, 3: catchingUp}, p.states(2))
 		require.Equal(t, map[uint64]bool{1: true, 2: false, 3: false}, h.groups[2])
+		pass(t, agentIdle)
 		p.set(2, placedOn("", "me", voter, "a", promoting, "b", removing))
 		synctest.Wait()
 		require.Equal(t, map[uint64]internalv1.ReplicaState{1: voter, 2: voter}, p.states(2))
@@ -256,6 +258,7 @@ func TestAgentFollows(t *testing.T) {
 		p.set(2, placedOn("", "a", voter, "me", catchingUp))
 		synctest.Wait()
 		require.Equal(t, caughtUp, p.states(2)[2])
+		pass(t, agentIdle) // the agent pauses if its last worker found nothing to do
 		p.set(2, placedOn("", "a", voter))
 		synctest.Wait()
 		require.Empty(t, h.Replicas(), "it was removed, so it is dropped")
