@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -24,17 +25,16 @@ import (
 // fleet is other nodes that serve watches as the test says. This node has no
 // replica.
 type fleet struct {
-	mu      sync.Mutex
-	hosts   []string
-	sources map[string]*fakeSource // the last one of each node
-	opened  []string
-	refuse  map[string]error
+	mu     sync.Mutex
+	hosts  []string
+	opened []string
+	refuse map[string]error
 	// every is all sources that were opened: of several at a time one is kept.
 	every map[string][]*fakeSource
 }
 
 func newFleet() *fleet {
-	return &fleet{hosts: []string{"n2"}, sources: map[string]*fakeSource{}, every: map[string][]*fakeSource{}, refuse: map[string]error{}}
+	return &fleet{hosts: []string{"n2"}, every: map[string][]*fakeSource{}, refuse: map[string]error{}}
 }
 
 func (f *fleet) setHosts(hosts ...string) {
@@ -67,15 +67,21 @@ func (f *fleet) OpenWatches(_ context.Context, node string, _ watch.Owner, _ tim
 		return nil, err
 	}
 	s := &fakeSource{answers: make(chan []watch.Answer, 100), closed: make(chan struct{}), broken: make(chan error, 1), refuse: map[int64]error{}}
-	f.sources[node] = s
 	f.every[node] = append(f.every[node], s)
 	return s, nil
 }
 
+// source returns the last source of a node that got a request. Watches that move concurrently may each open a source,
+// and all but one are closed unused.
 func (f *fleet) source(node string) *fakeSource {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.sources[node]
+	for _, s := range slices.Backward(f.every[node]) {
+		if s.seen() != "" {
+			return s
+		}
+	}
+	return nil
 }
 
 // fakeSource notes what is asked, and begins watches at once, at revision 10.
