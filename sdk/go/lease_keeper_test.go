@@ -264,6 +264,8 @@ func TestLeaseIsLostWhenItsTTLHasPassed(t *testing.T) {
 					require.Zero(t, s.overdue())
 				}
 				s.set(func() { fail(s, true) })
+				pass(time.Millisecond) // a renewal in flight may still succeed
+				synctest.Wait()
 				s.mu.Lock()
 				end := s.ends[1]
 				s.mu.Unlock()
