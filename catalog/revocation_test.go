@@ -187,6 +187,7 @@ func TestRevokedWhileTheWatchHangs(t *testing.T) {
 						require.ErrorIs(t, keyHolds(t, c), tenancy.ErrUnauthenticated)
 						<-time.After(10 * time.Millisecond)
 					}
+					synctest.Wait() // a watch may have just begun
 					require.Greater(t, r.watches, 2, "another one is tried, again and again")
 				})
 			})
