@@ -102,6 +102,9 @@ const LevelDepartures = 9
 // levelProposers is the level from which a shard records who proposed its entries.
 const levelProposers = 10
 
+// levelBoundedCatchUp is the level from which the messages that schedules send in one command are limited.
+const levelBoundedCatchUp = 10
+
 // LevelReconcile is the level from which a rewind is reconciled with the namespace that it replaces.
 const LevelReconcile = 10
 

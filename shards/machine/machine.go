@@ -46,10 +46,11 @@ type Machine struct {
 	signals []Signal // since they were taken
 	// terms are what the present command says of namespaces whose schedules may be due.
 	terms map[tenancy.NamespaceID]*internalv1.NamespaceTerms
-	// sent is what schedules have sent by it.
-	sent    []*internalv1.NamespaceSent
-	command internalv1.Command // reused by Apply
-	encoded []byte             // the same, while it is applied
+	// sent is what schedules have sent by it, and sentCount is the number of those messages.
+	sent      []*internalv1.NamespaceSent
+	sentCount int
+	command   internalv1.Command // reused by Apply
+	encoded   []byte             // the same, while it is applied
 }
 
 // New makes a machine that must be loaded before it is used.
@@ -200,7 +201,7 @@ func (m *Machine) applyCommand(b Batch, raw []byte) (Result, error) {
 	if level := m.command.GetLevel(); level > Level {
 		return Result{}, fmt.Errorf("%w: a command needs feature level %d, this version knows %d: a newer version wrote it", ErrBadEntry, level, Level)
 	}
-	m.encoded, m.sent = raw, nil
+	m.encoded, m.sent, m.sentCount = raw, nil, 0
 	response, err := m.dispatch(b, &m.command)
 	m.encoded = nil
 	switch {

@@ -173,3 +173,49 @@ func TestDeletedDocumentsHoldNothing(t *testing.T) {
 	require.Zero(t, s.state(1).Keys)
 	require.Zero(t, s.state(1).LiveBytes)
 }
+
+// TestCatchUpIsSpreadOverCommands: after an outage, no command sends the whole backlog, a namespace does not wait for the backlog of
+// another, and every missed run is sent once.
+func TestCatchUpIsSpreadOverCommands(t *testing.T) {
+	t.Parallel()
+	const now, missed = 50 * yearMS, 100
+	for name, it := range map[string]struct {
+		level                 uint32
+		namespaces, schedules int
+		// first is how many messages the first command sends, and firstNamespaces is for how many namespaces.
+		first, firstNamespaces int
+	}{
+		"many schedules":          {level: machine.Level, namespaces: 2, schedules: 5, first: 200, firstNamespaces: 2},
+		"many namespaces":         {level: machine.Level, namespaces: 22, schedules: 1, first: 2000, firstNamespaces: 20},
+		"as older replicas do it": {level: 9, namespaces: 2, schedules: 5, first: 1000, firstNamespaces: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShard(t)
+			s.at(now, 0, raise(it.level))
+			for i := range it.namespaces * it.schedules {
+				require.NoError(t, s.at(now, 0, callOf(t, uint64(1+i/it.schedules), &flotillav1.PutScheduleRequest{Schedule: &flotillav1.Schedule{
+					Name: fmt.Sprint(i), When: &flotillav1.Schedule_Cron{Cron: "* * * * *"}, Queue: "q",
+					Overlap: flotillav1.Overlap_OVERLAP_ALLOW, CatchUp: new(uint32(missed)),
+				}})).Err)
+			}
+			total := 0
+			for command, more := 0, true; more; command++ {
+				require.Less(t, command, 10)
+				woken := s.at(now+missed*minuteMS, 0, &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{
+					ExpireLeases: &internalv1.ExpireLeases{LeasesMax: 1000, KeysMax: 10},
+				}})
+				require.NoError(t, woken.Err)
+				response, _ := woken.Response.(*internalv1.ExpireLeasesResponse)
+				for _, sent := range response.GetSent() {
+					total += len(sent.GetBytes())
+				}
+				if more = response.GetMore(); command == 0 {
+					require.Equal(t, it.first, total)
+					require.Len(t, response.GetSent(), it.firstNamespaces)
+				}
+			}
+			require.Equal(t, it.namespaces*it.schedules*missed, total)
+		})
+	}
+}

@@ -47,6 +47,10 @@ func timerKey(atMS uint64, ns tenancy.NamespaceID, procedure byte, name []byte) 
 	return append(append(key, procedure), name...)
 }
 
+func timerOwner(key []byte) tenancy.NamespaceID {
+	return tenancy.NamespaceID(binary.BigEndian.Uint64(key[8:]))
+}
+
 // timerNameAt is where the name begins in a timer's key.
 const timerNameAt = 17
 
@@ -119,7 +123,7 @@ func visitTimers(rows Rows, from, before uint64, visit func(atMS uint64, owner t
 			if len(key) < timerNameAt {
 				return errJoinClose(it, errBadTimer)
 			}
-			step, err := visit(binary.BigEndian.Uint64(key)&^calendar, tenancy.NamespaceID(binary.BigEndian.Uint64(key[8:])), key)
+			step, err := visit(binary.BigEndian.Uint64(key)&^calendar, timerOwner(key), key)
 			switch {
 			case err != nil:
 				return errJoinClose(it, err)
@@ -185,15 +189,44 @@ func (m *Machine) wakeDue(b Batch, most int) error {
 			if len(due) == 0 { // those that are due have their turn in a later command
 				break
 			}
-			for _, key := range due {
-				if err := m.wakeOne(b, key); err != nil {
-					return err
-				}
-			}
 			most -= len(due)
+			postponed, err := m.wakeAll(b, line, due)
+			if err != nil {
+				return err
+			}
+			if postponed {
+				break
+			}
 		}
 	}
 	return nil
+}
+
+// scheduledMessagesMax is the number of messages after which a command wakes no more schedules.
+const scheduledMessagesMax = 2000
+
+// wakeAll wakes timers that takeTimers returned, and reports whether it left some for a later command.
+//
+// A schedule that catches up sends many messages for one timer. Each of them uses one of its namespace's turns. Otherwise,
+// commands would grow with a shard's backlog, and a shard that is behind would fall further behind.
+func (m *Machine) wakeAll(b Batch, line *timerLine, due [][]byte) (postponed bool, err error) {
+	turns := make(map[tenancy.NamespaceID]int)
+	for _, key := range due {
+		turns[timerOwner(key)]++
+	}
+	for _, key := range due {
+		exhausted := turns[timerOwner(key)] <= 0 || m.sentCount >= scheduledMessagesMax
+		if exhausted && key[timerNameAt-1] == schedule.ID && m.ShardLevel() >= levelBoundedCatchUp {
+			line.from, postponed = min(line.from, binary.BigEndian.Uint64(key)&^calendar), true
+			continue
+		}
+		before := m.sentCount
+		if err := m.wakeOne(b, key); err != nil {
+			return false, err
+		}
+		turns[timerOwner(key)] -= m.sentCount - before
+	}
+	return postponed, nil
 }
 
 // wakeOne wakes a procedure for a timer, unless one that was woken just before has taken it back.
@@ -204,7 +237,7 @@ func (m *Machine) wakeOne(b Batch, key []byte) error {
 	if err := b.DeleteRow(TableTimers, shardRows, key); err != nil {
 		return fmt.Errorf("remove a timer: %w", err)
 	}
-	return m.wake(b, tenancy.NamespaceID(binary.BigEndian.Uint64(key[8:])), key[timerNameAt-1], key[timerNameAt:])
+	return m.wake(b, timerOwner(key), key[timerNameAt-1], key[timerNameAt:])
 }
 
 func (m *Machine) wake(b Batch, id tenancy.NamespaceID, whose byte, name []byte) error {

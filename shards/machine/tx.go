@@ -315,6 +315,7 @@ func (t procedureTx) Sent(bytes int) {
 	}
 	last := m.sent[len(m.sent)-1]
 	last.Bytes = append(last.Bytes, uint64(bytes))
+	m.sentCount++
 }
 
 // Full implements procedure.Tx.
