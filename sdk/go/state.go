@@ -179,6 +179,8 @@ func (h *health) watch() {
 	defer timer.Stop()
 	bound := probeFirst
 	next := time.Now().Add(bound/2 + jitter(bound/2))
+	// One probe comes just before the trouble would be reported, so that the backoff does not make a short outage look long.
+	beforeReport := time.Now().Add(interruptedAfter - probeFirst - jitter(probeFirst))
 	for {
 		state, changed, wait := h.judge()
 		if changed {
@@ -202,6 +204,9 @@ func (h *health) watch() {
 		h.ask(ctx)
 		bound = min(2*bound, probeMax)
 		next = time.Now().Add(bound/2 + jitter(bound/2))
+		if time.Now().Before(beforeReport) && next.After(beforeReport) {
+			next = beforeReport
+		}
 	}
 }
 

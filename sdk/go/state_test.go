@@ -38,6 +38,7 @@ func TestOutagesAreSeen(t *testing.T) {
 		"one call, then none":          {away: time.Minute, told: "connection refused"},
 		"a tenant that is suspended":   {away: time.Minute, refusing: suspended, told: "refused"},
 		"a moment":                     {away: 500 * time.Millisecond, consumes: true},
+		"almost a second":              {away: 790 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -108,6 +108,8 @@ export class Health {
   async #watch(): Promise<void> {
     let probeMs = probeMinMs;
     let probeAt = Date.now() + probeMs;
+    // One probe comes just before the trouble would be reported, so that the backoff does not make a short outage look long.
+    const beforeReport = Date.now() + toldAfterMs - probeMinMs * (1 + Math.random());
     for (let wait = this.#judge(); wait !== undefined && !this.#closed.aborted; wait = this.#judge()) {
       await this.#rest(Math.min(wait, probeAt - Date.now()));
       if (Date.now() >= probeAt) {
@@ -116,6 +118,9 @@ export class Health {
         }
         probeMs = Math.min(2 * probeMs, probeMaxMs);
         probeAt = Date.now() + probeMs * (0.5 + Math.random() / 2);
+        if (Date.now() < beforeReport) {
+          probeAt = Math.min(probeAt, beforeReport);
+        }
       }
     }
     this.#watched = false;

@@ -38,3 +38,17 @@ it("ends with the signal's reason if that is aborted between two attempts", asyn
   await assert.rejects(persisting, reason);
   assert.equal(attempts, 1);
 });
+
+it("does not report an outage of less than a second, whenever its probes fall", async (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
+  const [unreachable, reported] = [new FlotillaError("refused", { reason: "UNREACHABLE" }), t.mock.fn()];
+  const probe = async () => (Date.now() < 790 ? unreachable : undefined);
+  for (let client = 0; client < 50; client++) {
+    new Health(new AbortController().signal, probe, reported).attempted(unreachable);
+  }
+  while (Date.now() < 2000) {
+    t.mock.timers.tick(10);
+    await new Promise(setImmediate);
+  }
+  assert.equal(reported.mock.callCount(), 0);
+});

@@ -103,9 +103,12 @@ class Link:
     async def _probe(self) -> None:
         """Find out when the server is back, even if the program makes no more calls."""
         pause = 0.25
+        # One probe comes just before the trouble would be reported, so the backoff does not prolong a short outage.
+        before_report = time.monotonic() + _QUIET_SECONDS * random.uniform(0.8, 0.9)
         while self in self.troubles and not self.tasks.closing.done():
+            delay, left = pause * random.uniform(0.5, 1), before_report - time.monotonic()
             try:
-                await self.tasks.sleep(pause * random.uniform(0.5, 1))
+                await self.tasks.sleep(min(delay, left) if left > 0 else delay)
                 await self.http.call("KVService/Batch", "{}", 5)
                 self.attempted()
             except FlotillaError as error:
