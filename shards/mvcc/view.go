@@ -74,8 +74,8 @@ type visitFunc func(key []byte, cur current) (more bool, err error)
 func (v view) walk(start, end []byte, at Revision, descending bool, visit visitFunc) error {
 	it := v.r.Versions(start, end, at, descending)
 	err := v.each(it, visit)
-	if closeErr := it.Close(); err == nil {
-		err = closeErr
+	if closeErr := it.Close(); closeErr != nil {
+		return closeErr // not joined: a refusal after a failed read would be a result that other replicas do not have
 	}
 	return err
 }
