@@ -102,10 +102,10 @@ func (b *Batch) Commit() error {
 	if b.Empty() {
 		return nil
 	}
-	if err := b.joinEvents(); err != nil {
+	s := b.shard.store
+	if err := errors.Join(b.joinEvents(), s.checkWritable()); err != nil {
 		return err
 	}
-	s := b.shard.store
 	s.newest.write(b.shard.newest(), b.overlay.entries)
 	bytes, err := s.recents.commit(b.overlay.entries, b.dropped, b.memTableBytes(), func() error {
 		return b.writes.Commit(pebble.NoSync)

@@ -15,6 +15,8 @@
 //	    have left the files as they are. Otherwise it returns a *DamagedError.
 //	S6: nothing is trusted to be on disk because it can be read. A file or name
 //	    whose sync failed is abandoned or written again, never just synced again.
+//	S7: a read that meets damage fails. It never returns wrong or partial data,
+//	    and never ends the process (damage.go, scrub.go).
 //
 // S1 and R1 together make the Raft log the only write-ahead log.
 //

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 
@@ -153,11 +154,11 @@ func (in *inspection) readManifest(current string) (records []byte, tornBytes in
 // checkDatabase opens the database read-only, compares it with the files that exist, and calls Config.Verify.
 func (in *inspection) checkDatabase(records []byte) (err error) {
 	opts := in.store.options()
-	opts.FS = &inspectedFiles{FS: in.files, manifest: in.manifest, records: records}
+	opts.FS = &inspectedFiles{FS: checkedFiles{in.files}, manifest: in.manifest, records: records}
 	opts.ReadOnly, opts.CacheSize = true, inspectCacheBytes
 	opts.DisableConsistencyCheck = true // checkDataFiles also covers blob files
-	// Without this listener a corrupt block is fatal. With it, the read returns an error.
-	opts.EventListener = &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}}
+	opts.DisableTableStats = true
+	opts.EventListener = &pebble.EventListener{DataCorruption: opts.EventListener.DataCorruption}
 	if err := in.checkOptions(opts); err != nil {
 		return err
 	}
@@ -219,16 +220,12 @@ func (in *inspection) openReadOnly(opts *pebble.Options) (db *pebble.DB, err err
 
 // checkDataFiles checks that every table and blob file in the MANIFEST exists and has the recorded size.
 func (in *inspection) checkDataFiles(db *pebble.DB) error {
-	version := db.DebugCurrentVersion() // the only API that lists blob files
-	for _, level := range version.Levels {
-		for table := range level.All() {
-			if err := in.checkSize(table.TableBacking.DiskFileNum.String()+tableSuffix, table.TableBacking.Size); err != nil {
-				return err
-			}
-		}
+	files, err := dataFiles(db)
+	if err != nil {
+		return err
 	}
-	for blob := range version.BlobFiles.All() {
-		if err := in.checkSize(blob.Physical.FileNum.String()+apartSuffix, blob.Physical.Size); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		if err := in.checkSize(name, files[name]); err != nil {
 			return err
 		}
 	}
@@ -309,15 +306,12 @@ func hasShardRows(table []byte, opts *pebble.Options) bool {
 
 // readError turns the error of a read that met a corrupt block into a *DamagedError.
 func (in *inspection) readError(err error) error {
-	if !pebble.IsCorruptionError(err) {
+	damage := in.store.asDamage(err)
+	if damage == nil {
 		return err
 	}
 	in.logCause(err)
-	file := in.dir
-	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
-		file = info.Path
-	}
-	return &DamagedError{File: file, Reason: "a block is corrupt"}
+	return damage
 }
 
 // logCause keeps Pebble's description of damage, which is of use to developers only.

@@ -45,12 +45,22 @@ func (s *Store) fail(err error) {
 
 // eventListener hears of flushes, failures and stalls. Pebble calls it with
 // its locks held.
-func (s *Store) eventListener() *pebble.EventListener {
+func (s *Store) eventListener(compactions *scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
 		FlushEnd: func(info pebble.FlushInfo) { s.flusher.ended(info.Err) },
+		// Without this listener a corrupt block is fatal. With it, the read returns an error.
+		DataCorruption: func(info pebble.DataCorruptionInfo) {
+			s.markDamaged(&DamagedError{File: info.Path, Reason: reasonCorruptBlock})
+		},
+		BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) { s.rewriting.Store(&info.Input) },
+		BlobFileRewriteEnd:   func(info pebble.BlobFileRewriteInfo) { s.NoteDamage(info.Err) }, // it is not reported as a background error
 		BackgroundError: func(err error) {
-			s.log.Error("background work of the storage engine", slog.Any("err", err))
 			s.flusher.backgroundError(err)
+			if s.NoteDamage(err) {
+				compactions.backOff()
+				return
+			}
+			s.log.Error("background work of the storage engine", slog.Any("err", err))
 		},
 		DiskSlow: func(info pebble.DiskSlowInfo) {
 			s.log.Warn("slow disk", slog.String("text", info.String()))

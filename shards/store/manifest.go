@@ -87,11 +87,13 @@ func chunkAt(data []byte, at int) (c chunk, ok bool) {
 
 func (c chunk) startsRecord() bool { return c.kind == chunkFull || c.kind == chunkFirst }
 
-// intact verifies the checksum, which is LevelDB's masked CRC-32C.
+// intact verifies the checksum.
 func (c chunk) intact(data []byte) bool {
-	if c.end > len(data) {
-		return false
-	}
-	sum := crc32.Checksum(data[c.start+chunkHeaderBytes-1:c.end], crc32.MakeTable(crc32.Castagnoli))
-	return (sum>>15|sum<<17)+0xa282ead8 == binary.LittleEndian.Uint32(data[c.start:])
+	return c.end <= len(data) && maskedChecksum(data[c.start+chunkHeaderBytes-1:c.end]) == binary.LittleEndian.Uint32(data[c.start:])
+}
+
+// maskedChecksum is LevelDB's masked CRC-32C, which Pebble uses in all its files.
+func maskedChecksum(data []byte) uint32 {
+	sum := crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))
+	return (sum>>15 | sum<<17) + 0xa282ead8
 }

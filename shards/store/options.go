@@ -44,12 +44,13 @@ const (
 
 // options returns Pebble's options, with all defaults filled in.
 func (s *Store) options() *pebble.Options {
+	compactions := newScheduler()
 	o := &pebble.Options{
-		FS:                 &pacedFiles{&apartFiles{&orderedFiles{FS: s.cfg.FS, fail: s.fail}, s.fail}, s.pace},
+		FS:                 &pacedFiles{&apartFiles{&orderedFiles{FS: rewriteGuard{checkedFiles{s.cfg.FS}, s}, fail: s.fail}, s.fail}, s.pace},
 		Comparer:           newComparer(),
 		FormatMajorVersion: formatPebble,
 		Logger:             &engineLogger{s},
-		EventListener:      s.eventListener(),
+		EventListener:      s.eventListener(compactions),
 
 		// The Raft log is the write-ahead log; see DESIGN.md.
 		DisableWAL: true,
@@ -90,6 +91,7 @@ func (s *Store) options() *pebble.Options {
 	for i := 1; i < len(o.TargetFileSizes); i++ {
 		o.TargetFileSizes[i] = tableBytes
 	}
+	o.Experimental.CompactionScheduler = compactions
 	// A second compaction begins once the first one rests no more, and hardly ever for the debt: that counts values
 	// which lie apart, and which compactions do not write.
 	o.Experimental.L0CompactionConcurrency, o.Experimental.CompactionDebtConcurrency = depthHurried, 16<<30
@@ -101,6 +103,9 @@ func (s *Store) options() *pebble.Options {
 		garbage := apartGarbage
 		if s.urgent.Load() {
 			garbage = apartGarbageUrgent
+		}
+		if s.Damage() != nil {
+			garbage = 1 // no rewrites, because Pebble would repeat a failed one without a pause
 		}
 		files := apartFilesMax
 		if s.fewApart.Load() {

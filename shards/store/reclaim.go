@@ -253,10 +253,20 @@ func (s *Store) freeBytes() int64 {
 // there was one. On a disk that is nearly full, which is urgent, it does so for less, and
 // begins with the range that takes the least room meanwhile.
 func (s *Store) Reclaim(ctx context.Context, urgent bool) (worked bool, err error) {
+	if s.Damage() != nil {
+		return false, nil
+	}
 	if err := s.acquire(); err != nil {
 		return false, err
 	}
 	defer s.release()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.intact, cancel)() //nolint:contextcheck // its compaction could wait for ever behind one that fails
+	return s.reclaimOne(ctx, urgent)
+}
+
+func (s *Store) reclaimOne(ctx context.Context, urgent bool) (worked bool, err error) {
 	now := time.Now()
 	s.fewApart.Store(s.db.Metrics().BlobFiles.LiveSize < fewApartBytes)
 	s.wakeRewrites(urgent, now)

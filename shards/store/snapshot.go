@@ -66,6 +66,7 @@ func (sn *Snapshot) WriteTo(w io.Writer, stop <-chan struct{}) error {
 		return err
 	}
 	if err := sn.stream(out); err != nil {
+		s.NoteDamage(err)
 		return fmt.Errorf("snapshot of shard %d: %w", sn.shard.id, err)
 	}
 	s.log.Debug("snapshot streamed", slog.Uint64("shard_id", sn.shard.id), slog.Uint64("rows", out.digest.rows))

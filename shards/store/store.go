@@ -44,6 +44,12 @@ type Store struct {
 	fewApart  atomic.Bool   // the values that lie apart are few: see fewApartBytes
 	woken     time.Time     // when wakeRewrites last did; Reclaim's
 	fatalOnce sync.Once
+	// intact ends with the first damage as its cause.
+	intact      context.Context //nolint:containedctx // the store's own state
+	markDamaged context.CancelCauseFunc
+	placeholder bool
+	// rewriting is the input of the last blob rewrite that began. Pebble runs one at a time.
+	rewriting atomic.Pointer[pebble.BlobFileInfo]
 	// unopened takes why the database cannot go on while it is being opened.
 	unopened chan error
 
@@ -60,9 +66,10 @@ type Store struct {
 
 // The data directory:
 //
-//	LOCK       held while the store is open
-//	db/        Pebble's
-//	incoming/  tables of snapshots being restored; emptied by Open
+//	LOCK         held while the store is open
+//	db/          Pebble's
+//	db.damaged/  a damaged database, until its replacement has caught up
+//	incoming/    tables of snapshots being restored; emptied by Open
 const (
 	lockName     = "LOCK"
 	databaseName = "db"
@@ -92,6 +99,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		snapshots:  make(map[*Snapshot]struct{}),
 		unopened:   make(chan error, 1),
 	}
+	s.intact, s.markDamaged = context.WithCancelCause(context.Background()) //nolint:forbidigo // it belongs to no call
 	s.pace = &pace{commits: &s.flusher.commits, depth: s.depth}
 	if err := makeDir(cfg.FS, cfg.Dir); err != nil {
 		return nil, fmt.Errorf("make the data directory: %w", err)
@@ -242,7 +250,10 @@ func (s *Store) Close() error {
 	s.mu.Unlock()
 
 	s.users.Wait()
-	err := s.flush()
+	var err error
+	if s.Damage() == nil { // a flush can wait for a compaction that never succeeds
+		err = s.flush()
+	}
 	if _, fatal := errors.AsType[*FatalError](err); fatal {
 		return err // Pebble's locks may be held for good
 	}

@@ -1,0 +1,143 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Damage returns the first damage that was found since the store was opened, or nil. A damaged store remains usable: a read
+// either returns the correct data or fails.
+func (s *Store) Damage() *DamagedError {
+	if s.intact.Err() == nil {
+		return nil
+	}
+	damage, _ := errors.AsType[*DamagedError](context.Cause(s.intact))
+	return damage
+}
+
+// Damaged is closed when the first damage is found.
+func (s *Store) Damaged() <-chan struct{} { return s.intact.Done() }
+
+// NoteDamage reports whether an error was caused by damage, and records it if so. Readers must pass their errors to it,
+// because Pebble does not notify its listener of the damage that checkedFiles finds.
+func (s *Store) NoteDamage(err error) bool {
+	damage := s.asDamage(err)
+	if damage != nil {
+		s.markDamaged(damage)
+	}
+	return damage != nil
+}
+
+// NoteDamage is Store.NoteDamage.
+func (sh *Shard) NoteDamage(err error) bool { return sh.store.NoteDamage(err) }
+
+// NoteDamage is Store.NoteDamage.
+func (v *View) NoteDamage(err error) bool { return v.shard.NoteDamage(err) }
+
+const reasonCorruptBlock = "a block is corrupt"
+
+// asDamage returns the damage that caused an error, or nil.
+func (s *Store) asDamage(err error) *DamagedError {
+	if damage, ok := errors.AsType[*DamagedError](err); ok || err == nil || !pebble.IsCorruptionError(err) {
+		return damage
+	}
+	file := s.path("")
+	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
+		file = info.Path
+	}
+	return &DamagedError{File: file, Reason: reasonCorruptBlock}
+}
+
+// stallMargin is how many levels of L0 are left for the flushes that are under way when a damaged store stops taking writes.
+const stallMargin = 6
+
+// checkWritable returns the damage if it has blocked compactions for so long that Pebble is about to stall all writes for ever.
+func (s *Store) checkWritable() error {
+	if damage := s.Damage(); damage != nil && len(s.db.DebugCurrentVersion().L0SublevelFiles) >= s.opts.L0StopWritesThreshold-stallMargin {
+		return damage
+	}
+	return nil
+}
+
+// path returns the path of one of the database's files.
+func (s *Store) path(name string) string { return s.cfg.FS.PathJoin(s.cfg.Dir, databaseName, name) }
+
+// rewriteGuard is a file system that verifies a blob file before it is rewritten. Pebble panics if a rewrite fails to read
+// its input, but not if it fails to create its output, which it does first.
+type rewriteGuard struct {
+	checkedFiles
+	store *Store
+}
+
+// Create implements vfs.FS.
+func (f rewriteGuard) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if input := f.store.rewriting.Load(); category == rewriteFiles && input != nil {
+		if err := f.store.scrubFile(f.store.intact, input.DiskFileNum.String()+apartSuffix, input.Size, unpaced); err != nil {
+			return nil, err
+		}
+	}
+	return f.FS.Create(name, category)
+}
+
+func unpaced(int) error { return nil }
+
+// checkedFiles is a file system that returns a *DamagedError for a data file that is missing, truncated or unreadable.
+type checkedFiles struct{ vfs.FS }
+
+// Open implements vfs.FS.
+func (f checkedFiles) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	file, err := f.FS.Open(name, opts...)
+	if !isDataFile(name) {
+		return file, err
+	}
+	if err != nil {
+		return nil, fileError(name, err)
+	}
+	if !strings.HasSuffix(name, apartSuffix) {
+		return checkedFile{file, name}, nil
+	}
+	blob, err := openBlob(checkedFile{file, name})
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return blob, nil
+}
+
+// Unwrap implements vfs.FS.
+func (f checkedFiles) Unwrap() vfs.FS { return f.FS }
+
+type checkedFile struct {
+	vfs.File
+	name string
+}
+
+// ReadAt implements vfs.File.
+func (f checkedFile) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := f.File.ReadAt(b, offset)
+	if n == len(b) {
+		return n, nil
+	}
+	return n, fileError(f.name, err)
+}
+
+// fileError distinguishes damage from errors that say nothing about the file, such as a lack of file descriptors.
+func fileError(name string, err error) error {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return &DamagedError{File: name, Reason: "the file is missing"}
+	case errors.Is(err, io.EOF):
+		return &DamagedError{File: name, Reason: "the file is truncated"}
+	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBADMSG):
+		return &DamagedError{File: name, Reason: fmt.Sprintf("the disk cannot read it (%v)", err)}
+	default:
+		return err
+	}
+}

@@ -1,0 +1,135 @@
+package store
+
+import (
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+const (
+	// compactionBackoff is how long no compaction starts after one has failed on damage.
+	compactionBackoff = 5 * time.Second
+	// statsBackoff is how long Pebble's collector of table statistics waits after it has failed on damage.
+	statsBackoff = 250 * time.Millisecond
+)
+
+// scheduler runs as many compactions as Pebble asks for. Unlike Pebble's own scheduler it can back off: Pebble repeats failed
+// background work immediately and for ever, which would keep a CPU and the disk busy while the store is damaged.
+type scheduler struct {
+	db         pebble.DBForCompaction
+	wake, quit chan struct{}
+	granter    sync.WaitGroup
+
+	mu          sync.Mutex // Pebble may hold its own lock when it calls the scheduler
+	running     int
+	pausedUntil time.Time
+}
+
+func newScheduler() *scheduler {
+	return &scheduler{wake: make(chan struct{}, 1), quit: make(chan struct{})}
+}
+
+// Register implements pebble.CompactionScheduler.
+func (s *scheduler) Register(_ int, db pebble.DBForCompaction) {
+	s.db = db
+	s.granter.Go(func() {
+		for {
+			select {
+			case <-s.quit:
+				return
+			case <-s.wake:
+				s.grant()
+			}
+		}
+	})
+}
+
+// Unregister implements pebble.CompactionScheduler.
+func (s *scheduler) Unregister() {
+	close(s.quit)
+	s.granter.Wait()
+}
+
+// TrySchedule implements pebble.CompactionScheduler.
+func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
+	if s.reserve() {
+		return true, s
+	}
+	s.wakeGranter() // it may hold the last slot without needing it
+	return false, nil
+}
+
+// UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
+func (s *scheduler) UpdateGetAllowedWithoutPermission() { s.wakeGranter() }
+
+// Started implements pebble.CompactionGrantHandle.
+func (*scheduler) Started() {}
+
+// MeasureCPU implements pebble.CompactionGrantHandle.
+func (*scheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
+
+// CumulativeStats implements pebble.CompactionGrantHandle.
+func (*scheduler) CumulativeStats(pebble.CompactionGrantHandleStats) {}
+
+// Done implements pebble.CompactionGrantHandle.
+func (s *scheduler) Done() {
+	s.release()
+	s.wakeGranter()
+}
+
+// backOff is called by background work that has failed on damage. A compaction holds Pebble's lock, so it must not wait here.
+// If none is running, the caller is the collector of table statistics, which holds no lock.
+func (s *scheduler) backOff() {
+	s.mu.Lock()
+	compacting := s.running > 0
+	if compacting && !time.Now().Before(s.pausedUntil) {
+		s.pausedUntil = time.Now().Add(compactionBackoff)
+		time.AfterFunc(compactionBackoff, s.wakeGranter)
+	}
+	s.mu.Unlock()
+	if !compacting {
+		select {
+		case <-time.After(statsBackoff):
+		case <-s.quit:
+		}
+	}
+}
+
+// grant starts waiting compactions while there are free slots.
+func (s *scheduler) grant() {
+	for s.reserve() {
+		if waiting, _ := s.db.GetWaitingCompaction(); !waiting || !s.db.Schedule(s) {
+			s.release()
+			return
+		}
+	}
+}
+
+func (s *scheduler) reserve() bool {
+	select {
+	case <-s.quit:
+		return false
+	default:
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Now().Before(s.pausedUntil) || s.running >= s.db.GetAllowedWithoutPermission() {
+		return false
+	}
+	s.running++
+	return true
+}
+
+func (s *scheduler) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running--
+}
+
+func (s *scheduler) wakeGranter() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}

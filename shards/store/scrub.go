@@ -1,0 +1,140 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// ScrubBytes returns about how many bytes Scrub would read.
+func (s *Store) ScrubBytes() (total int64) {
+	files, _ := s.liveFiles() // a closed store has none
+	for _, size := range files {
+		total += int64(size)
+	}
+	return total
+}
+
+// Scrub verifies the checksums of the MANIFEST and of all data files that exist when it starts. It records and returns the first
+// damage. It calls pace with the size of each block, and stops if that fails. It bypasses the block cache, and does not delay Close.
+func (s *Store) Scrub(ctx context.Context, pace func(bytes int) error) error {
+	if damage := s.Damage(); damage != nil {
+		return damage
+	}
+	files, err := s.liveFiles()
+	if err != nil {
+		return err
+	}
+	if err := s.scrubManifest(); err != nil {
+		s.NoteDamage(err)
+		return err
+	}
+	for name := range files { // in random order, so that a node that restarts often still covers them all
+		found := s.scrubFile(ctx, name, files[name], pace)
+		if found == nil {
+			continue
+		}
+		live, err := s.liveFiles()
+		if err != nil {
+			return err
+		}
+		if _, needed := live[name]; needed || ctx.Err() != nil { // otherwise a compaction has replaced it
+			s.NoteDamage(found)
+			return found
+		}
+	}
+	return nil
+}
+
+// liveFiles returns the sizes of the tables and blob files in use, by name.
+func (s *Store) liveFiles() (map[string]uint64, error) {
+	if err := s.acquire(); err != nil {
+		return nil, err
+	}
+	defer s.release()
+	return dataFiles(s.db)
+}
+
+// dataFiles returns the sizes of a database's tables and blob files, by name.
+func dataFiles(db *pebble.DB) (map[string]uint64, error) {
+	for {
+		version := db.DebugCurrentVersion() // the only API that lists blob files
+		pin, err := db.NewIter(nil)         // a version may only be read while something refers to it
+		if err != nil {
+			return nil, err
+		}
+		if version != db.DebugCurrentVersion() {
+			_ = pin.Close() // it has read nothing
+			continue
+		}
+		files := make(map[string]uint64)
+		for i := range version.Levels {
+			for table := range version.Levels[i].All() {
+				files[table.TableBacking.DiskFileNum.String()+tableSuffix] = table.TableBacking.Size
+			}
+		}
+		for blob := range version.BlobFiles.All() {
+			files[blob.Physical.FileNum.String()+apartSuffix] = blob.Physical.Size
+		}
+		return files, pin.Close()
+	}
+}
+
+// scrubManifest checks all records of the newest MANIFEST but the last, which Pebble may still be writing.
+func (s *Store) scrubManifest() error {
+	in := inspection{files: s.cfg.FS, dir: s.path("")}
+	names, err := in.files.List(in.dir)
+	if err != nil {
+		return fileError(in.dir, err)
+	}
+	newest := manifestPrefix
+	for _, name := range names {
+		if strings.HasPrefix(name, manifestPrefix) && cmp.Or(cmp.Compare(len(name), len(newest)), cmp.Compare(name, newest)) > 0 {
+			newest = name
+		}
+	}
+	data, err := in.read(newest)
+	if errors.Is(err, fs.ErrNotExist) && newest != manifestPrefix {
+		return nil // it was just replaced
+	}
+	if err != nil {
+		return fileError(in.path(newest), err)
+	}
+	if scan := scanManifest(data, 0); recordAfter(data, scan.stop) {
+		return in.damaged(newest, "the record at offset %d is invalid, and valid records follow it", scan.end)
+	}
+	return nil
+}
+
+func (s *Store) scrubFile(ctx context.Context, name string, size uint64, pace func(bytes int) error) error {
+	path := s.path(name)
+	file, err := checkedFiles{s.cfg.FS}.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }() // it was only read
+	if info, err := file.Stat(); err != nil {
+		return fileError(path, err)
+	} else if uint64(info.Size()) != size {
+		return &DamagedError{File: path, Reason: fmt.Sprintf("the file has %d bytes instead of %d", info.Size(), size)}
+	}
+	blocks, err := listBlocks(ctx, file, path, s.opts.MakeReaderOptions())
+	if err != nil {
+		return err
+	}
+	var buffer []byte
+	for _, handle := range blocks {
+		if err := pace(int(handle.Length)); err != nil {
+			return err
+		}
+		if buffer, err = readBlock(buffer, file, path, handle); err != nil {
+			return err
+		}
+	}
+	return nil
+}
