@@ -215,7 +215,7 @@ func (h *Host) askVote(ctx context.Context, s *shard, node string, first, last u
 		return vote{}, false, fmt.Errorf("%T is not a history", answer)
 	}
 	mine, err := h.proposerAt(s, last)
-	if err != nil {
+	if err != nil && h.Store().Damage() == nil { // a damaged store still has its recent history in memory
 		return vote{}, false, err
 	}
 	current = response.GetAppliedIndex() != 0

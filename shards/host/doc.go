@@ -3,7 +3,8 @@
 // consensus library does the work.
 //
 // Repairs after disasters are here too, as they reach into logs and running replicas: compare.go finds replicas whose histories
-// differ, lost.go retires those that have lost entries, and by outlive.go and standin.go one goes on without its group.
+// differ, lost.go retires those that have lost entries, and by outlive.go and standin.go one goes on without its group. scrub.go finds
+// damaged files, and damage.go keeps the shards available until the store is replaced.
 //
 // The invariants that span the Raft log and the store:
 //

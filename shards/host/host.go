@@ -38,7 +38,7 @@ import (
 type Host struct {
 	cfg      Config
 	log      *slog.Logger
-	store    *store.Store
+	store    atomic.Pointer[store.Store]
 	node     *dragonboat.NodeHost
 	logs     raftio.ILogDB // nil for the library's own store, which it does not let others read
 	registry *registry
@@ -65,11 +65,13 @@ type Host struct {
 	ctx        context.Context //nolint:containedctx // the host's own life
 	stop       context.CancelFunc
 	workers    sync.WaitGroup
-	deposed    chan *shard // replicas that lead no more
-	lost       chan *shard // replicas that have lost entries
+	deposed    chan *shard  // replicas that lead no more
+	lost       chan *shard  // replicas that have lost entries, or are halted
+	loaded     atomic.Int64 // replicas that the engine has not closed yet
 
 	// changing is held while a replica starts or is dropped, before mu.
 	changing waitlock.Mutex
+	halted   map[shards.ShardID]*shard // see noteHalted
 	mu       sync.RWMutex
 	shards   map[shards.ShardID]*shard
 	retired  map[replicaKey]bool // see retireLost
@@ -91,18 +93,19 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	}
 	logLibraryTo(log)
 	h := &Host{
-		cfg: cfg, log: log, store: st, registry: newRegistry(), markers: markers, metrics: newMetrics(reg),
+		cfg: cfg, log: log, halted: make(map[shards.ShardID]*shard), registry: newRegistry(), markers: markers, metrics: newMetrics(reg),
 		shards: make(map[shards.ShardID]*shard), onHalt: onHalt, waitRoom: newWaitRoom(), deposed: make(chan *shard, 1024),
 		lost: make(chan *shard, 1024), retired: make(map[replicaKey]bool), unlevelled: make(chan struct{}, 1),
 		turns: turns.New(cfg.LongReadsMax), slices: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
+	h.store.Store(st)
 	h.metrics.watchTurns(h.turns)
 	h.watching = watch.NewMetrics(reg, &h.accounts)
 	h.level.Store(machine.Level)
 	h.heartbeats = &heartbeats{interval: (heartbeatTicks - 1) * h.cfg.RTT}
 	h.streams = newStreams(func(sender replicaKey) bool {
 		s, err := h.shard(shards.ShardID(sender.shard))
-		return err != nil || s.replicaID != sender.replica
+		return err != nil || s.replicaID != sender.replica || h.withholdsSnapshots(s)
 	})
 	h.entrance = &gate{
 		TransportFactory: h.cfg.Transport, heartbeats: h.heartbeats, streams: h.streams,

@@ -29,6 +29,9 @@ func (h *Host) refuses(m *raftpb.Message) bool {
 	if s.lost.Load() || s.deaf.Load() || shards.Verdict(s.verdict.Load()) == shards.VerdictOutvoted {
 		return true
 	}
+	if m.Type == raftpb.TimeoutNow && h.Store().Damage() != nil {
+		return true
+	}
 	log := s.log.Load()
 	if log == nil {
 		return true // it is starting, and Raft sends again
@@ -67,6 +70,11 @@ func (h *Host) retire(s *shard) {
 	defer h.changing.Unlock()
 	if present, err := h.shard(s.id); err != nil || present != s {
 		return // it was dropped meanwhile
+	}
+	if s.halted.Load() {
+		h.noteHalted(s)
+		h.stopReplica(s)
+		return
 	}
 	h.log.Error("replica lacks entries that it has acknowledged, as after its disk was put back to an older copy: it is stopped, and has to be replaced",
 		"shard_id", uint64(s.id), "replica_id", s.replicaID)

@@ -28,7 +28,7 @@ func (h *Host) maintain(ctx context.Context) {
 		case <-h.unlevelled:
 		}
 		if h.agreed.Load() >= machine.LevelValuesApart {
-			if err := h.store.KeepValuesApart(); err != nil && ctx.Err() == nil {
+			if err := h.Store().KeepValuesApart(); err != nil && ctx.Err() == nil {
 				h.log.Warn("values are not kept apart from keys: tried again", "err", err)
 			}
 		}
@@ -60,7 +60,7 @@ func (h *Host) reclaimRoom(ctx context.Context) {
 		}
 		wait = reclaimEvery
 		urgent, began := h.ReadOnly(), time.Now()
-		worked, err := h.store.Reclaim(ctx, urgent)
+		worked, err := h.Store().Reclaim(ctx, urgent)
 		if err != nil && ctx.Err() == nil {
 			h.log.Warn("room of what was deleted is not given back: tried again", "err", err)
 		}
@@ -216,7 +216,7 @@ func droppedBy(option dragonboat.SnapshotOption, first, durable uint64) uint64 {
 // then. The first flush takes that long, and the second writes what came meanwhile.
 func (h *Host) flushAhead(ctx context.Context) error {
 	for range 2 {
-		if err := h.store.Flush(ctx); err != nil {
+		if err := h.Store().Flush(ctx); err != nil {
 			return err
 		}
 	}

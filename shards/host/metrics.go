@@ -19,7 +19,7 @@ type metrics struct {
 	queued, logged, applied, readWait                                                         *prometheus.HistogramVec
 	leader                                                                                    *prometheus.GaugeVec
 	leaseDelay                                                                                prometheus.Histogram
-	tornTails                                                                                 prometheus.Counter
+	tornTails, logRepairs                                                                     prometheus.Counter
 	reg                                                                                       prometheus.Registerer
 }
 
@@ -55,9 +55,13 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	tornTails := prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "flotilla_raft_log_torn_tails_total", Help: "Incomplete writes that were dropped from the end of the Raft log at startup. Normal after a power failure.",
 	})
-	reg.MustRegister(leaseDelay, tornTails)
+	logRepairs := prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "flotilla_raft_log_repairs_total", Help: "Damaged parts of the Raft log that a scrub found and repaired.",
+	})
+	reg.MustRegister(leaseDelay, tornTails, logRepairs)
 	return &metrics{
 		tornTails:     tornTails,
+		logRepairs:    logRepairs,
 		queries:       counter("flotilla_shard_queries_total", "Reads that this node's replica was asked for."),
 		queued:        histogram("flotilla_shard_queue_seconds", "Time that commands waited in line for their log entry, on the node that leads."),
 		logged:        histogram("flotilla_shard_log_seconds", "Time until a log entry was written, synced and committed, and came to its turn to be applied, on the node that leads."),

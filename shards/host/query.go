@@ -77,6 +77,9 @@ func (h *Host) answerLong(ctx context.Context, s *shard, b *shards.QueryBatch, i
 		}
 		lost = h.readPresent(s, func(v *View) error {
 			response, err = v.answer(&b.Queries[i], interrupted)
+			if v.isAtFault(err) {
+				return err
+			}
 			return nil
 		})
 		return response, err
@@ -88,8 +91,8 @@ func (h *Host) answerLong(ctx context.Context, s *shard, b *shards.QueryBatch, i
 }
 
 // answerBatch answers the queries that are not answered yet. Those that are long it
-// leaves, and returns their places.
-func (v *View) answerBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Turns) (long []int, err error) {
+// leaves, and returns their places. It also leaves those that meet damage, and returns that error.
+func (v *View) answerBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Turns) (long []int, fault error) {
 	if b.Begin != nil {
 		end, err := b.Begin(ctx)
 		if err != nil {
@@ -108,13 +111,16 @@ func (v *View) answerBatch(ctx context.Context, b *shards.QueryBatch, t *turns.T
 			}
 		}
 		response, err := v.answerShort(ctx, b, i, t)
-		if errors.Is(err, turns.ErrLong) {
+		switch {
+		case errors.Is(err, turns.ErrLong):
 			long = append(long, i)
-			continue
+		case v.isAtFault(err):
+			fault = err
+		default:
+			b.Answer(i, response, err)
 		}
-		b.Answer(i, response, err)
 	}
-	return long, nil
+	return long, fault
 }
 
 // answerShort answers one query, or says that it is long.

@@ -50,6 +50,11 @@ func (v *View) Namespace(id tenancy.NamespaceID) (mvcc.Reader, mvcc.State, error
 	return v.reader, v.state, nil
 }
 
+// isAtFault reports whether a read failed because of this replica, so that another replica might serve it.
+func (v *View) isAtFault(err error) bool {
+	return err != nil && (errors.Is(err, store.ErrClosed) || v.rows.NoteDamage(err))
+}
+
 // Read calls read with a state of the shard. Many reads should share one call:
 // they then share one ReadIndex round and one iterator.
 func (h *Host) Read(ctx context.Context, id shards.ShardID, c shards.Consistency, read func(*View) error) error {
@@ -85,6 +90,9 @@ func (h *Host) readPresent(s *shard, read func(*View) error) (err error) {
 	if h.stopped {
 		return shards.ErrStopping
 	}
+	if s.halted.Load() {
+		return notFound(s.id)
+	}
 	view, kept := s.views.take(), false
 	if view == nil {
 		view = &View{at: s.views.changes.Load(), opened: shards.Now(), counts: &s.counts}
@@ -94,7 +102,7 @@ func (h *Host) readPresent(s *shard, read func(*View) error) (err error) {
 	// Also when a read panics: the store waits for open views when it is closed.
 	defer func() {
 		if !kept {
-			err = errors.Join(err, view.rows.Close())
+			err = h.redirect(s, errors.Join(err, view.rows.Close()))
 		}
 	}()
 	if err := read(view); err != nil {

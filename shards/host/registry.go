@@ -53,6 +53,18 @@ func (r *registry) node(shard shards.ShardID, replica uint64) string {
 	return r.nodes[replicaKey{uint64(shard), replica}]
 }
 
+// hasOtherReplicas reports whether a replica knows of members on other nodes.
+func (h *Host) hasOtherReplicas(s *shard) bool {
+	h.registry.mu.RLock()
+	defer h.registry.mu.RUnlock()
+	for key, node := range h.registry.nodes {
+		if key.shard == uint64(s.id) && node != h.cfg.NodeID {
+			return true
+		}
+	}
+	return false
+}
+
 // Remove implements raftio.INodeRegistry.
 func (r *registry) Remove(shard, replica uint64) {
 	r.mu.Lock()

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +18,6 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/replica"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -52,6 +49,10 @@ type shard struct {
 	// to lack entries: see refuses.
 	log  atomic.Pointer[dragonboat.ReadonlyLogReader]
 	lost atomic.Bool
+	// halted is set once damage has kept the replica from applying an entry.
+	halted atomic.Bool
+	// logUnrepaired is set if the last attempt to repair its log has failed.
+	logUnrepaired atomic.Bool
 	// saved is what awaitSaved waits on.
 	saved savedIndex
 	// offline reports whether the replica was opened without the engine: see offline.go.
@@ -135,6 +136,9 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 		return &shards.LogMissingError{Shard: spec.Shard, Replica: spec.Replica, Partly: true}
 	}
 	ranBefore := h.node.HasNodeInfo(uint64(spec.Shard), spec.Replica)
+	if err := h.checkStore(spec, ranBefore); err != nil {
+		return err
+	}
 	if !ranBefore {
 		if h.markers.HasReplica(spec.Shard, spec.Replica) {
 			return &shards.LogMissingError{Shard: spec.Shard, Replica: spec.Replica}
@@ -147,7 +151,8 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 		}
 		// An earlier replica's state, whose removal was not completed, is none
 		// of this one's.
-		if err := h.store.Shard(uint64(spec.Shard)).Destroy(); err != nil {
+		if err := h.Store().Shard(uint64(spec.Shard)).Destroy(); err != nil {
+			h.Store().NoteDamage(err)
 			return fmt.Errorf("start shard %d: %w", spec.Shard, err)
 		}
 		if spec.First {
@@ -156,11 +161,11 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 			}
 		}
 	}
-	applied, err := h.storedIndex(spec.Shard)
+	s := h.newShard(spec.Shard, spec.Replica)
+	applied, err := h.loadState(s)
 	if err != nil {
 		return fmt.Errorf("start shard %d: %w", spec.Shard, err)
 	}
-	s := h.newShard(spec.Shard, spec.Replica)
 	h.registry.Add(uint64(spec.Shard), spec.Replica, h.cfg.NodeID)
 	// It is known before it starts: the engine tells of leaders from then on.
 	h.mu.Lock()
@@ -176,6 +181,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 		h.forget(s, shards.ErrShardNotFound)
 		return fmt.Errorf("start replica %d of shard %d: %w", spec.Replica, spec.Shard, err)
 	}
+	h.loaded.Add(1)
 	if log, err := h.node.GetLogReader(uint64(spec.Shard)); err == nil { // else it has ended already
 		// Verify finds this earlier, but cannot read the library's own store.
 		if _, last := log.GetRange(); last < applied {
@@ -189,6 +195,21 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 	// Marked after its log exists: were it the other way round, a crash in
 	// between would look like a lost log.
 	return h.markers.MarkReplica(spec.Shard, spec.Replica)
+}
+
+// loadState loads a replica's state before the engine gets the replica, because the engine would end the process on an error.
+// It returns the applied index, and needs changing.
+func (h *Host) loadState(s *shard) (uint64, error) {
+	applied, err := s.replica.Open(nil)
+	if err == nil {
+		return applied, nil
+	}
+	h.forget(s, shards.ErrShardNotFound)
+	if s.rows.NoteDamage(err) {
+		h.noteHalted(s)
+		return 0, h.Store().Damage()
+	}
+	return 0, err
 }
 
 // forgetRemoval lets a shard begin anew where its first replica was removed once, as after the loss of all others. The engine
@@ -208,7 +229,7 @@ func (h *Host) forgetRemoval(spec shards.ReplicaSpec) error {
 
 func (h *Host) startReplica(s *shard, ranBefore, first bool) error {
 	create := func(uint64, uint64) statemachine.IOnDiskStateMachine {
-		return &measuredReplica{s.replica, s, h.streams}
+		return &measuredReplica{s.replica, s, h}
 	}
 	var members map[uint64]dragonboat.Target
 	if first && !ranBefore {
@@ -231,7 +252,7 @@ func (h *Host) startReplica(s *shard, ranBefore, first bool) error {
 
 func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	m := h.metrics.of(id)
-	s := &shard{id: id, replicaID: replicaID, staleAfter: h.cfg.StaleAfter, examined: make(chan struct{}), rows: h.store.Shard(uint64(id)), metrics: m}
+	s := &shard{id: id, replicaID: replicaID, staleAfter: h.cfg.StaleAfter, examined: make(chan struct{}), rows: h.Store().Shard(uint64(id)), metrics: m}
 	_, s.alone = h.cfg.Transport.(loneTransport)
 	s.examine = func(ctx context.Context) error { return h.examine(ctx, s) }
 	proposer := proposerID()
@@ -287,7 +308,7 @@ func (h *Host) DropReplica(ctx context.Context, id shards.ShardID, replicaID uin
 	}
 	if _, err := h.shard(id); errors.Is(err, shards.ErrShardNotFound) {
 		h.heartbeats.forget(id)
-		if err := h.store.Shard(uint64(id)).Destroy(); err != nil {
+		if err := h.Store().Shard(uint64(id)).Destroy(); err != nil {
 			return fmt.Errorf("remove the state of replica %d of shard %d: %w", replicaID, id, err)
 		}
 	}
@@ -298,78 +319,6 @@ func (h *Host) DropReplica(ctx context.Context, id shards.ShardID, replicaID uin
 	defer h.mu.Unlock()
 	delete(h.retired, replicaKey{uint64(id), replicaID})
 	return nil
-}
-
-// measuredReplica measures how long its replica applies, and has its state sent by streams.
-type measuredReplica struct {
-	*replica.Replica
-	shard   *shard
-	streams *streams
-}
-
-// Open implements statemachine.IOnDiskStateMachine.
-func (r *measuredReplica) Open(stop <-chan struct{}) (uint64, error) {
-	defer r.shard.opened.Store(true)
-	return r.Replica.Open(stop)
-}
-
-// SaveSnapshot implements statemachine.IOnDiskStateMachine. The engine calls it for what it
-// sends to others alone.
-func (r *measuredReplica) SaveSnapshot(prepared any, w io.Writer, _ <-chan struct{}) error {
-	return r.streams.promise(r.Replica, prepared, w)
-}
-
-// Update implements statemachine.IOnDiskStateMachine.
-func (r *measuredReplica) Update(entries []statemachine.Entry) ([]statemachine.Entry, error) {
-	r.shard.saved.advance(entries[len(entries)-1].Index)
-	r.shard.applying = shards.Now()
-	r.shard.views.changes.Add(1)
-	applied, err := r.Replica.Update(entries)
-	r.shard.views.changes.Add(1)
-	took := shards.Now().Since(r.shard.applying)
-	r.shard.metrics.applied.Observe(took.Seconds())
-	if r.shard.caughtUp.Load() {
-		r.shard.load.work.applied(applied, took)
-		r.shard.load.count(r.Work())
-	}
-	if len(applied) == 1 && applied[0].Result.Value == 1 {
-		runtime.Gosched() // the engine has work left that would hold up the answer of a lone caller
-	}
-	return applied, err //nolint:wrapcheck // it is the engine's, and halts the replica
-}
-
-// RecoverFromSnapshot implements statemachine.IOnDiskStateMachine.
-func (r *measuredReplica) RecoverFromSnapshot(from io.Reader, stop <-chan struct{}) error {
-	r.shard.views.changes.Add(1)
-	defer r.shard.views.changes.Add(1)
-	return r.Replica.RecoverFromSnapshot(from, stop)
-}
-
-// applyListener passes on what a replica applied.
-type applyListener struct {
-	host  *Host
-	shard *shard
-}
-
-// Applied implements replica.Listener.
-func (l *applyListener) Applied(header machine.Header, results []machine.Result) {
-	if header.Proposer == l.shard.proposer.id {
-		l.shard.proposer.applied(header.Sequence, results, l.shard.applying)
-	}
-}
-
-// Signaled implements replica.Listener.
-func (l *applyListener) Signaled(signals []machine.Signal) { l.shard.waits.signal(signals) }
-
-// Halted implements replica.Listener.
-func (l *applyListener) Halted(err error) {
-	l.host.log.Error("replica cannot go on", "shard_id", uint64(l.shard.id), "err", err)
-	l.host.onHalt(fmt.Errorf("shard %d: %w", l.shard.id, err))
-}
-
-// Unsent implements replica.Listener.
-func (l *applyListener) Unsent(err error) {
-	l.host.log.Error("a snapshot was not sent to another replica, and is sent again", "shard_id", uint64(l.shard.id), "err", err)
 }
 
 // Replicas lists this node's replicas by shard.

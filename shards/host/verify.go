@@ -11,7 +11,6 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/raftlog"
 	"github.com/flotillakv/flotilla/shards/store"
 )
@@ -94,6 +93,9 @@ func verifyReplica(dir string, log *raftlog.Reader, r shards.ReplicaSpec, state 
 	if last := log.LastIndex(shard, r.Replica); last < applied {
 		return &raftlog.DamagedError{File: log.File(), Reason: fmt.Sprintf("the log of shard %d ends at entry %d, but entry %d was applied", shard, last, applied)}
 	}
+	if err := log.CheckEntries(shard, r.Replica); err != nil {
+		return err
+	}
 	snapshot, err := log.GetSnapshot(shard, r.Replica)
 	if err != nil || snapshot.Index == 0 {
 		return err
@@ -175,13 +177,6 @@ func sizeOfMatch(dir, pattern string) (int64, error) {
 		return 0, err
 	}
 	return info.Size(), nil
-}
-
-// storedIndex is the index of the last entry in a shard's stored state.
-func (h *Host) storedIndex(id shards.ShardID) (uint64, error) {
-	view := h.store.Shard(uint64(id)).NewView()
-	applied, err := machine.AppliedIndex(view)
-	return applied, errors.Join(err, view.Close())
 }
 
 // RemoveQuarantined deletes the log stores that DamagedLog.Quarantine has moved aside. Call it once all their replicas

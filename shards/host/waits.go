@@ -342,6 +342,9 @@ func (w *waits) answer(due []*parked, fresh bool) {
 			if _, _, errs[i] = v.Namespace(one.Namespace); errs[i] == nil {
 				answers[i], errs[i] = machine.LookCall(v.rows, one.Namespace, turns.ShortOnly(), one.Call)
 			}
+			if v.isAtFault(errs[i]) {
+				return errs[i]
+			}
 			// A long read would delay all waits of the shard, so the caller repeats it with a slot. Only a wait that is ready reads that much.
 			if len(answers[i].GetAnswer()) > waitAnswerBytesMax || errors.Is(errs[i], turns.ErrLong) {
 				answers[i], errs[i] = &internalv1.CallAnswer{Withheld: true}, nil

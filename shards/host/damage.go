@@ -1,0 +1,135 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+// Damage to the store loses no vote and no log entry, so its replicas keep running until the store is replaced: their shards may need
+// them for a quorum. Meanwhile they send no snapshots and accept no leadership transfers, and a read that fails goes to another
+// replica. A replica that cannot apply an entry is stopped.
+
+// Store returns the store in use, which ReplaceStore changes.
+func (h *Host) Store() *store.Store { return h.store.Load() }
+
+// redirect turns the error of a read that met damage into one that makes the caller ask another replica, if there is one.
+func (h *Host) redirect(s *shard, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, store.ErrClosed): // it was replaced during the read
+		return notFound(s.id)
+	case s.rows.NoteDamage(err) && !s.offline && h.hasOtherReplicas(s):
+		return &shards.NotLeaderError{Shard: s.id}
+	default:
+		return err
+	}
+}
+
+// halt stops a replica whose state cannot be changed because of damage, and reports whether that is the error's cause. It is called by the
+// engine, which would end the process on an error. The engine must stop first, or it would confirm reads that the state does not reflect.
+func (h *Host) halt(s *shard, err error) bool {
+	if !s.rows.NoteDamage(err) {
+		return false
+	}
+	if !s.halted.Swap(true) {
+		_ = h.node.StopReplica(uint64(s.id), s.replicaID) // it fails if the replica is already stopping
+		h.lost <- s                                       // its buffer holds all replicas
+	}
+	return true
+}
+
+// withholdsSnapshots reports whether a replica leaves snapshots to a healthy leader. A sole voter sends them, because nothing else can
+// save its shard. A snapshot fails if it meets the damage.
+func (h *Host) withholdsSnapshots(s *shard) bool {
+	if h.Store().Damage() == nil {
+		return false
+	}
+	group, _ := h.groupHere(s.id)
+	return len(group.Replicas) != 1
+}
+
+// checkStore returns the damage that keeps a replica from starting, if any. It needs changing.
+func (h *Host) checkStore(spec shards.ReplicaSpec, ranBefore bool) error {
+	if damage := h.Store().Damage(); damage != nil && (!ranBefore || h.halted[spec.Shard] != nil || h.Store().IsPlaceholder()) {
+		return damage
+	}
+	return nil
+}
+
+// noteHalted keeps a shard's replica from starting until the store is replaced. It needs changing.
+func (h *Host) noteHalted(s *shard) {
+	damage := h.Store().Damage()
+	h.halted[s.id] = s
+	h.log.Error("a replica is stopped because the store is damaged", "shard_id", uint64(s.id), "replica_id", s.replicaID, "file", damage.File)
+	if h.cfg.Ask == nil && (s.id == shards.SystemShard || !s.alone) { // nothing works without the catalog, and a recovery needs all shards
+		h.onHalt(damage)
+	}
+}
+
+// Confirms returns nil if the replica of a shard on another node is up to date, and does not lack entries that the replica here has applied.
+func (h *Host) Confirms(ctx context.Context, id shards.ShardID, node string) error {
+	h.changing.Lock()
+	s, err := h.shard(id)
+	if err != nil {
+		s = h.halted[id]
+	}
+	h.changing.Unlock()
+	var v vote
+	var current bool
+	if s == nil || s.isEmpty() {
+		current, err = h.isCurrentOn(ctx, id, node)
+	} else {
+		first, last := s.replica.Known()
+		v, current, err = h.askVote(ctx, s, node, first, last)
+	}
+	switch {
+	case err != nil:
+		return err
+	case !current:
+		return errors.New("its replica is not up to date")
+	case v.differs():
+		return errors.New("its replica lacks entries that this node has")
+	default:
+		return nil
+	}
+}
+
+func (h *Host) isCurrentOn(ctx context.Context, id shards.ShardID, node string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	answer, err := h.cfg.Ask(ctx, node, id, &internalv1.HistoryRequest{})
+	response, _ := answer.(*internalv1.HistoryResponse)
+	return response.GetAppliedIndex() != 0, err
+}
+
+// ReplaceStore distrusts the replicas, which must be all that ran on this node, closes the damaged store, and continues with the store
+// that open returns. The replicas keep their logs until they are dropped. After an error the host can only be stopped.
+func (h *Host) ReplaceStore(ctx context.Context, replicas []shards.ReplicaSpec, open func() (*store.Store, error)) error {
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	for _, r := range replicas {
+		h.distrust(r.Shard, r.Replica)
+		h.streams.end(replicaKey{uint64(r.Shard), r.Replica})
+	}
+	for ; h.loaded.Load() > 0; pause(ctx, h.cfg.RTT) {
+		if ctx.Err() != nil {
+			return fmt.Errorf("wait for the replicas to stop: %w", context.Cause(ctx))
+		}
+	}
+	if err := h.Store().Close(); err != nil {
+		h.log.Warn("the damaged store did not close cleanly", "err", err)
+	}
+	empty, err := open()
+	if err != nil {
+		return err
+	}
+	h.store.Store(empty)
+	clear(h.halted)
+	return nil
+}

@@ -1,0 +1,72 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/lni/dragonboat/v4"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+// ScrubBytes returns about how many bytes Scrub would read.
+func (h *Host) ScrubBytes() int64 { return h.Store().ScrubBytes() + raftlog.ScrubBytes(h.logs) }
+
+// Scrub verifies the checksums of the store and the Raft logs. It calls pace with the size of each read, and stops if that fails.
+// It repairs a log from the state where it can. For other damage it returns a *store.DamagedError, which the store also reports.
+func (h *Host) Scrub(ctx context.Context, pace func(bytes int) error) error {
+	if err := h.Store().Scrub(ctx, pace); err != nil {
+		return err
+	}
+	findings, err := raftlog.Scrub(ctx, h.logs, pace)
+	if err != nil {
+		return err
+	}
+	for _, found := range findings {
+		if s, err := h.shard(shards.ShardID(found.Shard)); err == nil && s.replicaID == found.Replica {
+			if err := h.dropDamaged(ctx, s, found); err != nil {
+				return err
+			}
+		} else if found.Index != 0 {
+			continue // its replica is being replaced
+		}
+		h.metrics.logRepairs.Inc()
+		h.log.Warn("the Raft log was damaged and is repaired: check the disk", "file", found.Damage.File, "reason", found.Damage.Reason)
+	}
+	return nil
+}
+
+// dropDamaged compacts a log past a damaged entry. If that fails in two scrubs in a row and the shard has other replicas, the node is rebuilt from them.
+func (h *Host) dropDamaged(ctx context.Context, s *shard, found raftlog.Finding) error {
+	err := h.compactPast(ctx, s, found.Index)
+	switch again := s.logUnrepaired.Swap(err != nil); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil || !again || !h.hasOtherReplicas(s):
+		return fmt.Errorf("repair the Raft log: %s: %s: %w", found.Damage.File, found.Damage.Reason, err)
+	default:
+		damage := &store.DamagedError{File: found.Damage.File, Reason: found.Damage.Reason}
+		s.rows.NoteDamage(damage)
+		return damage
+	}
+}
+
+var errNoLaterEntry = errors.New("no later entry has been applied")
+
+func (h *Host) compactPast(ctx context.Context, s *shard, index uint64) error {
+	if s.leads() { // the engine compacts only after a new entry, and reads that one
+		h.proposeMaintenance(ctx, s, &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{}}})
+	}
+	if s.replica.AppliedIndex() <= index {
+		return errNoLaterEntry
+	}
+	done, err := h.shorten(ctx, s, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+	if err == nil && done.Dropped == 0 {
+		return errNoLaterEntry
+	}
+	return err
+}
