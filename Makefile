@@ -40,9 +40,9 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
-# The slowest packages start first, so that the others fill the gaps. Packages that mostly wait alternate with CPU-bound packages.
-SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation ./sdk/go ./shards/host ./gateway ./gateway/meter \
-	./shards/store ./gateway/etcd ./shards/config/document ./ops/cli
+# The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the CPU-bound system tests.
+SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
+	./tests/isolation ./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host ./shards/raftlog ./shards/transport ./shards/turns ./shards/watch
@@ -155,9 +155,10 @@ test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) wheel-modules program ## Tes
 	npm ci --prefix tests/sqs --no-audit --no-fund
 	@MAKE='$(MAKE)' tests/run.sh test-programs+test-modules test-browser+test-wheel
 
+# tests/e2e runs for most of the time and mostly waits, so it gets an extra slot.
 .PHONY: test-go
 test-go: $(GOTESTSUM) faults-program
-	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $(TESTED)
+	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) -p $$(($(PACKAGES) + 1)) $(SLOWEST) $(TESTED)
 
 # Integration tests are never cached, because Go's test cache sees neither installed programs nor the sources of other modules.
 .PHONY: test-programs
@@ -169,9 +170,10 @@ test-programs: $(BUF) $(GOTESTSUM) program
 test-modules: $(GOTESTSUM) program
 	@status=0; for module in $(NESTED); do (cd "$$module" && $(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -count=1 ./...) || status=1; done; exit $$status
 
+# Each of the many Node processes would parse the extra certificates, which tests on loopback do not need.
 .PHONY: test-ts
 test-ts: $(TS_MODULES) faults-program ## Test the TypeScript SDK
-	@cd $(TS) && $(TEST_ENV) npm test
+	@cd $(TS) && $(TEST_ENV) NODE_EXTRA_CA_CERTS= npm test
 
 .PHONY: test-browser
 test-browser: $(TS_MODULES) program ## Test the TypeScript SDK and the console in Chromium

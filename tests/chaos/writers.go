@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -21,6 +22,8 @@ const (
 	// crashes meet flushes too.
 	valueBytesMax      = 512
 	largeValueBytesMax = 256 << 10
+	// fakePauseMax is the longest pause between two writes of a writer on the fake clock.
+	fakePauseMax = 100 * time.Millisecond
 )
 
 // writers write until they are told to stop.
@@ -71,6 +74,9 @@ type write func(ctx context.Context, kv *flotilla.KV, random *rand.Rand, name st
 
 func (w *writers) run(ctx context.Context, kv *flotilla.KV, random *rand.Rand, name string, one write) {
 	for n := 0; ; n++ {
+		if fakeclock.Active() { // most fake time is spent waiting for timeouts, when more writes would only cost CPU
+			<-time.After(time.Duration(random.Int64N(int64(fakePauseMax))))
+		}
 		select {
 		case <-w.stop:
 			return
