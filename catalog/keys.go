@@ -34,6 +34,7 @@ const (
 	tenantNumbersPrefix = "tenant-numbers/"
 	issuersPrefix       = "issuers/"
 	tenantKeysPrefix    = "tenant-keys/"
+	repairKey           = "repair"
 	marksKey            = "marks"
 	changedPrefix       = "changed/"
 )

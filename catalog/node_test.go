@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -36,4 +37,29 @@ func TestRemoveNode(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, entries, 1)
 	require.Equal(t, "one", entries[0].GetSubject())
+}
+
+func TestOneNodeRepairsAtATime(t *testing.T) {
+	t.Parallel()
+	c, _ := newTimed(t)
+	ctx, leases := t.Context(), make(map[string]int64)
+	for _, id := range []string{"a", "b"} {
+		records, err := c.Records(ctx)
+		require.NoError(t, err)
+		change := records.Change()
+		change.PutNode(id, &internalv1.NodeRecord{Name: id, BootId: "boot"})
+		require.NoError(t, c.Commit(ctx, change))
+		require.Error(t, c.BeginRepair(ctx, id), "without a lease, the lock would never expire")
+		leases[id], err = c.GrantLiveLease(ctx, time.Hour)
+		require.NoError(t, err)
+		require.NoError(t, c.ShowLive(ctx, id, "boot", leases[id]))
+	}
+	require.NoError(t, c.BeginRepair(ctx, "a"))
+	require.NoError(t, c.BeginRepair(ctx, "a"))
+	require.NoError(t, c.EndRepair(ctx, "b"))
+	require.ErrorIs(t, c.BeginRepair(ctx, "b"), catalog.ErrRepairing)
+	require.NoError(t, c.EndRepair(ctx, "a"))
+	require.NoError(t, c.BeginRepair(ctx, "b"))
+	require.NoError(t, c.EndLive(ctx, leases["b"]))
+	require.NoError(t, c.BeginRepair(ctx, "a"))
 }

@@ -26,9 +26,14 @@ type Health interface {
 	Status() any
 }
 
-// ErrReadOnly is why a node is not ready that serves all but writes. /readyz?exclude=disk leaves it out: where all disks fill up
-// together, callers still have to reach a node to read, and to delete.
-var ErrReadOnly = errors.New("read-only: the disk is nearly full")
+// A DiskError is why a node is not ready that still serves what its disk allows. /readyz?exclude=disk ignores it: if all disks
+// fill up, or the only node is damaged, callers still have to reach a node.
+type DiskError string
+
+func (e DiskError) Error() string { return string(e) }
+
+// ErrReadOnly is why a node is not ready that serves all but writes.
+var ErrReadOnly error = DiskError("read-only: the disk is nearly full")
 
 // Inspected is a Health that tells more to its own machine, at /debug/inspect.
 type Inspected interface {
@@ -46,7 +51,7 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		err := health.Ready()
-		if errors.Is(err, ErrReadOnly) && r.URL.Query().Get("exclude") == "disk" {
+		if errors.As(err, new(DiskError)) && r.URL.Query().Get("exclude") == "disk" {
 			err = nil
 		}
 		if err != nil {

@@ -185,7 +185,7 @@ func addLoad(view *plan.View, said map[string]*internalv1.LoadResponse) {
 
 func nodeLoad(said *internalv1.LoadResponse) *plan.NodeLoad {
 	free := said.GetDiskFreeBytes() - min(said.GetDiskFreeBytes(), said.GetDiskReserveBytes())
-	load := &plan.NodeLoad{Processor: said.GetProcessor(), DiskBytes: said.GetDataBytes() + free}
+	load := &plan.NodeLoad{Processor: said.GetProcessor(), DiskBytes: said.GetDataBytes() + free, Damaged: said.GetStoreDamaged()}
 	// What others have on the disk counts as little as what they leave: a small node on a disk that is nearly
 	// full may have room enough.
 	load.Disk = partOf(said.GetDataBytes(), load.DiskBytes)

@@ -14,3 +14,14 @@ func (h *operatorHandler) InspectNode(ctx context.Context, req *adminv1.InspectN
 	}
 	return &adminv1.InspectNodeResponse{Files: files}, nil
 }
+
+// CheckNode implements AdminService.
+func (h *operatorHandler) CheckNode(ctx context.Context, req *adminv1.CheckNodeRequest) (*adminv1.CheckNodeResponse, error) {
+	p, err := h.scrub(ctx, req.GetNodeId(), req.GetPass())
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.CheckNodeResponse{
+		Pass: p.GetPass(), ReadBytes: p.GetReadBytes(), TotalBytes: p.GetTotalBytes(), Done: p.GetDone(), Damage: p.GetDamage(), Error: p.GetError(),
+	}, nil
+}

@@ -50,11 +50,15 @@ func (t *loadTeller) node(n plan.Node) *adminv1.NodeLoad {
 	if said == nil || n.Load == nil {
 		return nil
 	}
-	return &adminv1.NodeLoad{
+	load := &adminv1.NodeLoad{
 		Processor: n.Load.Processor, Memory: n.Load.Memory, Disk: n.Load.Disk,
 		MemoryBytes: said.GetMemoryBytes(), MemoryLimitBytes: said.GetMemoryLimitBytes(),
-		DataBytes: said.GetDataBytes(), DiskFreeBytes: said.GetDiskFreeBytes(),
+		DataBytes: said.GetDataBytes(), DiskFreeBytes: said.GetDiskFreeBytes(), Damage: said.GetDamage(),
 	}
+	if ms := said.GetScrubbedMs(); ms != 0 {
+		load.ScrubbedAt = timeOf(ms)
+	}
+	return load
 }
 
 func (t *loadTeller) shard(s plan.Shard) *adminv1.ShardLoad {

@@ -226,6 +226,9 @@ func (t *placementTeller) node(n plan.Node) *adminv1.PlacementNode {
 		State: strings.ToLower(strings.TrimPrefix(record.GetState().String(), "NODE_STATE_")),
 		Load:  t.load.node(n),
 	}
+	if damage := told.GetLoad().GetDamage(); damage != "" {
+		t.warn("%s: %s", record.GetName(), damage)
+	}
 	if lacks := plan.Lacks(n); lacks != "" && record.GetHosts() {
 		t.warn("%s: it takes no replicas, and those that it has go to others", lacks)
 	}

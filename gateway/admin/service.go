@@ -47,6 +47,8 @@ type Config struct {
 	ShortenLog func(ctx context.Context, node string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error)
 	// Inspect returns a node's diagnostic files by name.
 	Inspect func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
+	// Scrub starts a scrub of a node's files, or returns the progress of a pass.
+	Scrub func(ctx context.Context, node string, pass uint64) (*internalv1.ScrubResponse, error)
 	// Policy is that of placement, for what PlanPlacement tells.
 	Policy plan.Policy
 	// Guard slows those down who try credentials.
@@ -66,7 +68,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 		&operatorHandler{
 			administration: newAdministration(cfg.Catalog, cfg.KV, cfg.Now),
 			steering:       placement.NewSteering(cfg.Catalog, cfg.Loads, cfg.Now), leader: cfg.Leader, policy: cfg.Policy,
-			loads: cfg.Loads, shortenLog: cfg.ShortenLog, inspect: cfg.Inspect, clusterID: cfg.ClusterID,
+			loads: cfg.Loads, shortenLog: cfg.ShortenLog, inspect: cfg.Inspect, scrub: cfg.Scrub, clusterID: cfg.ClusterID,
 		},
 		connect.WithHandlerOptions(intercept.OperatorChain(intercept.OperatorConfig{
 			Operators: cfg.Operators, TokenKeys: cfg.Catalog, ClusterID: cfg.ClusterID,
@@ -123,6 +125,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceMoveNamespaceProcedure:       catalog.RoleOperator,
 	adminv1connect.AdminServiceCancelNamespaceMoveProcedure: catalog.RoleOperator,
 	adminv1connect.AdminServiceSnapshotShardProcedure:       catalog.RoleOperator,
+	adminv1connect.AdminServiceCheckNodeProcedure:           catalog.RoleOperator,
 	adminv1connect.AdminServiceInspectNodeProcedure:         catalog.RoleOperator,
 	adminv1connect.AdminServiceBeginBackupProcedure:         catalog.RoleOperator,
 	adminv1connect.AdminServiceReadBackupProcedure:          catalog.RoleOperator,
@@ -161,7 +164,8 @@ type operatorHandler struct {
 	leader   func(shards.ShardID) string
 	policy   plan.Policy
 	loads    *placement.Loads
-	// clusterID, inspect and shortenLog are those of Config.
+	// clusterID, inspect, scrub and shortenLog are those of Config.
+	scrub      func(ctx context.Context, node string, pass uint64) (*internalv1.ScrubResponse, error)
 	clusterID  string
 	inspect    func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
 	shortenLog func(ctx context.Context, node string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error)

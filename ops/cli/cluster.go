@@ -27,7 +27,7 @@ func newNodeCommand(env *Env) *cobra.Command {
 
 func newShardCommand(env *Env) *cobra.Command {
 	return group("shard", "See the shards of a cluster, add some and take some away",
-		newShardListCommand(env), newShardAddCommand(env), newShardRemoveCommand(env), newShardKeepCommand(env))
+		newShardListCommand(env), newShardCheckCommand(env), newShardAddCommand(env), newShardRemoveCommand(env), newShardKeepCommand(env))
 }
 
 // opsURLDefault is the operators' port of a node on this machine, which is asked where no other is known.

@@ -68,6 +68,8 @@ type Config struct {
 	// ReplaceAfter is for how long a node may be dead before its replicas are
 	// replaced. Default 5 min.
 	ReplaceAfter time.Duration
+	// ScrubInterval is how often the checksums of all files are verified. Default ScrubIntervalDefault.
+	ScrubInterval time.Duration
 
 	// Addresses are where the node listens, and where it is reached.
 	Addresses
@@ -159,6 +161,7 @@ func (c Config) WithDefaults() Config {
 	}
 	c.JoinTimeout = cmp.Or(c.JoinTimeout, time.Minute)
 	c.Replication = cmp.Or(c.Replication, replicationDefault)
+	c.ScrubInterval = cmp.Or(c.ScrubInterval, ScrubIntervalDefault)
 	c.ReplaceAfter = cmp.Or(c.ReplaceAfter, 5*time.Minute)
 	c.Backups.Every = cmp.Or(c.Backups.Every, time.Hour)
 	c.SnapshotBytesPerSecond = cmp.Or(c.SnapshotBytesPerSecond, 64<<20)
@@ -191,6 +194,9 @@ func (c Config) Validate() error {
 	}
 	if !slices.Contains([]int{1, 3, 5, 7}, c.Replication) {
 		errs = append(errs, fmt.Errorf("--replicas is %d, and takes 1, 3, 5 or 7: of an even number no more may fail than of one less", c.Replication))
+	}
+	if c.ScrubInterval < time.Second {
+		errs = append(errs, fmt.Errorf("--scrub-interval is %s, but must be at least 1s", c.ScrubInterval))
 	}
 	if c.ReplaceAfter < 10*time.Second {
 		errs = append(errs, fmt.Errorf("--replace-after is %s, and takes 10s or more: a node that starts again must not be replaced", c.ReplaceAfter))

@@ -67,7 +67,17 @@ func (d *damagedReplicas) err() error {
 
 // verify implements store.Config.Verify.
 func (n *Node) verify(state store.Stored) error {
-	return host.Verify(n.hostConfig(), n.dir.ReplicaSpecs(), state, func(log *host.DamagedLog) error {
+	replicas := n.dir.ReplicaSpecs()
+	if store.HasQuarantined(n.storeConfig()) && !n.cfg.AcceptOlderCopy { // the state of the distrusted replicas was moved aside
+		replicas = slices.DeleteFunc(replicas, func(r shards.ReplicaSpec) bool {
+			return slices.Contains(n.dir.Outdated(), datadir.Replica{Shard: r.Shard, Replica: r.Replica})
+		})
+	}
+	return n.verifyReplicas(replicas, state)
+}
+
+func (n *Node) verifyReplicas(replicas []shards.ReplicaSpec, state store.Stored) error {
+	return host.Verify(n.hostConfig(), replicas, state, func(log *host.DamagedLog) error {
 		if n.isOnlyNode() {
 			return fmt.Errorf("the Raft log is damaged: %s: %s. Nothing was deleted, and no other node has the data. "+
 				"Restore a complete copy of the data directory or a backup, or run 'flotilla recover --data-dir %s' to continue with what is left",

@@ -33,6 +33,9 @@ type keepingHost struct {
 // DropReplica implements placement.Host.
 func (h keepingHost) DropReplica(_ context.Context, shard shards.ShardID, replica uint64) error { //nolint:contextcheck // see life
 	n, r := h.node, datadir.Replica{Shard: shard, Replica: replica}
+	if damage := n.host.Store().Damage(); damage != nil {
+		return damage // nothing is deleted before the other replicas are verified
+	}
 	if err := n.setAside(h.life, n.host, r); err != nil {
 		return err
 	}

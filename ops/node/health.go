@@ -22,6 +22,12 @@ func (n *Node) Ready() error {
 	if !n.serving.Load() {
 		return fmt.Errorf("the node is starting or stopping: %s", *n.life.doing.Load())
 	}
+	if problem := n.storeProblem(); problem != "" {
+		if n.repair.blocked.Load() != nil {
+			return gateway.DiskError(problem)
+		}
+		return errors.New(problem)
+	}
 	if err := n.settled(); err != nil {
 		return err
 	}
@@ -42,18 +48,10 @@ func (n *Node) Ready() error {
 // has lost its disk must not look ready until there is none: whoever waits for that goes on to the next node,
 // and the shard would lose its quorum.
 func awaitedBy(records *internalv1.Directory, node string) (first uint64, waits bool) {
-	takes := func(n *internalv1.NodeRecord) bool {
-		return n.GetHosts() && n.GetDrain() == nil && n.GetState() != internalv1.NodeState_NODE_STATE_REMOVED
-	}
-	if !takes(records.GetNodes()[node]) {
+	if !takesReplicas(records.GetNodes()[node]) {
 		return 0, false
 	}
-	hosts := uint32(0)
-	for _, other := range records.GetNodes() {
-		if takes(other) {
-			hosts++
-		}
-	}
+	hosts := countHosts(records)
 	for id, placed := range records.GetPlacements() {
 		voters, here := uint32(0), false
 		for _, r := range placed.GetReplicas() {
@@ -67,6 +65,20 @@ func awaitedBy(records *internalv1.Directory, node string) (first uint64, waits 
 		}
 	}
 	return first, waits
+}
+
+func takesReplicas(n *internalv1.NodeRecord) bool {
+	return n.GetHosts() && n.GetDrain() == nil && n.GetState() != internalv1.NodeState_NODE_STATE_REMOVED
+}
+
+// countHosts returns the number of nodes that take replicas.
+func countHosts(records *internalv1.Directory) (hosts uint32) {
+	for _, node := range records.GetNodes() {
+		if takesReplicas(node) {
+			hosts++
+		}
+	}
+	return hosts
 }
 
 // settled reports whether the node knows its cluster, and its shards have leaders.
@@ -182,7 +194,7 @@ func (n *Node) status() Status {
 		FeatureLevel: n.directory.Level(), UpgradeHeld: n.directory.Records().GetCluster().GetUpgradeHold() != nil,
 	}
 	if n.serving.Load() && n.host != nil {
-		metrics := n.store.Metrics()
+		metrics := n.host.Store().Metrics()
 		s.ReadOnly, s.Shards, s.Store = n.host.ReadOnly(), n.host.Replicas(), &metrics
 	}
 	return s

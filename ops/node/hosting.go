@@ -9,9 +9,11 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/peer"
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/internal/scrub"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/transport"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -38,10 +40,11 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.host = host
+	n.host, n.store = host, nil // a store that is replaced must not stay in memory
+	n.scrubber = scrub.New(host, n.cfg.ScrubInterval, n.metrics, n.cfg.Log)
 	n.noteDamaged()
-	n.metrics.MustRegister(n.damaged.gauge())
-	n.metrics.MustRegister(newStoreCollector(n.store.Metrics, n.dir.Path(), n.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
+	n.metrics.MustRegister(n.damaged.gauge(), n.storeDamagedGauge())
+	n.metrics.MustRegister(newStoreCollector(func() store.Metrics { return host.Store().Metrics() }, n.dir.Path(), n.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
 	return func() error {
 		ctx, cancel := n.life.until(ctx, shardsBy)
 		defer cancel()
@@ -114,7 +117,7 @@ func (n *Node) startKnown(inDoubt bool) error {
 			}
 			continue
 		}
-		if err != nil {
+		if err != nil && !errors.As(err, new(*store.DamagedError)) { // see repairStore
 			return err
 		}
 	}

@@ -139,6 +139,8 @@ func (n *Node) load() *internalv1.LoadResponse {
 	n.gauges.mu.Unlock()
 	if n.host != nil {
 		said.Replicas = placement.ReplicaLoads(n.host.Loads())
+		said.StoreDamaged = n.host.Store().Damage() != nil
+		said.Damage, said.ScrubbedMs = n.storeProblem(), uint64(max(n.scrubber.LastSuccess().UnixMilli(), 0))
 	}
 	return said
 }

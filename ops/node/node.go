@@ -24,6 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/internal/scrub"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -54,8 +55,10 @@ type Node struct {
 	damaged    damagedReplicas
 	ports      listeners
 	directory  *catalog.Directory
-	store      *store.Store // nil without replicas, as is host
-	host       *host.Host
+	store      *store.Store // until the host takes it over
+	host       *host.Host   // nil without replicas, as is scrubber
+	scrubber   *scrub.Scrubber
+	repair     repairState
 	router     *route.Router
 	catalog    *catalog.Catalog
 	membership *placement.Membership
@@ -175,12 +178,23 @@ func (n *Node) openStore(context.Context) (func() error, error) {
 	if !n.hosts() {
 		return nothing, nil
 	}
+	n.repair.rebuilding.Store(store.HasQuarantined(n.storeConfig()))
 	st, err := store.Open(n.storeConfig())
+	if damage, ok := errors.AsType[*store.DamagedError](err); ok && !n.isOnlyNode() {
+		if err = n.verifyReplicas(nil, store.Stored{}); err == nil { // the engine cannot start on a damaged log
+			st, err = store.OpenPlaceholder(damage)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
 	n.store = st
-	return st.Close, nil
+	return func() error {
+		if n.host != nil {
+			return n.host.Store().Close()
+		}
+		return n.store.Close()
+	}, nil
 }
 
 func (n *Node) storeConfig() store.Config {

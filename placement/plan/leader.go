@@ -96,6 +96,8 @@ func (b *board) leaderStep(g *group) (Step, bool) {
 	switch {
 	case !decided:
 		why = "nobody is chosen"
+	case present.node.damaged():
+		why = present.node.name() + " has a damaged store"
 	case !mayLead(present):
 		why = fmt.Sprintf("%s is drained or about to stop, has no room, or is gone", present.node.name())
 	case b.view.Paused, b.busy(best.node) && !b.busy(present.node):
@@ -120,7 +122,7 @@ func (b *board) leaderStep(g *group) (Step, bool) {
 // mayLead reports whether a replica's node is fit to lead: none that is drained or short of disk. A sign of life that is
 // missing for a moment does not change that.
 func mayLead(m member) bool {
-	return !m.node.dead() && !m.node.lost && m.node.Record.GetState() == active
+	return !m.node.dead() && !m.node.lost && !m.node.damaged() && m.node.Record.GetState() == active
 }
 
 // bestLeader is the voter whose node has the least to do, among those that

@@ -15,7 +15,11 @@ type NodeLoad struct {
 	// Disk is what its data takes of the room that it could have, which is DiskBytes.
 	Disk      float64
 	DiskBytes uint64
+	// Damaged is set while its store is damaged and not yet replaced.
+	Damaged bool
 }
+
+func (n *node) damaged() bool { return n.Load != nil && n.Load.Damaged }
 
 // ShardLoad is what a shard has to do; zero if that is not known.
 type ShardLoad struct {

@@ -50,6 +50,8 @@ func (b *board) giveUp(g *group, system bool) (Step, bool) {
 		switch {
 		case m.node.lost:
 			return b.remove(g, m, whyLost(m.node)), true
+		case m.state != promoting && m.node.damaged():
+			return b.remove(g, m, "the store of its node is damaged"), true
 		case m.state != promoting && m.node.dead() && b.candidate(g, system) != nil:
 			return b.remove(g, m, "its node died before it caught up, and another node can take it"), true
 		}

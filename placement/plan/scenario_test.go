@@ -21,7 +21,7 @@ import (
 //
 //	cluster [replication=3] [level=1]   begins anew
 //	  node NAME [zone=Z] [level=N] [dead|missing|alive=DURATION] [state=draining|full|removed] [drained=true]
-//	            [processor=PERCENT] [memory=PERCENT] [disk=PERCENT]
+//	            [processor=PERCENT] [memory=PERCENT] [disk=PERCENT] [damaged=true]
 //	  shard ID [NODE=STATE ...] [leader=NODE] [replicas=N] [move=FROM>TO] [writes=N] [reads=N] [applying=PERCENT] [size=N]
 //	node NAME ...                       adds or changes nodes, one a line
 //	shard ID ...                        adds or changes a shard
@@ -250,6 +250,8 @@ func (s *scenario) node(args []datadriven.CmdArg) {
 			if value == "true" {
 				n.record.Drain = &internalv1.NodeDrain{}
 			}
+		case "damaged":
+			n.load = &plan.NodeLoad{DiskBytes: 100, Damaged: value == "true"}
 		case "hosts":
 			n.record.Hosts = value == "true"
 		case "processor", "memory", "disk":

@@ -31,7 +31,7 @@ func (b *board) mayCome(system bool) bool { return system || b.coming < b.policy
 // takes reports whether a node may have one more replica of a shard.
 func (b *board) takes(n *node, g *group, system bool) bool {
 	busy := !system && n.coming >= b.policy.ComingPerNodeMax
-	return !n.lost && n.Alive && n.Record.GetState() == active && !busy && n.hasRoom(g.load.Bytes) &&
+	return !n.lost && n.Alive && n.Record.GetState() == active && !busy && !n.damaged() && n.hasRoom(g.load.Bytes) &&
 		!slices.ContainsFunc(g.members, func(m member) bool { return m.node.ID == n.ID }) // Q2
 }
 

@@ -125,6 +125,8 @@ func (b *board) whyNot(n *node, g *group, system bool) string {
 		return n.name() + " is drained"
 	case !n.Alive || n.lost:
 		return n.name() + " does not answer"
+	case n.damaged():
+		return n.name() + " has a damaged store"
 	case n.Record.GetState() == full:
 		return n.name() + " has no room: its disk is nearly full"
 	case n.Record.GetState() != active:

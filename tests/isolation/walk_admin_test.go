@@ -59,6 +59,7 @@ func walkAdmin() map[string]catalog.Role {
 		"AdminService.MoveNamespace":       operator,
 		"AdminService.CancelNamespaceMove": operator,
 		"AdminService.SnapshotShard":       operator,
+		"AdminService.CheckNode":           operator,
 		"AdminService.InspectNode":         operator,
 		"AdminService.BeginBackup":         operator,
 		"AdminService.ReadBackup":          operator,

@@ -119,6 +119,16 @@ groups:
           description: The number of such replicas is {{ $value }}. They do not vote, and wait for a healthy quorum of other nodes.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicadamaged
 
+      - alert: FlotillaStoreDamaged
+        expr: flotilla_store_damaged > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} has a damaged store that has not been rebuilt.
+          description: The node rebuilds it once each of its shards has a verified quorum on other nodes.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillastoredamaged
+
       - alert: FlotillaReplicaSetAside
         expr: flotilla_set_aside_replicas > 0
         labels:

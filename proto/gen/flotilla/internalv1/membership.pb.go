@@ -517,7 +517,13 @@ type LoadResponse struct {
 	DiskFreeBytes    uint64 `protobuf:"varint,6,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
 	DiskReserveBytes uint64 `protobuf:"varint,7,opt,name=disk_reserve_bytes,json=diskReserveBytes,proto3" json:"disk_reserve_bytes,omitempty"`
 	// By shard; none of a node without replicas.
-	Replicas      []*ReplicaLoad `protobuf:"bytes,8,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Replicas []*ReplicaLoad `protobuf:"bytes,8,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// Damage to its store and the state of the repair; empty if there is none.
+	Damage string `protobuf:"bytes,9,opt,name=damage,proto3" json:"damage,omitempty"`
+	// When a scrub last found its files intact, in milliseconds since 1970; 0 if none has since it started.
+	ScrubbedMs uint64 `protobuf:"varint,10,opt,name=scrubbed_ms,json=scrubbedMs,proto3" json:"scrubbed_ms,omitempty"`
+	// It still runs on the damaged store, and so accepts neither replicas nor leadership.
+	StoreDamaged  bool `protobuf:"varint,11,opt,name=store_damaged,json=storeDamaged,proto3" json:"store_damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -606,6 +612,27 @@ func (x *LoadResponse) GetReplicas() []*ReplicaLoad {
 		return x.Replicas
 	}
 	return nil
+}
+
+func (x *LoadResponse) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+func (x *LoadResponse) GetScrubbedMs() uint64 {
+	if x != nil {
+		return x.ScrubbedMs
+	}
+	return 0
+}
+
+func (x *LoadResponse) GetStoreDamaged() bool {
+	if x != nil {
+		return x.StoreDamaged
+	}
+	return false
 }
 
 // ReplicaLoad is what a replica has to do, and what it has.
@@ -948,7 +975,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\aboot_id\x18\x02 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\bfounders\x18\x03 \x03(\tR\bfounders\"\r\n" +
-	"\vLoadRequest\"\xca\x02\n" +
+	"\vLoadRequest\"\xa8\x03\n" +
 	"\fLoadResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tprocessor\x18\x02 \x01(\x01R\tprocessor\x12!\n" +
@@ -958,7 +985,12 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"data_bytes\x18\x05 \x01(\x04R\tdataBytes\x12&\n" +
 	"\x0fdisk_free_bytes\x18\x06 \x01(\x04R\rdiskFreeBytes\x12,\n" +
 	"\x12disk_reserve_bytes\x18\a \x01(\x04R\x10diskReserveBytes\x12=\n" +
-	"\breplicas\x18\b \x03(\v2!.flotilla.internal.v1.ReplicaLoadR\breplicas\"\xc5\x02\n" +
+	"\breplicas\x18\b \x03(\v2!.flotilla.internal.v1.ReplicaLoadR\breplicas\x12\x16\n" +
+	"\x06damage\x18\t \x01(\tR\x06damage\x12\x1f\n" +
+	"\vscrubbed_ms\x18\n" +
+	" \x01(\x04R\n" +
+	"scrubbedMs\x12#\n" +
+	"\rstore_damaged\x18\v \x01(\bR\fstoreDamaged\"\xc5\x02\n" +
 	"\vReplicaLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x14\n" +

@@ -3031,7 +3031,7 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x19OPERATOR_ROLE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OPERATOR_ROLE_VIEWER\x10\x01\x12\x1a\n" +
 	"\x16OPERATOR_ROLE_OPERATOR\x10\x02\x12\x17\n" +
-	"\x13OPERATOR_ROLE_OWNER\x10\x032\xff2\n" +
+	"\x13OPERATOR_ROLE_OWNER\x10\x032\xdc3\n" +
 	"\fAdminService\x12b\n" +
 	"\rCreateTenants\x12'.flotilla.admin.v1.CreateTenantsRequest\x1a(.flotilla.admin.v1.CreateTenantsResponse\x12a\n" +
 	"\vListTenants\x12%.flotilla.admin.v1.ListTenantsRequest\x1a&.flotilla.admin.v1.ListTenantsResponse\"\x03\x90\x02\x01\x12[\n" +
@@ -3078,7 +3078,8 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\tKeepShard\x12#.flotilla.admin.v1.KeepShardRequest\x1a$.flotilla.admin.v1.KeepShardResponse\x12t\n" +
 	"\x13CancelNamespaceMove\x12-.flotilla.admin.v1.CancelNamespaceMoveRequest\x1a..flotilla.admin.v1.CancelNamespaceMoveResponse\x12b\n" +
 	"\rSnapshotShard\x12'.flotilla.admin.v1.SnapshotShardRequest\x1a(.flotilla.admin.v1.SnapshotShardResponse\x12a\n" +
-	"\vInspectNode\x12%.flotilla.admin.v1.InspectNodeRequest\x1a&.flotilla.admin.v1.InspectNodeResponse\"\x03\x90\x02\x01\x12\\\n" +
+	"\vInspectNode\x12%.flotilla.admin.v1.InspectNodeRequest\x1a&.flotilla.admin.v1.InspectNodeResponse\"\x03\x90\x02\x01\x12[\n" +
+	"\tCheckNode\x12#.flotilla.admin.v1.CheckNodeRequest\x1a$.flotilla.admin.v1.CheckNodeResponse\"\x03\x90\x02\x01\x12\\\n" +
 	"\vBeginBackup\x12%.flotilla.admin.v1.BeginBackupRequest\x1a&.flotilla.admin.v1.BeginBackupResponse\x12Y\n" +
 	"\n" +
 	"ReadBackup\x12$.flotilla.admin.v1.ReadBackupRequest\x1a%.flotilla.admin.v1.ReadBackupResponse\x12V\n" +
@@ -3205,71 +3206,73 @@ var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(*CancelNamespaceMoveRequest)(nil),  // 81: flotilla.admin.v1.CancelNamespaceMoveRequest
 	(*SnapshotShardRequest)(nil),        // 82: flotilla.admin.v1.SnapshotShardRequest
 	(*InspectNodeRequest)(nil),          // 83: flotilla.admin.v1.InspectNodeRequest
-	(*BeginBackupRequest)(nil),          // 84: flotilla.admin.v1.BeginBackupRequest
-	(*ReadBackupRequest)(nil),           // 85: flotilla.admin.v1.ReadBackupRequest
-	(*EndBackupRequest)(nil),            // 86: flotilla.admin.v1.EndBackupRequest
-	(*BeginRestoreRequest)(nil),         // 87: flotilla.admin.v1.BeginRestoreRequest
-	(*WriteRestoreRequest)(nil),         // 88: flotilla.admin.v1.WriteRestoreRequest
-	(*CompleteRestoreRequest)(nil),      // 89: flotilla.admin.v1.CompleteRestoreRequest
-	(*AlignRestoreRequest)(nil),         // 90: flotilla.admin.v1.AlignRestoreRequest
-	(*EndRestoreRequest)(nil),           // 91: flotilla.admin.v1.EndRestoreRequest
-	(*ReplaceNamespaceRequest)(nil),     // 92: flotilla.admin.v1.ReplaceNamespaceRequest
-	(*SendNamespaceRequest)(nil),        // 93: flotilla.admin.v1.SendNamespaceRequest
-	(*ReceiveNamespaceRequest)(nil),     // 94: flotilla.admin.v1.ReceiveNamespaceRequest
-	(*SleepNamespaceRequest)(nil),       // 95: flotilla.admin.v1.SleepNamespaceRequest
-	(*WakeNamespaceRequest)(nil),        // 96: flotilla.admin.v1.WakeNamespaceRequest
-	(*MarkClusterRequest)(nil),          // 97: flotilla.admin.v1.MarkClusterRequest
-	(*ListChangedRequest)(nil),          // 98: flotilla.admin.v1.ListChangedRequest
-	(*ReadPackedRequest)(nil),           // 99: flotilla.admin.v1.ReadPackedRequest
-	(*ExportTenantRequest)(nil),         // 100: flotilla.admin.v1.ExportTenantRequest
-	(*BeginTenantRestoreRequest)(nil),   // 101: flotilla.admin.v1.BeginTenantRestoreRequest
-	(*EndTenantRestoreRequest)(nil),     // 102: flotilla.admin.v1.EndTenantRestoreRequest
-	(*ExportOperatorsRequest)(nil),      // 103: flotilla.admin.v1.ExportOperatorsRequest
-	(*RestoreOperatorsRequest)(nil),     // 104: flotilla.admin.v1.RestoreOperatorsRequest
-	(*ListUsageResponse)(nil),           // 105: flotilla.admin.v1.ListUsageResponse
-	(*ListRemovedTenantsResponse)(nil),  // 106: flotilla.admin.v1.ListRemovedTenantsResponse
-	(*GetUpgradeResponse)(nil),          // 107: flotilla.admin.v1.GetUpgradeResponse
-	(*HoldUpgradeResponse)(nil),         // 108: flotilla.admin.v1.HoldUpgradeResponse
-	(*FinalizeUpgradeResponse)(nil),     // 109: flotilla.admin.v1.FinalizeUpgradeResponse
-	(*GetPlacementResponse)(nil),        // 110: flotilla.admin.v1.GetPlacementResponse
-	(*PlanPlacementResponse)(nil),       // 111: flotilla.admin.v1.PlanPlacementResponse
-	(*ListPlacementStepsResponse)(nil),  // 112: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementResponse)(nil),      // 113: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementResponse)(nil),      // 114: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementResponse)(nil),     // 115: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeResponse)(nil),           // 116: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),         // 117: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaResponse)(nil),         // 118: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasResponse)(nil),    // 119: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderResponse)(nil),      // 120: flotilla.admin.v1.TransferLeaderResponse
-	(*MoveNamespaceResponse)(nil),       // 121: flotilla.admin.v1.MoveNamespaceResponse
-	(*AddShardsResponse)(nil),           // 122: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardResponse)(nil),         // 123: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardResponse)(nil),           // 124: flotilla.admin.v1.KeepShardResponse
-	(*CancelNamespaceMoveResponse)(nil), // 125: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*SnapshotShardResponse)(nil),       // 126: flotilla.admin.v1.SnapshotShardResponse
-	(*InspectNodeResponse)(nil),         // 127: flotilla.admin.v1.InspectNodeResponse
-	(*BeginBackupResponse)(nil),         // 128: flotilla.admin.v1.BeginBackupResponse
-	(*ReadBackupResponse)(nil),          // 129: flotilla.admin.v1.ReadBackupResponse
-	(*EndBackupResponse)(nil),           // 130: flotilla.admin.v1.EndBackupResponse
-	(*BeginRestoreResponse)(nil),        // 131: flotilla.admin.v1.BeginRestoreResponse
-	(*WriteRestoreResponse)(nil),        // 132: flotilla.admin.v1.WriteRestoreResponse
-	(*CompleteRestoreResponse)(nil),     // 133: flotilla.admin.v1.CompleteRestoreResponse
-	(*AlignRestoreResponse)(nil),        // 134: flotilla.admin.v1.AlignRestoreResponse
-	(*EndRestoreResponse)(nil),          // 135: flotilla.admin.v1.EndRestoreResponse
-	(*ReplaceNamespaceResponse)(nil),    // 136: flotilla.admin.v1.ReplaceNamespaceResponse
-	(*SendNamespaceResponse)(nil),       // 137: flotilla.admin.v1.SendNamespaceResponse
-	(*ReceiveNamespaceResponse)(nil),    // 138: flotilla.admin.v1.ReceiveNamespaceResponse
-	(*SleepNamespaceResponse)(nil),      // 139: flotilla.admin.v1.SleepNamespaceResponse
-	(*WakeNamespaceResponse)(nil),       // 140: flotilla.admin.v1.WakeNamespaceResponse
-	(*MarkClusterResponse)(nil),         // 141: flotilla.admin.v1.MarkClusterResponse
-	(*ListChangedResponse)(nil),         // 142: flotilla.admin.v1.ListChangedResponse
-	(*ReadPackedResponse)(nil),          // 143: flotilla.admin.v1.ReadPackedResponse
-	(*ExportTenantResponse)(nil),        // 144: flotilla.admin.v1.ExportTenantResponse
-	(*BeginTenantRestoreResponse)(nil),  // 145: flotilla.admin.v1.BeginTenantRestoreResponse
-	(*EndTenantRestoreResponse)(nil),    // 146: flotilla.admin.v1.EndTenantRestoreResponse
-	(*ExportOperatorsResponse)(nil),     // 147: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsResponse)(nil),    // 148: flotilla.admin.v1.RestoreOperatorsResponse
+	(*CheckNodeRequest)(nil),            // 84: flotilla.admin.v1.CheckNodeRequest
+	(*BeginBackupRequest)(nil),          // 85: flotilla.admin.v1.BeginBackupRequest
+	(*ReadBackupRequest)(nil),           // 86: flotilla.admin.v1.ReadBackupRequest
+	(*EndBackupRequest)(nil),            // 87: flotilla.admin.v1.EndBackupRequest
+	(*BeginRestoreRequest)(nil),         // 88: flotilla.admin.v1.BeginRestoreRequest
+	(*WriteRestoreRequest)(nil),         // 89: flotilla.admin.v1.WriteRestoreRequest
+	(*CompleteRestoreRequest)(nil),      // 90: flotilla.admin.v1.CompleteRestoreRequest
+	(*AlignRestoreRequest)(nil),         // 91: flotilla.admin.v1.AlignRestoreRequest
+	(*EndRestoreRequest)(nil),           // 92: flotilla.admin.v1.EndRestoreRequest
+	(*ReplaceNamespaceRequest)(nil),     // 93: flotilla.admin.v1.ReplaceNamespaceRequest
+	(*SendNamespaceRequest)(nil),        // 94: flotilla.admin.v1.SendNamespaceRequest
+	(*ReceiveNamespaceRequest)(nil),     // 95: flotilla.admin.v1.ReceiveNamespaceRequest
+	(*SleepNamespaceRequest)(nil),       // 96: flotilla.admin.v1.SleepNamespaceRequest
+	(*WakeNamespaceRequest)(nil),        // 97: flotilla.admin.v1.WakeNamespaceRequest
+	(*MarkClusterRequest)(nil),          // 98: flotilla.admin.v1.MarkClusterRequest
+	(*ListChangedRequest)(nil),          // 99: flotilla.admin.v1.ListChangedRequest
+	(*ReadPackedRequest)(nil),           // 100: flotilla.admin.v1.ReadPackedRequest
+	(*ExportTenantRequest)(nil),         // 101: flotilla.admin.v1.ExportTenantRequest
+	(*BeginTenantRestoreRequest)(nil),   // 102: flotilla.admin.v1.BeginTenantRestoreRequest
+	(*EndTenantRestoreRequest)(nil),     // 103: flotilla.admin.v1.EndTenantRestoreRequest
+	(*ExportOperatorsRequest)(nil),      // 104: flotilla.admin.v1.ExportOperatorsRequest
+	(*RestoreOperatorsRequest)(nil),     // 105: flotilla.admin.v1.RestoreOperatorsRequest
+	(*ListUsageResponse)(nil),           // 106: flotilla.admin.v1.ListUsageResponse
+	(*ListRemovedTenantsResponse)(nil),  // 107: flotilla.admin.v1.ListRemovedTenantsResponse
+	(*GetUpgradeResponse)(nil),          // 108: flotilla.admin.v1.GetUpgradeResponse
+	(*HoldUpgradeResponse)(nil),         // 109: flotilla.admin.v1.HoldUpgradeResponse
+	(*FinalizeUpgradeResponse)(nil),     // 110: flotilla.admin.v1.FinalizeUpgradeResponse
+	(*GetPlacementResponse)(nil),        // 111: flotilla.admin.v1.GetPlacementResponse
+	(*PlanPlacementResponse)(nil),       // 112: flotilla.admin.v1.PlanPlacementResponse
+	(*ListPlacementStepsResponse)(nil),  // 113: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementResponse)(nil),      // 114: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementResponse)(nil),      // 115: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementResponse)(nil),     // 116: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeResponse)(nil),           // 117: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),         // 118: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaResponse)(nil),         // 119: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasResponse)(nil),    // 120: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderResponse)(nil),      // 121: flotilla.admin.v1.TransferLeaderResponse
+	(*MoveNamespaceResponse)(nil),       // 122: flotilla.admin.v1.MoveNamespaceResponse
+	(*AddShardsResponse)(nil),           // 123: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardResponse)(nil),         // 124: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardResponse)(nil),           // 125: flotilla.admin.v1.KeepShardResponse
+	(*CancelNamespaceMoveResponse)(nil), // 126: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*SnapshotShardResponse)(nil),       // 127: flotilla.admin.v1.SnapshotShardResponse
+	(*InspectNodeResponse)(nil),         // 128: flotilla.admin.v1.InspectNodeResponse
+	(*CheckNodeResponse)(nil),           // 129: flotilla.admin.v1.CheckNodeResponse
+	(*BeginBackupResponse)(nil),         // 130: flotilla.admin.v1.BeginBackupResponse
+	(*ReadBackupResponse)(nil),          // 131: flotilla.admin.v1.ReadBackupResponse
+	(*EndBackupResponse)(nil),           // 132: flotilla.admin.v1.EndBackupResponse
+	(*BeginRestoreResponse)(nil),        // 133: flotilla.admin.v1.BeginRestoreResponse
+	(*WriteRestoreResponse)(nil),        // 134: flotilla.admin.v1.WriteRestoreResponse
+	(*CompleteRestoreResponse)(nil),     // 135: flotilla.admin.v1.CompleteRestoreResponse
+	(*AlignRestoreResponse)(nil),        // 136: flotilla.admin.v1.AlignRestoreResponse
+	(*EndRestoreResponse)(nil),          // 137: flotilla.admin.v1.EndRestoreResponse
+	(*ReplaceNamespaceResponse)(nil),    // 138: flotilla.admin.v1.ReplaceNamespaceResponse
+	(*SendNamespaceResponse)(nil),       // 139: flotilla.admin.v1.SendNamespaceResponse
+	(*ReceiveNamespaceResponse)(nil),    // 140: flotilla.admin.v1.ReceiveNamespaceResponse
+	(*SleepNamespaceResponse)(nil),      // 141: flotilla.admin.v1.SleepNamespaceResponse
+	(*WakeNamespaceResponse)(nil),       // 142: flotilla.admin.v1.WakeNamespaceResponse
+	(*MarkClusterResponse)(nil),         // 143: flotilla.admin.v1.MarkClusterResponse
+	(*ListChangedResponse)(nil),         // 144: flotilla.admin.v1.ListChangedResponse
+	(*ReadPackedResponse)(nil),          // 145: flotilla.admin.v1.ReadPackedResponse
+	(*ExportTenantResponse)(nil),        // 146: flotilla.admin.v1.ExportTenantResponse
+	(*BeginTenantRestoreResponse)(nil),  // 147: flotilla.admin.v1.BeginTenantRestoreResponse
+	(*EndTenantRestoreResponse)(nil),    // 148: flotilla.admin.v1.EndTenantRestoreResponse
+	(*ExportOperatorsResponse)(nil),     // 149: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsResponse)(nil),    // 150: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	49,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
@@ -3357,94 +3360,96 @@ var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	81,  // 82: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
 	82,  // 83: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
 	83,  // 84: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
-	84,  // 85: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
-	85,  // 86: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
-	86,  // 87: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
-	87,  // 88: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
-	88,  // 89: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
-	89,  // 90: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
-	90,  // 91: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
-	91,  // 92: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
-	92,  // 93: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
-	93,  // 94: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
-	94,  // 95: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
-	95,  // 96: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
-	96,  // 97: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
-	97,  // 98: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
-	98,  // 99: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
-	99,  // 100: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
-	100, // 101: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
-	101, // 102: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
-	102, // 103: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
-	103, // 104: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
-	104, // 105: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
-	5,   // 106: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
-	8,   // 107: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
-	10,  // 108: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
-	12,  // 109: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
-	14,  // 110: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
-	16,  // 111: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
-	18,  // 112: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
-	20,  // 113: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
-	22,  // 114: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
-	24,  // 115: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
-	26,  // 116: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
-	28,  // 117: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
-	30,  // 118: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
-	32,  // 119: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
-	34,  // 120: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
-	105, // 121: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
-	106, // 122: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
-	37,  // 123: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
-	40,  // 124: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
-	42,  // 125: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
-	44,  // 126: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
-	46,  // 127: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
-	48,  // 128: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
-	107, // 129: flotilla.admin.v1.AdminService.GetUpgrade:output_type -> flotilla.admin.v1.GetUpgradeResponse
-	108, // 130: flotilla.admin.v1.AdminService.HoldUpgrade:output_type -> flotilla.admin.v1.HoldUpgradeResponse
-	109, // 131: flotilla.admin.v1.AdminService.FinalizeUpgrade:output_type -> flotilla.admin.v1.FinalizeUpgradeResponse
-	110, // 132: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
-	111, // 133: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
-	112, // 134: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
-	113, // 135: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
-	114, // 136: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
-	115, // 137: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
-	116, // 138: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
-	117, // 139: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
-	118, // 140: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
-	119, // 141: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
-	120, // 142: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
-	121, // 143: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
-	122, // 144: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
-	123, // 145: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
-	124, // 146: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
-	125, // 147: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
-	126, // 148: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
-	127, // 149: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
-	128, // 150: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
-	129, // 151: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
-	130, // 152: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
-	131, // 153: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
-	132, // 154: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
-	133, // 155: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
-	134, // 156: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
-	135, // 157: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
-	136, // 158: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
-	137, // 159: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
-	138, // 160: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
-	139, // 161: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
-	140, // 162: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
-	141, // 163: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
-	142, // 164: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
-	143, // 165: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
-	144, // 166: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
-	145, // 167: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
-	146, // 168: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
-	147, // 169: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
-	148, // 170: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
-	106, // [106:171] is the sub-list for method output_type
-	41,  // [41:106] is the sub-list for method input_type
+	84,  // 85: flotilla.admin.v1.AdminService.CheckNode:input_type -> flotilla.admin.v1.CheckNodeRequest
+	85,  // 86: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
+	86,  // 87: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
+	87,  // 88: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
+	88,  // 89: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
+	89,  // 90: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
+	90,  // 91: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
+	91,  // 92: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
+	92,  // 93: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
+	93,  // 94: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
+	94,  // 95: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
+	95,  // 96: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
+	96,  // 97: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
+	97,  // 98: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
+	98,  // 99: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
+	99,  // 100: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
+	100, // 101: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
+	101, // 102: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
+	102, // 103: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
+	103, // 104: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
+	104, // 105: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
+	105, // 106: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
+	5,   // 107: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
+	8,   // 108: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
+	10,  // 109: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
+	12,  // 110: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
+	14,  // 111: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
+	16,  // 112: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
+	18,  // 113: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
+	20,  // 114: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
+	22,  // 115: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
+	24,  // 116: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
+	26,  // 117: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
+	28,  // 118: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
+	30,  // 119: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
+	32,  // 120: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
+	34,  // 121: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
+	106, // 122: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
+	107, // 123: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
+	37,  // 124: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
+	40,  // 125: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
+	42,  // 126: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
+	44,  // 127: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
+	46,  // 128: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
+	48,  // 129: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
+	108, // 130: flotilla.admin.v1.AdminService.GetUpgrade:output_type -> flotilla.admin.v1.GetUpgradeResponse
+	109, // 131: flotilla.admin.v1.AdminService.HoldUpgrade:output_type -> flotilla.admin.v1.HoldUpgradeResponse
+	110, // 132: flotilla.admin.v1.AdminService.FinalizeUpgrade:output_type -> flotilla.admin.v1.FinalizeUpgradeResponse
+	111, // 133: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
+	112, // 134: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
+	113, // 135: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
+	114, // 136: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
+	115, // 137: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
+	116, // 138: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
+	117, // 139: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
+	118, // 140: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
+	119, // 141: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
+	120, // 142: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
+	121, // 143: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
+	122, // 144: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
+	123, // 145: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
+	124, // 146: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
+	125, // 147: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
+	126, // 148: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
+	127, // 149: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
+	128, // 150: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
+	129, // 151: flotilla.admin.v1.AdminService.CheckNode:output_type -> flotilla.admin.v1.CheckNodeResponse
+	130, // 152: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
+	131, // 153: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
+	132, // 154: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
+	133, // 155: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
+	134, // 156: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
+	135, // 157: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
+	136, // 158: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
+	137, // 159: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
+	138, // 160: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
+	139, // 161: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
+	140, // 162: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
+	141, // 163: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
+	142, // 164: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
+	143, // 165: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
+	144, // 166: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
+	145, // 167: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
+	146, // 168: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
+	147, // 169: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
+	148, // 170: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
+	149, // 171: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
+	150, // 172: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
+	107, // [107:173] is the sub-list for method output_type
+	41,  // [41:107] is the sub-list for method input_type
 	41,  // [41:41] is the sub-list for extension type_name
 	41,  // [41:41] is the sub-list for extension extendee
 	0,   // [0:41] is the sub-list for field type_name

@@ -122,6 +122,152 @@ func (x *InspectNodeResponse) GetFiles() map[string][]byte {
 	return nil
 }
 
+// CheckNodeRequest starts a scrub of a node's files, or asks for its progress.
+type CheckNodeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's ID.
+	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The `pass` of the previous response, or 0 to start a scrub.
+	Pass          uint64 `protobuf:"varint,2,opt,name=pass,proto3" json:"pass,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckNodeRequest) Reset() {
+	*x = CheckNodeRequest{}
+	mi := &file_flotilla_admin_v1_inspect_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckNodeRequest) ProtoMessage() {}
+
+func (x *CheckNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_inspect_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckNodeRequest.ProtoReflect.Descriptor instead.
+func (*CheckNodeRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_inspect_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CheckNodeRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *CheckNodeRequest) GetPass() uint64 {
+	if x != nil {
+		return x.Pass
+	}
+	return 0
+}
+
+// CheckNodeResponse is the progress of a scrub.
+type CheckNodeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Identifies the scrub. It changes if the node restarts.
+	Pass uint64 `protobuf:"varint,1,opt,name=pass,proto3" json:"pass,omitempty"`
+	// How many bytes have been verified.
+	ReadBytes uint64 `protobuf:"varint,2,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
+	// An estimate of the total.
+	TotalBytes uint64 `protobuf:"varint,3,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// Whether the scrub has ended. The files are intact if `damage` and `error` are both empty.
+	Done bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	// The damaged file, and what is wrong with it.
+	Damage string `protobuf:"bytes,5,opt,name=damage,proto3" json:"damage,omitempty"`
+	// Why the files could not be verified, for example because the node is unreachable.
+	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckNodeResponse) Reset() {
+	*x = CheckNodeResponse{}
+	mi := &file_flotilla_admin_v1_inspect_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckNodeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckNodeResponse) ProtoMessage() {}
+
+func (x *CheckNodeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_inspect_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckNodeResponse.ProtoReflect.Descriptor instead.
+func (*CheckNodeResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_inspect_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CheckNodeResponse) GetPass() uint64 {
+	if x != nil {
+		return x.Pass
+	}
+	return 0
+}
+
+func (x *CheckNodeResponse) GetReadBytes() uint64 {
+	if x != nil {
+		return x.ReadBytes
+	}
+	return 0
+}
+
+func (x *CheckNodeResponse) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *CheckNodeResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *CheckNodeResponse) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+func (x *CheckNodeResponse) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_flotilla_admin_v1_inspect_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_inspect_proto_rawDesc = "" +
@@ -135,7 +281,19 @@ const file_flotilla_admin_v1_inspect_proto_rawDesc = "" +
 	"\n" +
 	"FilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\xcf\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"?\n" +
+	"\x10CheckNodeRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
+	"\x04pass\x18\x02 \x01(\x04R\x04pass\"\xa9\x01\n" +
+	"\x11CheckNodeResponse\x12\x12\n" +
+	"\x04pass\x18\x01 \x01(\x04R\x04pass\x12\x1d\n" +
+	"\n" +
+	"read_bytes\x18\x02 \x01(\x04R\treadBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x03 \x01(\x04R\n" +
+	"totalBytes\x12\x12\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\x12\x16\n" +
+	"\x06damage\x18\x05 \x01(\tR\x06damage\x12\x14\n" +
+	"\x05error\x18\x06 \x01(\tR\x05errorB\xcf\x01\n" +
 	"\x15com.flotilla.admin.v1B\fInspectProtoP\x01ZBgithub.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1;adminv1\xa2\x02\x03FAX\xaa\x02\x11Flotilla.Admin.V1\xca\x02\x11Flotilla\\Admin\\V1\xe2\x02\x1dFlotilla\\Admin\\V1\\GPBMetadata\xea\x02\x13Flotilla::Admin::V1b\x06proto3"
 
 var (
@@ -150,14 +308,16 @@ func file_flotilla_admin_v1_inspect_proto_rawDescGZIP() []byte {
 	return file_flotilla_admin_v1_inspect_proto_rawDescData
 }
 
-var file_flotilla_admin_v1_inspect_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_flotilla_admin_v1_inspect_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_flotilla_admin_v1_inspect_proto_goTypes = []any{
 	(*InspectNodeRequest)(nil),  // 0: flotilla.admin.v1.InspectNodeRequest
 	(*InspectNodeResponse)(nil), // 1: flotilla.admin.v1.InspectNodeResponse
-	nil,                         // 2: flotilla.admin.v1.InspectNodeResponse.FilesEntry
+	(*CheckNodeRequest)(nil),    // 2: flotilla.admin.v1.CheckNodeRequest
+	(*CheckNodeResponse)(nil),   // 3: flotilla.admin.v1.CheckNodeResponse
+	nil,                         // 4: flotilla.admin.v1.InspectNodeResponse.FilesEntry
 }
 var file_flotilla_admin_v1_inspect_proto_depIdxs = []int32{
-	2, // 0: flotilla.admin.v1.InspectNodeResponse.files:type_name -> flotilla.admin.v1.InspectNodeResponse.FilesEntry
+	4, // 0: flotilla.admin.v1.InspectNodeResponse.files:type_name -> flotilla.admin.v1.InspectNodeResponse.FilesEntry
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -176,7 +336,7 @@ func file_flotilla_admin_v1_inspect_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_admin_v1_inspect_proto_rawDesc), len(file_flotilla_admin_v1_inspect_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -404,6 +404,10 @@ type NodeLoad struct {
 	DataBytes uint64 `protobuf:"varint,6,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"`
 	// What its disk has free.
 	DiskFreeBytes uint64 `protobuf:"varint,7,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
+	// Damage to its store and the state of the repair; empty if there is none.
+	Damage string `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"`
+	// When a scrub last found its files intact; absent if none has since it started.
+	ScrubbedAt    *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=scrubbed_at,json=scrubbedAt,proto3" json:"scrubbed_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -485,6 +489,20 @@ func (x *NodeLoad) GetDiskFreeBytes() uint64 {
 		return x.DiskFreeBytes
 	}
 	return 0
+}
+
+func (x *NodeLoad) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+func (x *NodeLoad) GetScrubbedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ScrubbedAt
+	}
+	return nil
 }
 
 // NodeDrain is how far the drain of a node is.
@@ -2894,7 +2912,7 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x05drain\x18\t \x01(\v2\x1c.flotilla.admin.v1.NodeDrainR\x05drain\x12/\n" +
 	"\x04load\x18\n" +
 	" \x01(\v2\x1b.flotilla.admin.v1.NodeLoadR\x04load\x12\x16\n" +
-	"\x06silent\x18\v \x01(\bR\x06silent\"\xec\x01\n" +
+	"\x06silent\x18\v \x01(\bR\x06silent\"\xc1\x02\n" +
 	"\bNodeLoad\x12\x1c\n" +
 	"\tprocessor\x18\x01 \x01(\x01R\tprocessor\x12\x16\n" +
 	"\x06memory\x18\x02 \x01(\x01R\x06memory\x12\x12\n" +
@@ -2903,7 +2921,10 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\x05 \x01(\x04R\x10memoryLimitBytes\x12\x1d\n" +
 	"\n" +
 	"data_bytes\x18\x06 \x01(\x04R\tdataBytes\x12&\n" +
-	"\x0fdisk_free_bytes\x18\a \x01(\x04R\rdiskFreeBytes\"}\n" +
+	"\x0fdisk_free_bytes\x18\a \x01(\x04R\rdiskFreeBytes\x12\x16\n" +
+	"\x06damage\x18\b \x01(\tR\x06damage\x12;\n" +
+	"\vscrubbed_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"scrubbedAt\"}\n" +
 	"\tNodeDrain\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1a\n" +
@@ -3119,27 +3140,28 @@ var file_flotilla_admin_v1_placement_proto_depIdxs = []int32{
 	49, // 6: flotilla.admin.v1.PlacementNode.dead_since:type_name -> google.protobuf.Timestamp
 	5,  // 7: flotilla.admin.v1.PlacementNode.drain:type_name -> flotilla.admin.v1.NodeDrain
 	4,  // 8: flotilla.admin.v1.PlacementNode.load:type_name -> flotilla.admin.v1.NodeLoad
-	49, // 9: flotilla.admin.v1.NodeDrain.since:type_name -> google.protobuf.Timestamp
-	8,  // 10: flotilla.admin.v1.PlacementShard.replicas:type_name -> flotilla.admin.v1.PlacementReplica
-	10, // 11: flotilla.admin.v1.PlacementShard.move:type_name -> flotilla.admin.v1.ReplicaMove
-	38, // 12: flotilla.admin.v1.PlacementShard.removal:type_name -> flotilla.admin.v1.ShardRemoval
-	7,  // 13: flotilla.admin.v1.PlacementShard.load:type_name -> flotilla.admin.v1.ShardLoad
-	9,  // 14: flotilla.admin.v1.PlacementReplica.load:type_name -> flotilla.admin.v1.ReplicaLoad
-	49, // 15: flotilla.admin.v1.ReplicaMove.since:type_name -> google.protobuf.Timestamp
-	49, // 16: flotilla.admin.v1.ReplicaMove.until:type_name -> google.protobuf.Timestamp
-	49, // 17: flotilla.admin.v1.PlacementPause.since:type_name -> google.protobuf.Timestamp
-	14, // 18: flotilla.admin.v1.PlanPlacementResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
-	2,  // 19: flotilla.admin.v1.PlanPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
-	49, // 20: flotilla.admin.v1.PlacementStep.time:type_name -> google.protobuf.Timestamp
-	14, // 21: flotilla.admin.v1.ListPlacementStepsResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
-	49, // 22: flotilla.admin.v1.NamespaceMove.since:type_name -> google.protobuf.Timestamp
-	49, // 23: flotilla.admin.v1.ShardRemoval.since:type_name -> google.protobuf.Timestamp
-	47, // 24: flotilla.admin.v1.SnapshotShardResponse.replicas:type_name -> flotilla.admin.v1.ReplicaSnapshot
-	25, // [25:25] is the sub-list for method output_type
-	25, // [25:25] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	49, // 9: flotilla.admin.v1.NodeLoad.scrubbed_at:type_name -> google.protobuf.Timestamp
+	49, // 10: flotilla.admin.v1.NodeDrain.since:type_name -> google.protobuf.Timestamp
+	8,  // 11: flotilla.admin.v1.PlacementShard.replicas:type_name -> flotilla.admin.v1.PlacementReplica
+	10, // 12: flotilla.admin.v1.PlacementShard.move:type_name -> flotilla.admin.v1.ReplicaMove
+	38, // 13: flotilla.admin.v1.PlacementShard.removal:type_name -> flotilla.admin.v1.ShardRemoval
+	7,  // 14: flotilla.admin.v1.PlacementShard.load:type_name -> flotilla.admin.v1.ShardLoad
+	9,  // 15: flotilla.admin.v1.PlacementReplica.load:type_name -> flotilla.admin.v1.ReplicaLoad
+	49, // 16: flotilla.admin.v1.ReplicaMove.since:type_name -> google.protobuf.Timestamp
+	49, // 17: flotilla.admin.v1.ReplicaMove.until:type_name -> google.protobuf.Timestamp
+	49, // 18: flotilla.admin.v1.PlacementPause.since:type_name -> google.protobuf.Timestamp
+	14, // 19: flotilla.admin.v1.PlanPlacementResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
+	2,  // 20: flotilla.admin.v1.PlanPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
+	49, // 21: flotilla.admin.v1.PlacementStep.time:type_name -> google.protobuf.Timestamp
+	14, // 22: flotilla.admin.v1.ListPlacementStepsResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
+	49, // 23: flotilla.admin.v1.NamespaceMove.since:type_name -> google.protobuf.Timestamp
+	49, // 24: flotilla.admin.v1.ShardRemoval.since:type_name -> google.protobuf.Timestamp
+	47, // 25: flotilla.admin.v1.SnapshotShardResponse.replicas:type_name -> flotilla.admin.v1.ReplicaSnapshot
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_placement_proto_init() }

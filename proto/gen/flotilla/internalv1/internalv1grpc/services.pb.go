@@ -27,14 +27,15 @@ var File_flotilla_internal_v1_services_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a flotilla/internal/v1/quota.proto2\xc2\x03\n" +
+	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a flotilla/internal/v1/quota.proto\x1a flotilla/internal/v1/scrub.proto2\x94\x04\n" +
 	"\x11MembershipService\x12P\n" +
 	"\x05Hello\x12\".flotilla.internal.v1.HelloRequest\x1a#.flotilla.internal.v1.HelloResponse\x12S\n" +
 	"\x06Gather\x12#.flotilla.internal.v1.GatherRequest\x1a$.flotilla.internal.v1.GatherResponse\x12M\n" +
 	"\x04Load\x12!.flotilla.internal.v1.LoadRequest\x1a\".flotilla.internal.v1.LoadResponse\x12_\n" +
 	"\n" +
 	"ShortenLog\x12'.flotilla.internal.v1.ShortenLogRequest\x1a(.flotilla.internal.v1.ShortenLogResponse\x12V\n" +
-	"\aInspect\x12$.flotilla.internal.v1.InspectRequest\x1a%.flotilla.internal.v1.InspectResponse2\x98\x02\n" +
+	"\aInspect\x12$.flotilla.internal.v1.InspectRequest\x1a%.flotilla.internal.v1.InspectResponse\x12P\n" +
+	"\x05Scrub\x12\".flotilla.internal.v1.ScrubRequest\x1a#.flotilla.internal.v1.ScrubResponse2\x98\x02\n" +
 	"\vPeerService\x12]\n" +
 	"\bExchange\x12%.flotilla.internal.v1.ExchangeRequest\x1a&.flotilla.internal.v1.ExchangeResponse(\x010\x01\x12T\n" +
 	"\x05Watch\x12\".flotilla.internal.v1.WatchRequest\x1a#.flotilla.internal.v1.WatchResponse(\x010\x01\x12T\n" +
@@ -49,19 +50,21 @@ var file_flotilla_internal_v1_services_proto_goTypes = []any{
 	(*internalv1.LoadRequest)(nil),        // 2: flotilla.internal.v1.LoadRequest
 	(*internalv1.ShortenLogRequest)(nil),  // 3: flotilla.internal.v1.ShortenLogRequest
 	(*internalv1.InspectRequest)(nil),     // 4: flotilla.internal.v1.InspectRequest
-	(*internalv1.ExchangeRequest)(nil),    // 5: flotilla.internal.v1.ExchangeRequest
-	(*internalv1.WatchRequest)(nil),       // 6: flotilla.internal.v1.WatchRequest
-	(*internalv1.AwaitRequest)(nil),       // 7: flotilla.internal.v1.AwaitRequest
-	(*internalv1.TakeRequest)(nil),        // 8: flotilla.internal.v1.TakeRequest
-	(*internalv1.HelloResponse)(nil),      // 9: flotilla.internal.v1.HelloResponse
-	(*internalv1.GatherResponse)(nil),     // 10: flotilla.internal.v1.GatherResponse
-	(*internalv1.LoadResponse)(nil),       // 11: flotilla.internal.v1.LoadResponse
-	(*internalv1.ShortenLogResponse)(nil), // 12: flotilla.internal.v1.ShortenLogResponse
-	(*internalv1.InspectResponse)(nil),    // 13: flotilla.internal.v1.InspectResponse
-	(*internalv1.ExchangeResponse)(nil),   // 14: flotilla.internal.v1.ExchangeResponse
-	(*internalv1.WatchResponse)(nil),      // 15: flotilla.internal.v1.WatchResponse
-	(*internalv1.AwaitResponse)(nil),      // 16: flotilla.internal.v1.AwaitResponse
-	(*internalv1.TakeResponse)(nil),       // 17: flotilla.internal.v1.TakeResponse
+	(*internalv1.ScrubRequest)(nil),       // 5: flotilla.internal.v1.ScrubRequest
+	(*internalv1.ExchangeRequest)(nil),    // 6: flotilla.internal.v1.ExchangeRequest
+	(*internalv1.WatchRequest)(nil),       // 7: flotilla.internal.v1.WatchRequest
+	(*internalv1.AwaitRequest)(nil),       // 8: flotilla.internal.v1.AwaitRequest
+	(*internalv1.TakeRequest)(nil),        // 9: flotilla.internal.v1.TakeRequest
+	(*internalv1.HelloResponse)(nil),      // 10: flotilla.internal.v1.HelloResponse
+	(*internalv1.GatherResponse)(nil),     // 11: flotilla.internal.v1.GatherResponse
+	(*internalv1.LoadResponse)(nil),       // 12: flotilla.internal.v1.LoadResponse
+	(*internalv1.ShortenLogResponse)(nil), // 13: flotilla.internal.v1.ShortenLogResponse
+	(*internalv1.InspectResponse)(nil),    // 14: flotilla.internal.v1.InspectResponse
+	(*internalv1.ScrubResponse)(nil),      // 15: flotilla.internal.v1.ScrubResponse
+	(*internalv1.ExchangeResponse)(nil),   // 16: flotilla.internal.v1.ExchangeResponse
+	(*internalv1.WatchResponse)(nil),      // 17: flotilla.internal.v1.WatchResponse
+	(*internalv1.AwaitResponse)(nil),      // 18: flotilla.internal.v1.AwaitResponse
+	(*internalv1.TakeResponse)(nil),       // 19: flotilla.internal.v1.TakeResponse
 }
 var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	0,  // 0: flotilla.internal.v1.MembershipService.Hello:input_type -> flotilla.internal.v1.HelloRequest
@@ -69,21 +72,23 @@ var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	2,  // 2: flotilla.internal.v1.MembershipService.Load:input_type -> flotilla.internal.v1.LoadRequest
 	3,  // 3: flotilla.internal.v1.MembershipService.ShortenLog:input_type -> flotilla.internal.v1.ShortenLogRequest
 	4,  // 4: flotilla.internal.v1.MembershipService.Inspect:input_type -> flotilla.internal.v1.InspectRequest
-	5,  // 5: flotilla.internal.v1.PeerService.Exchange:input_type -> flotilla.internal.v1.ExchangeRequest
-	6,  // 6: flotilla.internal.v1.PeerService.Watch:input_type -> flotilla.internal.v1.WatchRequest
-	7,  // 7: flotilla.internal.v1.PeerService.Await:input_type -> flotilla.internal.v1.AwaitRequest
-	8,  // 8: flotilla.internal.v1.QuotaService.Take:input_type -> flotilla.internal.v1.TakeRequest
-	9,  // 9: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
-	10, // 10: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
-	11, // 11: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
-	12, // 12: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
-	13, // 13: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
-	14, // 14: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
-	15, // 15: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
-	16, // 16: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
-	17, // 17: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
-	9,  // [9:18] is the sub-list for method output_type
-	0,  // [0:9] is the sub-list for method input_type
+	5,  // 5: flotilla.internal.v1.MembershipService.Scrub:input_type -> flotilla.internal.v1.ScrubRequest
+	6,  // 6: flotilla.internal.v1.PeerService.Exchange:input_type -> flotilla.internal.v1.ExchangeRequest
+	7,  // 7: flotilla.internal.v1.PeerService.Watch:input_type -> flotilla.internal.v1.WatchRequest
+	8,  // 8: flotilla.internal.v1.PeerService.Await:input_type -> flotilla.internal.v1.AwaitRequest
+	9,  // 9: flotilla.internal.v1.QuotaService.Take:input_type -> flotilla.internal.v1.TakeRequest
+	10, // 10: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
+	11, // 11: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
+	12, // 12: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
+	13, // 13: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
+	14, // 14: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
+	15, // 15: flotilla.internal.v1.MembershipService.Scrub:output_type -> flotilla.internal.v1.ScrubResponse
+	16, // 16: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
+	17, // 17: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
+	18, // 18: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
+	19, // 19: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
+	10, // [10:20] is the sub-list for method output_type
+	0,  // [0:10] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -27,6 +27,7 @@ const (
 	MembershipService_Load_FullMethodName       = "/flotilla.internal.v1.MembershipService/Load"
 	MembershipService_ShortenLog_FullMethodName = "/flotilla.internal.v1.MembershipService/ShortenLog"
 	MembershipService_Inspect_FullMethodName    = "/flotilla.internal.v1.MembershipService/Inspect"
+	MembershipService_Scrub_FullMethodName      = "/flotilla.internal.v1.MembershipService/Scrub"
 )
 
 // MembershipServiceClient is the client API for MembershipService service.
@@ -49,6 +50,8 @@ type MembershipServiceClient interface {
 	ShortenLog(ctx context.Context, in *internalv1.ShortenLogRequest, opts ...grpc.CallOption) (*internalv1.ShortenLogResponse, error)
 	// Inspect has the node tell of itself. A node of an earlier version does not know the call.
 	Inspect(ctx context.Context, in *internalv1.InspectRequest, opts ...grpc.CallOption) (*internalv1.InspectResponse, error)
+	// Scrub verifies the checksums of the node's files. Earlier versions do not implement it.
+	Scrub(ctx context.Context, in *internalv1.ScrubRequest, opts ...grpc.CallOption) (*internalv1.ScrubResponse, error)
 }
 
 type membershipServiceClient struct {
@@ -109,6 +112,16 @@ func (c *membershipServiceClient) Inspect(ctx context.Context, in *internalv1.In
 	return out, nil
 }
 
+func (c *membershipServiceClient) Scrub(ctx context.Context, in *internalv1.ScrubRequest, opts ...grpc.CallOption) (*internalv1.ScrubResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(internalv1.ScrubResponse)
+	err := c.cc.Invoke(ctx, MembershipService_Scrub_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MembershipServiceServer is the server API for MembershipService service.
 // All implementations must embed UnimplementedMembershipServiceServer
 // for forward compatibility.
@@ -129,6 +142,8 @@ type MembershipServiceServer interface {
 	ShortenLog(context.Context, *internalv1.ShortenLogRequest) (*internalv1.ShortenLogResponse, error)
 	// Inspect has the node tell of itself. A node of an earlier version does not know the call.
 	Inspect(context.Context, *internalv1.InspectRequest) (*internalv1.InspectResponse, error)
+	// Scrub verifies the checksums of the node's files. Earlier versions do not implement it.
+	Scrub(context.Context, *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error)
 	mustEmbedUnimplementedMembershipServiceServer()
 }
 
@@ -153,6 +168,9 @@ func (UnimplementedMembershipServiceServer) ShortenLog(context.Context, *interna
 }
 func (UnimplementedMembershipServiceServer) Inspect(context.Context, *internalv1.InspectRequest) (*internalv1.InspectResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Inspect not implemented")
+}
+func (UnimplementedMembershipServiceServer) Scrub(context.Context, *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Scrub not implemented")
 }
 func (UnimplementedMembershipServiceServer) mustEmbedUnimplementedMembershipServiceServer() {}
 func (UnimplementedMembershipServiceServer) testEmbeddedByValue()                           {}
@@ -265,6 +283,24 @@ func _MembershipService_Inspect_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MembershipService_Scrub_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(internalv1.ScrubRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembershipServiceServer).Scrub(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MembershipService_Scrub_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembershipServiceServer).Scrub(ctx, req.(*internalv1.ScrubRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MembershipService_ServiceDesc is the grpc.ServiceDesc for MembershipService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -291,6 +327,10 @@ var MembershipService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Inspect",
 			Handler:    _MembershipService_Inspect_Handler,
+		},
+		{
+			MethodName: "Scrub",
+			Handler:    _MembershipService_Scrub_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -157,6 +157,8 @@ const (
 	// AdminServiceInspectNodeProcedure is the fully-qualified name of the AdminService's InspectNode
 	// RPC.
 	AdminServiceInspectNodeProcedure = "/flotilla.admin.v1.AdminService/InspectNode"
+	// AdminServiceCheckNodeProcedure is the fully-qualified name of the AdminService's CheckNode RPC.
+	AdminServiceCheckNodeProcedure = "/flotilla.admin.v1.AdminService/CheckNode"
 	// AdminServiceBeginBackupProcedure is the fully-qualified name of the AdminService's BeginBackup
 	// RPC.
 	AdminServiceBeginBackupProcedure = "/flotilla.admin.v1.AdminService/BeginBackup"
@@ -328,6 +330,9 @@ type AdminServiceClient interface {
 	// InspectNode has a node tell its settings, state, last log lines and profiles, without secrets. It takes
 	// no quorum. Operator.
 	InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error)
+	// CheckNode verifies the checksums of a node's files now. Repeat the call with the returned `pass` until
+	// it is done. Each call waits for up to half a second. Operator.
+	CheckNode(context.Context, *v1.CheckNodeRequest) (*v1.CheckNodeResponse, error)
 	// BeginBackup begins to back up a namespace while it is used. It does not move meanwhile. A backup that
 	// nobody reads for a minute is given up. Operator.
 	BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error)
@@ -675,6 +680,13 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
+		checkNode: unary.NewClient[v1.CheckNodeRequest, v1.CheckNodeResponse](
+			httpClient,
+			baseURL+AdminServiceCheckNodeProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("CheckNode")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 		beginBackup: unary.NewClient[v1.BeginBackupRequest, v1.BeginBackupResponse](
 			httpClient,
 			baseURL+AdminServiceBeginBackupProcedure,
@@ -850,6 +862,7 @@ type adminServiceClient struct {
 	cancelNamespaceMove *unary.Client[v1.CancelNamespaceMoveRequest, v1.CancelNamespaceMoveResponse]
 	snapshotShard       *unary.Client[v1.SnapshotShardRequest, v1.SnapshotShardResponse]
 	inspectNode         *unary.Client[v1.InspectNodeRequest, v1.InspectNodeResponse]
+	checkNode           *unary.Client[v1.CheckNodeRequest, v1.CheckNodeResponse]
 	beginBackup         *unary.Client[v1.BeginBackupRequest, v1.BeginBackupResponse]
 	readBackup          *unary.Client[v1.ReadBackupRequest, v1.ReadBackupResponse]
 	endBackup           *unary.Client[v1.EndBackupRequest, v1.EndBackupResponse]
@@ -1093,6 +1106,11 @@ func (c *adminServiceClient) InspectNode(ctx context.Context, req *v1.InspectNod
 	return c.inspectNode.Call(ctx, req)
 }
 
+// CheckNode calls flotilla.admin.v1.AdminService.CheckNode.
+func (c *adminServiceClient) CheckNode(ctx context.Context, req *v1.CheckNodeRequest) (*v1.CheckNodeResponse, error) {
+	return c.checkNode.Call(ctx, req)
+}
+
 // BeginBackup calls flotilla.admin.v1.AdminService.BeginBackup.
 func (c *adminServiceClient) BeginBackup(ctx context.Context, req *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error) {
 	return c.beginBackup.Call(ctx, req)
@@ -1308,6 +1326,9 @@ type AdminServiceHandler interface {
 	// InspectNode has a node tell its settings, state, last log lines and profiles, without secrets. It takes
 	// no quorum. Operator.
 	InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error)
+	// CheckNode verifies the checksums of a node's files now. Repeat the call with the returned `pass` until
+	// it is done. Each call waits for up to half a second. Operator.
+	CheckNode(context.Context, *v1.CheckNodeRequest) (*v1.CheckNodeResponse, error)
 	// BeginBackup begins to back up a namespace while it is used. It does not move meanwhile. A backup that
 	// nobody reads for a minute is given up. Operator.
 	BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error)
@@ -1651,6 +1672,13 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
+	adminServiceCheckNodeHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceCheckNodeProcedure,
+		svc.CheckNode,
+		connect.WithSchema(adminServiceMethods.ByName("CheckNode")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	adminServiceBeginBackupHandler := connect.NewUnaryHandlerSimple(
 		AdminServiceBeginBackupProcedure,
 		svc.BeginBackup,
@@ -1867,6 +1895,8 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 			adminServiceSnapshotShardHandler.ServeHTTP(w, r)
 		case AdminServiceInspectNodeProcedure:
 			adminServiceInspectNodeHandler.ServeHTTP(w, r)
+		case AdminServiceCheckNodeProcedure:
+			adminServiceCheckNodeHandler.ServeHTTP(w, r)
 		case AdminServiceBeginBackupProcedure:
 			adminServiceBeginBackupHandler.ServeHTTP(w, r)
 		case AdminServiceReadBackupProcedure:
@@ -2092,6 +2122,10 @@ func (UnimplementedAdminServiceHandler) SnapshotShard(context.Context, *v1.Snaps
 
 func (UnimplementedAdminServiceHandler) InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.InspectNode is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) CheckNode(context.Context, *v1.CheckNodeRequest) (*v1.CheckNodeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.CheckNode is not implemented"))
 }
 
 func (UnimplementedAdminServiceHandler) BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error) {

@@ -80,6 +80,8 @@ export function NodeDetails({ node, cluster, steps }: { node: Node; cluster: Clu
           CPU: load && percent(load.processor),
           Memory: load && `${size(load.memoryBytes)}${load.memoryLimitBytes > 0 ? ` of ${size(load.memoryLimitBytes)}` : ""}`,
           Disk: load && `${size(load.dataBytes)} of data, ${size(load.diskFreeBytes)} free`,
+          Damage: load?.damage || undefined,
+          "Last scrub": load?.scrubbedAt && <When at={load.scrubbedAt} />,
           Drain: drain && (
             <>
               {count(drain.left)} of {counted(drain.replicas, "replica")} left; begun by <Name of={drain.by} /> <When at={drain.since} />

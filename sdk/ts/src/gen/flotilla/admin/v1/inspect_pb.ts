@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/admin/v1/inspect.proto.
  */
 export const file_flotilla_admin_v1_inspect: GenFile = /*@__PURE__*/
-  fileDesc("Ch9mbG90aWxsYS9hZG1pbi92MS9pbnNwZWN0LnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSI+ChJJbnNwZWN0Tm9kZVJlcXVlc3QSDwoHbm9kZV9pZBgBIAEoCRIXCg9wcm9maWxlX3NlY29uZHMYAiABKA0ihQEKE0luc3BlY3ROb2RlUmVzcG9uc2USQAoFZmlsZXMYASADKAsyMS5mbG90aWxsYS5hZG1pbi52MS5JbnNwZWN0Tm9kZVJlc3BvbnNlLkZpbGVzRW50cnkaLAoKRmlsZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAw6AjgBYgZwcm90bzM");
+  fileDesc("Ch9mbG90aWxsYS9hZG1pbi92MS9pbnNwZWN0LnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSI+ChJJbnNwZWN0Tm9kZVJlcXVlc3QSDwoHbm9kZV9pZBgBIAEoCRIXCg9wcm9maWxlX3NlY29uZHMYAiABKA0ihQEKE0luc3BlY3ROb2RlUmVzcG9uc2USQAoFZmlsZXMYASADKAsyMS5mbG90aWxsYS5hZG1pbi52MS5JbnNwZWN0Tm9kZVJlc3BvbnNlLkZpbGVzRW50cnkaLAoKRmlsZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAw6AjgBIjEKEENoZWNrTm9kZVJlcXVlc3QSDwoHbm9kZV9pZBgBIAEoCRIMCgRwYXNzGAIgASgEIncKEUNoZWNrTm9kZVJlc3BvbnNlEgwKBHBhc3MYASABKAQSEgoKcmVhZF9ieXRlcxgCIAEoBBITCgt0b3RhbF9ieXRlcxgDIAEoBBIMCgRkb25lGAQgASgIEg4KBmRhbWFnZRgFIAEoCRINCgVlcnJvchgGIAEoCWIGcHJvdG8z");
 
 /**
  * InspectNodeRequest names a node.
@@ -60,4 +60,88 @@ export type InspectNodeResponse = Message<"flotilla.admin.v1.InspectNodeResponse
  */
 export const InspectNodeResponseSchema: GenMessage<InspectNodeResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_inspect, 1);
+
+/**
+ * CheckNodeRequest starts a scrub of a node's files, or asks for its progress.
+ *
+ * @generated from message flotilla.admin.v1.CheckNodeRequest
+ */
+export type CheckNodeRequest = Message<"flotilla.admin.v1.CheckNodeRequest"> & {
+  /**
+   * The node's ID.
+   *
+   * @generated from field: string node_id = 1;
+   */
+  nodeId: string;
+
+  /**
+   * The `pass` of the previous response, or 0 to start a scrub.
+   *
+   * @generated from field: uint64 pass = 2;
+   */
+  pass: bigint;
+};
+
+/**
+ * Describes the message flotilla.admin.v1.CheckNodeRequest.
+ * Use `create(CheckNodeRequestSchema)` to create a new message.
+ */
+export const CheckNodeRequestSchema: GenMessage<CheckNodeRequest> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_inspect, 2);
+
+/**
+ * CheckNodeResponse is the progress of a scrub.
+ *
+ * @generated from message flotilla.admin.v1.CheckNodeResponse
+ */
+export type CheckNodeResponse = Message<"flotilla.admin.v1.CheckNodeResponse"> & {
+  /**
+   * Identifies the scrub. It changes if the node restarts.
+   *
+   * @generated from field: uint64 pass = 1;
+   */
+  pass: bigint;
+
+  /**
+   * How many bytes have been verified.
+   *
+   * @generated from field: uint64 read_bytes = 2;
+   */
+  readBytes: bigint;
+
+  /**
+   * An estimate of the total.
+   *
+   * @generated from field: uint64 total_bytes = 3;
+   */
+  totalBytes: bigint;
+
+  /**
+   * Whether the scrub has ended. The files are intact if `damage` and `error` are both empty.
+   *
+   * @generated from field: bool done = 4;
+   */
+  done: boolean;
+
+  /**
+   * The damaged file, and what is wrong with it.
+   *
+   * @generated from field: string damage = 5;
+   */
+  damage: string;
+
+  /**
+   * Why the files could not be verified, for example because the node is unreachable.
+   *
+   * @generated from field: string error = 6;
+   */
+  error: string;
+};
+
+/**
+ * Describes the message flotilla.admin.v1.CheckNodeResponse.
+ * Use `create(CheckNodeResponseSchema)` to create a new message.
+ */
+export const CheckNodeResponseSchema: GenMessage<CheckNodeResponse> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_inspect, 3);
 

@@ -1,0 +1,197 @@
+// Package scrub schedules and paces the passes in which a node verifies the checksums of its files.
+//
+// The first pass starts shortly after the node, because damage often comes with a crash. A scheduled pass is spread over half the
+// interval. A pass that somebody waits for replaces it, and runs much faster.
+package scrub
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+const (
+	// firstDelay is the time before the first pass, and before a failed pass is repeated.
+	firstDelay = 5 * time.Minute
+	// slowRate is the minimum rate of a scheduled pass, and fastRate the rate of a requested one, in bytes per second.
+	slowRate, fastRate = 1 << 20, 256 << 20
+	// burstBytes is how much a pass reads between two pauses.
+	burstBytes = 128 << 10
+	// checkWait is how long Check waits for a pass before it returns the progress.
+	checkWait = 500 * time.Millisecond
+)
+
+// Files are what is scrubbed: a *host.Host.
+type Files interface {
+	ScrubBytes() int64
+	Scrub(ctx context.Context, pace func(bytes int) error) error
+}
+
+// Progress describes a pass that Check has requested.
+type Progress struct {
+	// Pass identifies it in further calls of Check.
+	Pass uint64
+	// ReadBytes is how much it has verified, and TotalBytes is an estimate of the total.
+	ReadBytes, TotalBytes int64
+	// Done reports whether it has ended, and Err is its result.
+	Done bool
+	Err  error
+}
+
+// A Scrubber runs one pass at a time. Safe for concurrent use.
+type Scrubber struct {
+	files    Files
+	interval time.Duration
+	log      *slog.Logger
+	bytes    prometheus.Counter
+	// requests holds a token when a fast pass is wanted.
+	requests chan struct{}
+	// base precedes the number of the first pass. It is random, so that a number from before a restart is not recognized.
+	base uint64
+
+	mu                    sync.Mutex
+	started, ended        uint64 // numbers of passes
+	readBytes, totalBytes int64
+	result                error
+	succeeded             time.Time
+	changed               chan struct{} // closed and replaced when a pass ends
+}
+
+// New returns a scrubber that starts a pass once per interval.
+func New(files Files, interval time.Duration, reg prometheus.Registerer, log *slog.Logger) *Scrubber {
+	base := rand.Uint64N(1 << 52) //nolint:gosec // it is not a secret
+	s := &Scrubber{
+		files: files, interval: interval, log: log, requests: make(chan struct{}, 1), base: base, started: base, ended: base, changed: make(chan struct{}),
+		bytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "flotilla_scrub_bytes_total", Help: "Bytes of the store and the Raft log whose checksums were verified."}),
+	}
+	reg.MustRegister(s.bytes, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "flotilla_scrub_last_success_timestamp_seconds", Help: "When a scrub last found all files intact. 0 if none has since the node started.",
+	}, func() float64 { return float64(max(s.LastSuccess().Unix(), 0)) }))
+	return s
+}
+
+var errReplaced = errors.New("a fast pass was requested")
+
+// Run runs passes until ctx ends.
+func (s *Scrubber) Run(ctx context.Context) error {
+	retry := min(firstDelay, s.interval)
+	next := time.NewTimer(retry)
+	defer next.Stop()
+	for {
+		fast := false
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-next.C:
+		case <-s.requests:
+			fast = true
+		}
+		next.Reset(s.interval)
+		err := s.pass(ctx, fast)
+		if errors.Is(err, errReplaced) {
+			continue
+		}
+		if s.end(err); err != nil && ctx.Err() == nil {
+			s.log.Warn("the scrub failed and will be repeated", "err", err)
+			next.Reset(retry)
+		}
+	}
+}
+
+// Check returns the progress of a pass, after waiting briefly for its end. If the pass is 0 or unknown, Check requests a new one.
+func (s *Scrubber) Check(ctx context.Context, pass uint64) Progress {
+	s.mu.Lock()
+	if pass <= s.base || pass > s.started {
+		pass = s.started + 1
+		select {
+		case s.requests <- struct{}{}:
+		default:
+		}
+	}
+	s.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, checkWait)
+	defer cancel()
+	for {
+		progress, changed := s.progress(pass)
+		if progress.Done || ctx.Err() != nil {
+			return progress
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// LastSuccess returns when a pass last found all files intact, or the zero time.
+func (s *Scrubber) LastSuccess() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.succeeded
+}
+
+func (s *Scrubber) progress(pass uint64) (Progress, <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := Progress{Pass: pass, TotalBytes: s.totalBytes, Done: s.ended >= pass}
+	if s.started >= pass {
+		p.ReadBytes = s.readBytes
+	}
+	if p.Done {
+		p.Err = s.result
+	}
+	return p, s.changed
+}
+
+func (s *Scrubber) pass(ctx context.Context, fast bool) error {
+	total := s.files.ScrubBytes()
+	s.mu.Lock()
+	s.started, s.readBytes, s.totalBytes = s.started+1, 0, total
+	select {
+	case <-s.requests: // this pass serves it
+		fast = true
+	default:
+	}
+	s.mu.Unlock()
+	rate := max(slowRate, 2*float64(total)/s.interval.Seconds())
+	if fast {
+		rate = fastRate
+	}
+	unpaid, resumed := 0, time.Now()
+	return s.files.Scrub(ctx, func(bytes int) error {
+		if !fast && len(s.requests) > 0 {
+			return errReplaced
+		}
+		s.count(bytes)
+		if unpaid += bytes; unpaid >= burstBytes {
+			select {
+			case <-ctx.Done():
+			case <-time.After(time.Duration(float64(unpaid)/rate*float64(time.Second)) - time.Since(resumed)):
+			}
+			unpaid, resumed = 0, time.Now()
+		}
+		return ctx.Err()
+	})
+}
+
+func (s *Scrubber) count(bytes int) {
+	s.bytes.Add(float64(bytes))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.readBytes += int64(bytes)
+}
+
+func (s *Scrubber) end(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended, s.result = s.started, err; err == nil {
+		s.succeeded = time.Now()
+	}
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
