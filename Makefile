@@ -40,9 +40,9 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
-# The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the CPU-bound system tests.
-SLOWEST := ./tests/e2e ./tests/chaos ./tests/linear ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
-	./tests/isolation ./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
+# The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the TypeScript and Python suites.
+SLOWEST := ./tests/e2e ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./tests/linear ./catalog ./tests/isolation \
+	./tests/chaos ./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./catalog ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host ./shards/raftlog ./shards/transport ./shards/turns ./shards/watch
@@ -65,6 +65,10 @@ GOTESTSUM := $(CURDIR)/bin/gotestsum
 GO_TEST = $(GOTESTSUM) --format pkgname --format-hide-empty-pkg -- -vet=off -p $(PACKAGES) -parallel $(PACKAGES) -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
 # Listing the packages that have tests avoids building those that have none, such as the cloud clients.
 TESTED = $$($(GO) list -e -find -tags=faults -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}' ./...)
+# `make test` keeps its temporary files in memory, unless TMPDIR is set or there is too little room. That saves a quarter of a cluster
+# test's CPU time. The other targets use the disk.
+IN_MEMORY = $(if $(TMPDIR),,$(shell grep -s ' /dev/shm ' /proc/mounts | grep -qv noexec && \
+	df -Pk /dev/shm | awk 'NR == 2 && $$4 > 6 * 2^20 { print "TMPDIR=/dev/shm" }'))
 LINT := $(TEST_BUILD) GOMEMLIMIT=4GiB $(GO) tool -modfile=$(CURDIR)/ops/tools/go.mod golangci-lint
 TS_MODULES := $(TS)/node_modules/.package-lock.json
 
@@ -141,7 +145,7 @@ lint-python: ## Check the types and the style of the Python SDK
 test: ## Test the Go packages and the three SDKs
 	@$(call need,curl,curl)
 	@$(MAKE) --no-print-directory -j3 faults-program $(TS_MODULES) python-modules
-	@MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
+	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
 
 .PHONY: test-integration
 test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) wheel-modules program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
@@ -155,10 +159,9 @@ test-integration: $(BUF) $(TS_MODULES) $(GOTESTSUM) wheel-modules program ## Tes
 	npm ci --prefix tests/sqs --no-audit --no-fund
 	@MAKE='$(MAKE)' tests/run.sh test-programs+test-modules test-browser+test-wheel
 
-# tests/e2e runs for most of the time and mostly waits, so it gets an extra slot.
 .PHONY: test-go
 test-go: $(GOTESTSUM) faults-program
-	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) -p $$(($(PACKAGES) + 1)) $(SLOWEST) $(TESTED)
+	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $(TESTED)
 
 # Integration tests are never cached, because Go's test cache sees neither installed programs nor the sources of other modules.
 .PHONY: test-programs
