@@ -158,10 +158,10 @@ func (c *cluster) send(p *tenancy.Principal, node string, requests int) (admitte
 			admitted++
 			continue
 		}
-		var refused *tenancy.QuotaError
-		require.ErrorAs(c.t, err, &refused)
-		require.GreaterOrEqual(c.t, refused.RetryAfter, 10*time.Millisecond)
-		require.Less(c.t, refused.RetryAfter, 2*time.Minute)
+		// There are millions of these, and require is slow even when it passes.
+		if refused, ok := errors.AsType[*tenancy.QuotaError](err); !ok || refused.RetryAfter < 10*time.Millisecond || refused.RetryAfter >= 2*time.Minute {
+			c.t.Fatalf("want a quota error with a delay of 10 ms to 2 minutes, got %#v", err)
+		}
 	}
 	return admitted
 }

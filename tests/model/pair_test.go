@@ -43,8 +43,8 @@ func compare[Req, Res proto.Message](t *rapid.T, req Req, run func() (Res, error
 	if err != nil {
 		return
 	}
-	if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" {
-		t.Fatalf("%v\n(-model +mvcc):\n%s", req, diff)
+	if !proto.Equal(want, got) {
+		t.Fatalf("%v\n(-model +mvcc):\n%s", req, cmp.Diff(want, got, protocmp.Transform()))
 	}
 }
 

@@ -212,8 +212,8 @@ func lend(buffer *[]byte, stored string) []byte {
 }
 
 func spoil(b []byte) {
-	for i := range b {
-		b[i] = 0xee
+	for done := copy(b, "\xee"); done < len(b); { // doubling is much faster for large values
+		done += copy(b[done:], b[:done])
 	}
 }
 
