@@ -103,7 +103,7 @@ func (a *Agent) start(ctx context.Context, act action, placed *internalv1.Placem
 	if !a.replaceable(act, placed) {
 		return err
 	}
-	a.log.Error("replica has lost its log, or the end of it, and is replaced", "shard_id", uint64(act.shard), "replica_id", act.replica)
+	a.log.Error("a replica has lost data and is being replaced", "shard_id", uint64(act.shard), "replica_id", act.replica)
 	a.Lost(act.shard, act.replica)
 	return a.giveUp(ctx, act)
 }

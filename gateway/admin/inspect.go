@@ -22,6 +22,7 @@ func (h *operatorHandler) CheckNode(ctx context.Context, req *adminv1.CheckNodeR
 		return nil, err
 	}
 	return &adminv1.CheckNodeResponse{
-		Pass: p.GetPass(), ReadBytes: p.GetReadBytes(), TotalBytes: p.GetTotalBytes(), Done: p.GetDone(), Damage: p.GetDamage(), Error: p.GetError(),
+		Pass: p.GetPass(), ReadBytes: p.GetReadBytes(), TotalBytes: p.GetTotalBytes(), Done: p.GetDone(),
+		Damage: p.GetDamage(), Error: p.GetError(), Repaired: p.GetRepaired(),
 	}, nil
 }

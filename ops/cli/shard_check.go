@@ -1,12 +1,12 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 
+	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -17,7 +17,7 @@ type checkedNode struct {
 	Node          string `json:"node"`
 	NodeID        string `json:"node_id"`
 	VerifiedBytes uint64 `json:"verified_bytes"`
-	// Result is "intact", "damaged" or "unchecked".
+	// Result is "intact", "repaired", "damaged" or "unchecked".
 	Result string `json:"result"`
 	Detail string `json:"detail,omitempty"`
 }
@@ -66,7 +66,7 @@ func nodesToCheck(ctx context.Context, client adminClient, args []string) (nodes
 			return nil, err
 		}
 		if shard = shardOf(placement, args[0]); shard == nil {
-			return nil, fmt.Errorf("shard %s does not exist: see `flotilla shard list`", args[0])
+			return nil, connect.NewError(connect.CodeNotFound, fmt.Errorf("shard %s does not exist: see `flotilla shard list`", args[0]))
 		}
 	}
 	for _, n := range placement.GetNodes() {
@@ -95,14 +95,23 @@ func checkNodes(ctx context.Context, env *Env, client adminClient, nodes []check
 				return err
 			}
 		}
-		n.VerifiedBytes, n.Result, n.Detail = progress.GetReadBytes(), "intact", cmp.Or(progress.GetDamage(), progress.GetError())
-		if progress.GetDamage() != "" {
-			n.Result = "damaged"
-		} else if progress.GetError() != "" {
-			n.Result = "unchecked"
-		}
+		n.VerifiedBytes = progress.GetReadBytes()
+		n.Result, n.Detail = checkResult(progress)
 	}
 	return nil
+}
+
+func checkResult(done *adminv1.CheckNodeResponse) (result, detail string) {
+	switch {
+	case done.GetDamage() != "":
+		return "damaged", done.GetDamage()
+	case done.GetError() != "":
+		return "unchecked", done.GetError()
+	case done.GetRepaired() != "":
+		return "repaired", done.GetRepaired()
+	default:
+		return "intact", ""
+	}
 }
 
 func printChecked(env *Env, asJSON bool, nodes []checkedNode) error {
@@ -112,7 +121,9 @@ func printChecked(env *Env, asJSON bool, nodes []checkedNode) error {
 		result := n.Result
 		if n.Detail != "" {
 			result += ": " + n.Detail
-			failed = errors.New("some nodes are damaged or unchecked: `flotilla placement status` shows their state")
+		}
+		if n.Result == "damaged" || n.Result == "unchecked" {
+			failed = errors.New("some nodes are damaged or unchecked. A damaged node rebuilds itself if it can: follow that with `flotilla placement status`")
 		}
 		rows = append(rows, []string{n.Node, rounded(n.VerifiedBytes), result})
 	}

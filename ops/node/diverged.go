@@ -81,6 +81,9 @@ func (n *Node) setAsideAll(ctx context.Context) (err error) {
 		return nil
 	}
 	st, err := store.Open(n.storeConfig())
+	if errors.As(err, new(*store.DamagedError)) {
+		return fmt.Errorf("the node was removed from the cluster, so move its data directory aside and start it with an empty one: %w", err)
+	}
 	if err != nil {
 		return err
 	}

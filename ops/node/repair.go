@@ -55,7 +55,7 @@ func (n *Node) storeProblem() string {
 	if damage := n.host.Store().Damage(); damage != nil {
 		next := "The other replicas are being verified"
 		if blocked := n.repair.blocked.Load(); blocked != nil {
-			next = "It cannot be rebuilt yet: " + *blocked
+			next = "The rebuild is blocked: " + *blocked
 		}
 		return fmt.Sprintf("the store is damaged: %s: %s. %s", damage.File, damage.Reason, next)
 	}
@@ -105,7 +105,7 @@ func (n *Node) awaitRepairable(ctx context.Context) bool {
 			break
 		}
 		if before := n.repair.blocked.Swap(new(err.Error())); before == nil || *before != err.Error() {
-			n.cfg.Log.Error("the damaged store is kept, because it cannot be rebuilt yet", "err", err)
+			n.cfg.Log.Error("the damaged store is kept, because its rebuild is blocked", "err", err)
 		}
 	}
 	return ctx.Err() == nil
@@ -117,7 +117,7 @@ func (n *Node) checkRepairable(ctx context.Context, quorums *quorumCheck) error 
 		return errors.New("no other node has the data: restore a backup")
 	}
 	if !n.isRegistered() {
-		return errors.New("the node has not joined the cluster yet")
+		return errors.New("the node has not reached the system shard since it started")
 	}
 	free, err := datadir.FreeBytes(n.dir.Path())
 	if err != nil {

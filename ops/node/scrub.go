@@ -60,6 +60,8 @@ func (n *Node) scrub(ctx context.Context, pass uint64) *internalv1.ScrubResponse
 		response = &internalv1.ScrubResponse{Pass: p.Pass, ReadBytes: uint64(p.ReadBytes), TotalBytes: uint64(p.TotalBytes), Done: p.Done}
 		if p.Err != nil {
 			response.Error = p.Err.Error()
+		} else if repaired := n.host.RepairedLog(); p.Done && repaired != nil {
+			response.Repaired = repaired.File + ": " + repaired.Reason
 		}
 	}
 	if damage := st.Damage(); damage != nil {

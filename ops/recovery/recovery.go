@@ -103,6 +103,9 @@ func (r *Recovery) open() (err error) {
 	if r.store, err = store.Open(store.Config{Dir: r.dir.State(), Logger: r.cfg.Log, OnFatal: r.failed, Verify: verify}); err != nil {
 		return err
 	}
+	if damage, ok := errors.AsType[*store.DamagedError](r.store.Scrub(r.ctx, func(int) error { return r.ctx.Err() })); ok {
+		r.cfg.Log.Error("this node's store is damaged, and a recovery does not repair it: use an intact node if there is one", "file", damage.File, "reason", damage.Reason)
+	}
 	if err := r.startHost(); err != nil {
 		return err
 	}

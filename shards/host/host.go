@@ -54,6 +54,8 @@ type Host struct {
 	entrance *gate
 	level    atomic.Uint32
 	agreed   atomic.Uint32 // the level that SetLevel told, 0 before it
+	// repairedLog is what RepairedLog returns.
+	repairedLog atomic.Pointer[raftlog.DamagedError]
 	// terms is what SetTerms told.
 	terms atomic.Pointer[Terms]
 	// unlevelled holds a token when shards may have to come to it.

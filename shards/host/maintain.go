@@ -27,7 +27,7 @@ func (h *Host) maintain(ctx context.Context) {
 		case <-ticker.C:
 		case <-h.unlevelled:
 		}
-		if h.agreed.Load() >= machine.LevelValuesApart {
+		if h.agreed.Load() >= machine.LevelValuesApart && h.Store().Damage() == nil {
 			if err := h.Store().KeepValuesApart(); err != nil && ctx.Err() == nil {
 				h.log.Warn("values are not kept apart from keys: tried again", "err", err)
 			}

@@ -26,6 +26,8 @@ func (h *Host) Scrub(ctx context.Context, pace func(bytes int) error) error {
 	if err != nil {
 		return err
 	}
+	var repaired *raftlog.DamagedError
+	defer func() { h.repairedLog.Store(repaired) }()
 	for _, found := range findings {
 		if s, err := h.shard(shards.ShardID(found.Shard)); err == nil && s.replicaID == found.Replica {
 			if err := h.dropDamaged(ctx, s, found); err != nil {
@@ -34,11 +36,15 @@ func (h *Host) Scrub(ctx context.Context, pace func(bytes int) error) error {
 		} else if found.Index != 0 {
 			continue // its replica is being replaced
 		}
+		repaired = found.Damage
 		h.metrics.logRepairs.Inc()
 		h.log.Warn("the Raft log was damaged and is repaired: check the disk", "file", found.Damage.File, "reason", found.Damage.Reason)
 	}
 	return nil
 }
+
+// RepairedLog returns damage to a Raft log that the last scrub has repaired, or nil.
+func (h *Host) RepairedLog() *raftlog.DamagedError { return h.repairedLog.Load() }
 
 // dropDamaged compacts a log past a damaged entry. If that fails in two scrubs in a row and the shard has other replicas, the node is rebuilt from them.
 func (h *Host) dropDamaged(ctx context.Context, s *shard, found raftlog.Finding) error {

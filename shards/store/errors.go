@@ -38,15 +38,14 @@ func (e *InUseError) Error() string {
 
 func (e *InUseError) Unwrap() error { return e.Err }
 
-// DamagedError reports that the store's files are in a state that no crash can cause. Open has not deleted any of them.
+// DamagedError reports that the store's files are in a state that no crash can cause. None of them was deleted.
 type DamagedError struct {
 	// File is the path of the damaged or missing file, and Reason describes the damage.
 	File, Reason string
 }
 
 func (e *DamagedError) Error() string {
-	return fmt.Sprintf("the store is damaged: %s: %s. Nothing was deleted. If other nodes have replicas of this node's shards, "+
-		"move the data directory away and start the node again with an empty one. Otherwise, restore a backup", e.File, e.Reason)
+	return fmt.Sprintf("the store is damaged: %s: %s. Nothing was deleted. If no other node has the data, restore a backup", e.File, e.Reason)
 }
 
 // CorruptSnapshotError says that a snapshot stream is damaged, cut short or

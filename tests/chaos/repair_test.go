@@ -200,10 +200,15 @@ func TestDamagedMajorityKeepsItsStores(t *testing.T) {
 // TestLoneNodeSurvivesDamage: a scrub repairs the Raft log from the state. Damage to the store fails only the reads that need it.
 func TestLoneNodeSurvivesDamage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
-		c := process.NewCluster(t, 1, "--data-shards", "1", "--scrub-interval", "2s")
+		c := process.NewCluster(t, 1, "--data-shards", "1")
 		node, kv := c.Nodes[0], c.Client(t, 0).Namespace(c.Info.Namespace).KV
 		putStoredValues(t, kv)
 		damageValue(t, node, logFiles, "small")
+		for _, want := range []string{"repaired: ", "intact"} {
+			checked := c.Operate(t, 0, "shard", "check")
+			require.Zero(t, checked.Code, checked.Stdout)
+			require.Contains(t, checked.Stdout, want)
+		}
 		awaitPage(t, c, 0, "/metrics", "flotilla_raft_log_repairs_total 2") // the segment, and the entry
 		node.Kill(t)
 		node.Start(t)
@@ -211,10 +216,11 @@ func TestLoneNodeSurvivesDamage(t *testing.T) {
 
 		node.Stop(t)
 		file := damageValue(t, node, storeFiles, "large")
-		node.Start(t)
+		require.Contains(t, c.Home.Run(t, "recover", "--data-dir", node.DataDir, "--dry-run").Stderr, file)
+		node.Start(t, "--scrub-interval", "2s")
+		awaitPage(t, c, 0, "/readyz", file)
 		_, err := kv.Get(t.Context(), "large", nil)
 		require.Error(t, err)
-		awaitPage(t, c, 0, "/readyz", file)
 		awaitPage(t, c, 0, "/readyz", "restore a backup")
 		require.NotContains(t, opsPage(c, 0, "/readyz?exclude=disk"), "damaged")
 		found, err := kv.Get(t.Context(), "small", nil)

@@ -85,6 +85,7 @@ type ScrubResponse struct {
 	Done          bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
 	Damage        string                 `protobuf:"bytes,5,opt,name=damage,proto3" json:"damage,omitempty"`
 	Error         string                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Repaired      string                 `protobuf:"bytes,7,opt,name=repaired,proto3" json:"repaired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,6 +162,13 @@ func (x *ScrubResponse) GetError() string {
 	return ""
 }
 
+func (x *ScrubResponse) GetRepaired() string {
+	if x != nil {
+		return x.Repaired
+	}
+	return ""
+}
+
 var File_flotilla_internal_v1_scrub_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_scrub_proto_rawDesc = "" +
@@ -168,7 +176,7 @@ const file_flotilla_internal_v1_scrub_proto_rawDesc = "" +
 	" flotilla/internal/v1/scrub.proto\x12\x14flotilla.internal.v1\";\n" +
 	"\fScrubRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
-	"\x04pass\x18\x02 \x01(\x04R\x04pass\"\xa5\x01\n" +
+	"\x04pass\x18\x02 \x01(\x04R\x04pass\"\xc1\x01\n" +
 	"\rScrubResponse\x12\x12\n" +
 	"\x04pass\x18\x01 \x01(\x04R\x04pass\x12\x1d\n" +
 	"\n" +
@@ -177,7 +185,8 @@ const file_flotilla_internal_v1_scrub_proto_rawDesc = "" +
 	"totalBytes\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x12\x16\n" +
 	"\x06damage\x18\x05 \x01(\tR\x06damage\x12\x14\n" +
-	"\x05error\x18\x06 \x01(\tR\x05errorB\xd6\x01\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x12\x1a\n" +
+	"\brepaired\x18\a \x01(\tR\brepairedB\xd6\x01\n" +
 	"\x18com.flotilla.internal.v1B\n" +
 	"ScrubProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 

@@ -191,7 +191,9 @@ type CheckNodeResponse struct {
 	// The damaged file, and what is wrong with it.
 	Damage string `protobuf:"bytes,5,opt,name=damage,proto3" json:"damage,omitempty"`
 	// Why the files could not be verified, for example because the node is unreachable.
-	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	// Damage to the Raft log that the scrub has repaired.
+	Repaired      string `protobuf:"bytes,7,opt,name=repaired,proto3" json:"repaired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -268,6 +270,13 @@ func (x *CheckNodeResponse) GetError() string {
 	return ""
 }
 
+func (x *CheckNodeResponse) GetRepaired() string {
+	if x != nil {
+		return x.Repaired
+	}
+	return ""
+}
+
 var File_flotilla_admin_v1_inspect_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_inspect_proto_rawDesc = "" +
@@ -284,7 +293,7 @@ const file_flotilla_admin_v1_inspect_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"?\n" +
 	"\x10CheckNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
-	"\x04pass\x18\x02 \x01(\x04R\x04pass\"\xa9\x01\n" +
+	"\x04pass\x18\x02 \x01(\x04R\x04pass\"\xc5\x01\n" +
 	"\x11CheckNodeResponse\x12\x12\n" +
 	"\x04pass\x18\x01 \x01(\x04R\x04pass\x12\x1d\n" +
 	"\n" +
@@ -293,7 +302,8 @@ const file_flotilla_admin_v1_inspect_proto_rawDesc = "" +
 	"totalBytes\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x12\x16\n" +
 	"\x06damage\x18\x05 \x01(\tR\x06damage\x12\x14\n" +
-	"\x05error\x18\x06 \x01(\tR\x05errorB\xcf\x01\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x12\x1a\n" +
+	"\brepaired\x18\a \x01(\tR\brepairedB\xcf\x01\n" +
 	"\x15com.flotilla.admin.v1B\fInspectProtoP\x01ZBgithub.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1;adminv1\xa2\x02\x03FAX\xaa\x02\x11Flotilla.Admin.V1\xca\x02\x11Flotilla\\Admin\\V1\xe2\x02\x1dFlotilla\\Admin\\V1\\GPBMetadata\xea\x02\x13Flotilla::Admin::V1b\x06proto3"
 
 var (

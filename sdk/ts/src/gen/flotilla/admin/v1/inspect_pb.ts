@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/admin/v1/inspect.proto.
  */
 export const file_flotilla_admin_v1_inspect: GenFile = /*@__PURE__*/
-  fileDesc("Ch9mbG90aWxsYS9hZG1pbi92MS9pbnNwZWN0LnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSI+ChJJbnNwZWN0Tm9kZVJlcXVlc3QSDwoHbm9kZV9pZBgBIAEoCRIXCg9wcm9maWxlX3NlY29uZHMYAiABKA0ihQEKE0luc3BlY3ROb2RlUmVzcG9uc2USQAoFZmlsZXMYASADKAsyMS5mbG90aWxsYS5hZG1pbi52MS5JbnNwZWN0Tm9kZVJlc3BvbnNlLkZpbGVzRW50cnkaLAoKRmlsZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAw6AjgBIjEKEENoZWNrTm9kZVJlcXVlc3QSDwoHbm9kZV9pZBgBIAEoCRIMCgRwYXNzGAIgASgEIncKEUNoZWNrTm9kZVJlc3BvbnNlEgwKBHBhc3MYASABKAQSEgoKcmVhZF9ieXRlcxgCIAEoBBITCgt0b3RhbF9ieXRlcxgDIAEoBBIMCgRkb25lGAQgASgIEg4KBmRhbWFnZRgFIAEoCRINCgVlcnJvchgGIAEoCWIGcHJvdG8z");
+  fileDesc("Ch9mbG90aWxsYS9hZG1pbi92MS9pbnNwZWN0LnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSI+ChJJbnNwZWN0Tm9kZVJlcXVlc3QSDwoHbm9kZV9pZBgBIAEoCRIXCg9wcm9maWxlX3NlY29uZHMYAiABKA0ihQEKE0luc3BlY3ROb2RlUmVzcG9uc2USQAoFZmlsZXMYASADKAsyMS5mbG90aWxsYS5hZG1pbi52MS5JbnNwZWN0Tm9kZVJlc3BvbnNlLkZpbGVzRW50cnkaLAoKRmlsZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAw6AjgBIjEKEENoZWNrTm9kZVJlcXVlc3QSDwoHbm9kZV9pZBgBIAEoCRIMCgRwYXNzGAIgASgEIokBChFDaGVja05vZGVSZXNwb25zZRIMCgRwYXNzGAEgASgEEhIKCnJlYWRfYnl0ZXMYAiABKAQSEwoLdG90YWxfYnl0ZXMYAyABKAQSDAoEZG9uZRgEIAEoCBIOCgZkYW1hZ2UYBSABKAkSDQoFZXJyb3IYBiABKAkSEAoIcmVwYWlyZWQYByABKAliBnByb3RvMw");
 
 /**
  * InspectNodeRequest names a node.
@@ -136,6 +136,13 @@ export type CheckNodeResponse = Message<"flotilla.admin.v1.CheckNodeResponse"> &
    * @generated from field: string error = 6;
    */
   error: string;
+
+  /**
+   * Damage to the Raft log that the scrub has repaired.
+   *
+   * @generated from field: string repaired = 7;
+   */
+  repaired: string;
 };
 
 /**
