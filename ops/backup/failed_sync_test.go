@@ -8,14 +8,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/ops/internal/disktest"
 )
 
 // These tests are not parallel because they replace fsync.
 func useSync(t *testing.T, sync func(*os.File) error) {
 	t.Helper()
-	fsync = sync
-	t.Cleanup(func() { fsync = (*os.File).Sync })
+	t.Cleanup(fsync.Replace(sync))
 }
 
 // writeBackup writes a small backup, and leaves what there is of it after an error.

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
@@ -82,7 +83,7 @@ func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 	}
 	_, err = file.Write(data)
 	if err == nil {
-		err = fsync(file)
+		err = fsync.File(file)
 	}
 	if err = errors.Join(err, file.Close()); err == nil {
 		err = os.Rename(temporary, path)
@@ -142,9 +143,6 @@ func makeDir(path string) error {
 	return nil
 }
 
-// fsync is replaced by tests.
-var fsync = (*os.File).Sync //nolint:gochecknoglobals // a Dir is only a path
-
 // advised adds to an error of the file system what people can do about it.
 func advised(err error) error {
 	switch {
@@ -163,7 +161,7 @@ func syncDir(path string) error {
 	if err != nil {
 		return fmt.Errorf("make a backup durable: %w", err)
 	}
-	err = fsync(dir)
+	err = fsync.File(dir)
 	for _, unsupported := range []error{errors.ErrUnsupported, syscall.EINVAL, syscall.EBADF, fs.ErrPermission} {
 		if errors.Is(err, unsupported) { // some network file systems, and Windows
 			err = nil

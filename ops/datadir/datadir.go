@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // Options are what a directory is opened with.
@@ -82,7 +84,7 @@ func Open(path string, opts Options) (*Dir, error) {
 }
 
 func (d *Dir) load(opts Options) (err error) {
-	if err := syncDir(d.path); err != nil {
+	if err := fsync.Dir(d.path); err != nil {
 		return fmt.Errorf("sync the data directory: %w", err)
 	}
 	if d.identity, err = openIdentity(d.path, opts); err != nil {
@@ -127,7 +129,7 @@ func (d *Dir) Identity() Identity { return d.identity }
 // still opens, and can be discarded again.
 func (d *Dir) Discard() error {
 	for _, name := range []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, identityName} {
-		if err := errors.Join(os.RemoveAll(filepath.Join(d.path, name)), syncDir(d.path)); err != nil {
+		if err := errors.Join(os.RemoveAll(filepath.Join(d.path, name)), fsync.Dir(d.path)); err != nil {
 			return fmt.Errorf("empty the data directory: %w", err)
 		}
 	}
@@ -170,7 +172,7 @@ func makeDir(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if err := syncDir(parent); err != nil {
+	if err := fsync.Dir(parent); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
 	return nil
@@ -179,7 +181,7 @@ func makeDir(path string) error {
 // syncParent makes the name of an existing directory durable. A parent that is unreadable, read-only or cannot be
 // synced is not an error: someone else has created the directory there.
 func syncParent(path string) error {
-	err := syncDir(filepath.Dir(path))
+	err := fsync.Dir(filepath.Dir(path))
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL) {
 		return nil
 	}

@@ -10,13 +10,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/ops/internal/disktest"
 )
 
 // Each sync of a task fails in turn, or the process is killed just before it. The next process repeats the task, and
 // everything that it then sees must survive a reboot. The test is not parallel because it replaces fsync.
 func TestFailedSyncIsNeverTrusted(t *testing.T) {
-	defer func() { fsync = (*os.File).Sync }()
 	const cluster = "00000000-0000-4000-8000-000000000001"
 	secret := func(d *Dir) string { return filepath.Join(d.Path(), "secret") }
 	state := func(d *Dir) string {
@@ -57,7 +57,7 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/killed=%t", name, killed), func(t *testing.T) {
 				for failing := 1; ; failing++ {
 					disk := disktest.New(t, failing, killed)
-					fsync = disk.Sync
+					t.Cleanup(fsync.Replace(disk.Sync))
 					var seen string
 					process := func(root string, step func(*Dir) error) error {
 						path := filepath.Join(root, "flotilla", "data")

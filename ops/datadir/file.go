@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // writeJSON replaces a file of the directory: after a crash it is there as it
@@ -35,7 +37,7 @@ func WriteSecret(path string, data []byte) error {
 	if err := os.Rename(temporary, path); err != nil {
 		return err
 	}
-	err = syncDir(filepath.Dir(path))
+	err = fsync.Dir(filepath.Dir(path))
 	if err != nil && isNew {
 		return errors.Join(err, os.Remove(path))
 	}
@@ -48,14 +50,11 @@ func removeFile(path string) error {
 	if err := os.Rename(path, temporary); err != nil {
 		return err
 	}
-	if err := syncDir(filepath.Dir(path)); err != nil {
+	if err := fsync.Dir(filepath.Dir(path)); err != nil {
 		return errors.Join(err, os.Rename(temporary, path))
 	}
 	return os.Remove(temporary)
 }
-
-// fsync is replaced by tests.
-var fsync = (*os.File).Sync //nolint:gochecknoglobals // the functions that write have no receiver
 
 func writeSynced(path string, data []byte) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -63,19 +62,9 @@ func writeSynced(path string, data []byte) error {
 		return err
 	}
 	if _, err = file.Write(data); err == nil {
-		err = fsync(file)
+		err = fsync.File(file)
 	}
 	return errors.Join(err, file.Close())
-}
-
-// syncDir makes the names in a directory durable.
-func syncDir(dir string) error {
-	file, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	return fsync(file)
 }
 
 // readJSON reads a file of the directory, if it is there. Its errors say what that file has.

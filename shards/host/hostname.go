@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // The engine keeps its files in a directory that is named after the machine, notes that name in a file beside it, and
@@ -99,7 +101,7 @@ func writeSynced(path string, content []byte) error {
 		return err
 	}
 	_, err = f.Write(content)
-	return errors.Join(err, f.Sync(), f.Close())
+	return errors.Join(err, fsync.File(f), f.Close())
 }
 
 // renameSynced renames within a directory.
@@ -107,9 +109,5 @@ func renameSynced(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(to))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Dir(filepath.Dir(to))
 }

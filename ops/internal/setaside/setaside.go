@@ -33,6 +33,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
@@ -153,7 +154,7 @@ func fill(file *os.File, r Replica, write func(io.Writer) error) ([]byte, error)
 	if err := out.Flush(); err != nil {
 		return nil, err
 	}
-	return hash.Sum(nil), file.Sync()
+	return hash.Sum(nil), fsync.File(file)
 }
 
 // List returns the replicas that are set aside in a data directory, ordered by shard and time. It
@@ -262,5 +263,5 @@ func syncDir(path string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return errors.Join(fsync.File(dir), dir.Close())
 }
