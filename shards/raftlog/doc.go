@@ -33,5 +33,6 @@
 // those of before, and from what tenants have written into entries.
 //
 // store.go writes and reads, open.go finds what a crash has left, length.go keeps the length file, tidy.go frees space, and
-// reader.go reads a log that is not in use and quarantines one that is damaged.
+// reader.go reads a log that is not in use and quarantines one that is damaged. scrub.go finds damage in a log that is in use,
+// and repair.go removes damaged entries before a start.
 package raftlog

@@ -203,6 +203,9 @@ func (l logs) RemoveNodeData(shard, replica uint64) error {
 	return s.change(func() {
 		s.batch.add(kindRemoved, id, nil)
 		delete(s.changes, id)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.terms, id)
 	})
 }
 

@@ -22,6 +22,7 @@ func newStore(dir directory, sizes sizes, log *slog.Logger) *store {
 	return &store{
 		dir: dir, log: log, sizes: sizes, index: newIndex(), segments: make(map[uint32]*segment),
 		unsynced: make(map[replicaID]struct{}), changes: make(map[replicaID]uint64), tidier: newTidier(),
+		terms: make(map[replicaID][]termStart),
 	}
 }
 
@@ -37,6 +38,7 @@ func openStore(dir directory, sizes sizes, log *slog.Logger) (*store, error) {
 	}
 	for id, r := range s.index.replicas {
 		s.changes[id] = r.end() - 1 // any stored entry may change the members
+		s.loadTerms(id, r)
 	}
 	s.startTidier()
 	return s, nil
@@ -53,10 +55,14 @@ type scanned struct {
 	torn bool
 	// unused is a segment that was prepared and never started, or nil.
 	unused *segment
+	// corrupt is the *DamagedError of a batch in which only entries are damaged, or nil.
+	corrupt error
+	// complete reports whether the index lacks nothing, although entries may be damaged.
+	complete bool
 }
 
 // scan builds the index from the newest segment that has a checkpoint, and changes no file. After a *DamagedError the
-// index has the log up to the damage.
+// index has the log up to the damage, or all of it if only entries are damaged.
 func (s *store) scan() (found scanned, err error) {
 	names, err := s.dir.list()
 	if err != nil {
@@ -84,7 +90,9 @@ func (s *store) scan() (found scanned, err error) {
 	if n := len(segments); n > 0 && segments[n-1] != s.active {
 		found.unused = segments[n-1]
 	}
-	return found, cmp.Or(damage, s.checkEnd(found), s.checkPlaces())
+	damage = cmp.Or(damage, s.checkEnd(found))
+	found.complete = damage == nil
+	return found, cmp.Or(damage, found.corrupt, s.checkPlaces())
 }
 
 // openSegments opens the segments among the files, and returns them in the order of their numbers.
@@ -115,7 +123,12 @@ func (s *store) replay(g *segment, found *scanned) error {
 	for {
 		records, ok := recordsAt(content, s.tail, g.salt)
 		if !ok {
-			break
+			records, ok = recordsAroundDamage(content, s.tail, g.salt)
+			_, followed := recordsAt(content, s.tail+wholeBlocks(batchHeaderBytes+int64(len(records))), g.salt)
+			if synced := followed || (position{g.number, s.tail}).before(found.length); !ok || !synced { // J2, J5
+				break
+			}
+			found.corrupt = &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("an entry of the write at byte %d is corrupt", s.tail)}
 		}
 		if err := s.index.apply(records, g.number, s.tail); err != nil {
 			return fmt.Errorf("read the Raft log: %s at byte %d: %w", s.dir.path(g.name()), s.tail, err)

@@ -21,6 +21,8 @@ type Reader struct {
 	logs logs
 	// Damage says what is missing from the store, or is nil. The reader has the log up to that point.
 	Damage *DamagedError
+	// complete reports whether nothing but entries is damaged.
+	complete bool
 }
 
 // OpenReader opens the store with the given number in the library's directory. It returns nil if there is no such store.
@@ -75,12 +77,12 @@ func openReader(path string) (*Reader, error) {
 		return nil, err
 	}
 	s := newStore(dir, usualSizes(), slog.New(slog.DiscardHandler))
-	_, err = s.scan()
+	found, err := s.scan()
 	damage, damaged := errors.AsType[*DamagedError](err)
 	if err != nil && !damaged {
 		return nil, errors.Join(err, s.closeFiles())
 	}
-	return &Reader{logs: logs{s}, Damage: damage}, nil
+	return &Reader{logs: logs{s}, Damage: damage, complete: found.complete}, nil
 }
 
 // Has reports whether the store has the log of a replica.

@@ -179,9 +179,14 @@ func (s *store) checkEntry(buffer *[]byte, id replicaID, index uint64, missing m
 // CheckEntries verifies the entries after a replica's snapshot, which the engine reads when the replica starts.
 func (r *Reader) CheckEntries(shard, replica uint64) error {
 	s, id := r.logs[0], replicaID{shard, replica}
+	return s.checkEntries(id, s.replica(id).snapshotIndex)
+}
+
+// checkEntries verifies a replica's entries after an index.
+func (s *store) checkEntries(id replicaID, after uint64) error {
 	log := s.replica(id)
 	var buffer []byte
-	for index := max(log.first, log.snapshotIndex+1); index < log.end(); index++ {
+	for index := max(log.first, after+1); index < log.end(); index++ {
 		if damage := s.checkEntry(&buffer, id, index, nil); damage != nil {
 			return damage
 		}

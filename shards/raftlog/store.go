@@ -48,7 +48,8 @@ type store struct {
 	// while they read a segment.
 	mu       sync.RWMutex
 	index    index
-	segments map[uint32]*segment // the sealed ones, and the active one
+	segments map[uint32]*segment       // the sealed ones, and the active one
+	terms    map[replicaID][]termStart // changes under both locks, like the index
 
 	tidier
 }
@@ -87,6 +88,7 @@ func (s *store) save(updates []raftpb.Update) error {
 				s.changes[id] = entry.Index
 			}
 			s.batch.addEntry(id, entry)
+			s.noteTerm(id, entry.Index, entry.Term)
 			end, durable = entry.Index+1, true
 		}
 	}
@@ -207,7 +209,7 @@ func (s *store) rotate() error {
 }
 
 // entries appends a replica's entries from low up to high, until their size with those before is more than sizeMax.
-// It appends none if low is not there.
+// It appends none if low is not there. With a *DamagedError it returns the entries before the damage.
 func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, high, sizeMax uint64) ([]raftpb.Entry, uint64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -220,15 +222,15 @@ func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, 
 		p := r.places[at-r.first]
 		g, err := s.segmentOf(id, r, at)
 		if err != nil {
-			return nil, 0, err
+			return entries, size, err
 		}
 		stored = slices.Grow(stored[:0], int(p.size))[:p.size]
 		if err := g.read(stored, int64(p.offset)); err != nil {
-			return nil, 0, err
+			return entries, size, &DamagedError{File: s.dir.path(g.name()), Reason: err.Error()}
 		}
 		var entry raftpb.Entry // Unmarshal copies its command
 		if !isWhole(stored) || entry.Unmarshal(stored[checksumBytes:]) != nil || entry.Index != at {
-			return nil, 0, &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("entry %d of shard %d is not as it was written", at, id.shard)}
+			return entries, size, &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("entry %d of shard %d is not as it was written", at, id.shard)}
 		}
 		entries = append(entries, entry)
 		if size += uint64(entry.SizeUpperLimit()); size > sizeMax {

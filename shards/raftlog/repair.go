@@ -1,0 +1,189 @@
+package raftlog
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// A Repair replaces damaged entries with a snapshot that refers to the stored state. It loses nothing, because:
+//
+//   - The checksums prove that everything but those entries is intact, including the votes (recordsAroundDamage).
+//   - The state includes the entries.
+//   - The state lacks only the members and the term, and both follow from the rest of the log (advance).
+type Repair struct {
+	path  string
+	batch batch
+}
+
+// PlanRepair returns a repair of the store, or nil if it cannot prove that nothing would be lost. applied returns the last
+// entry in a replica's stored state, or 0. The repair also makes the files of restored snapshots unnecessary.
+func (r *Reader) PlanRepair(applied func(shard, replica uint64) uint64) *Repair {
+	if !r.complete {
+		return nil
+	}
+	s := r.logs[0]
+	repair := &Repair{path: s.dir.path("")}
+	repair.batch.reset()
+	for id, log := range s.index.replicas {
+		snapshot, err := r.GetSnapshot(id.shard, id.replica)
+		if err != nil {
+			return nil
+		}
+		last := applied(id.shard, id.replica)
+		if s.checkEntries(id, snapshot.Index) != nil && (s.checkEntries(id, max(last, snapshot.Index)) != nil || !s.advance(&snapshot, id, last)) {
+			return nil
+		}
+		if snapshot.Index == 0 {
+			continue
+		}
+		snapshot.Dummy = snapshot.Dummy || last >= snapshot.OnDiskIndex
+		repair.batch.add(kindSnapshot, id, raftpb.MustMarshal(&snapshot), snapshot.Index)
+		if snapshot.Index >= log.first { // the engine reads none of these after a start
+			repair.batch.add(kindDropped, id, nil, snapshot.Index)
+		}
+	}
+	return repair
+}
+
+// Run repairs a store that has not changed since PlanRepair. The stored state must be durable. The repair is atomic, because
+// it is the checkpoint of a new segment (J1).
+func (r *Repair) Run(files vfs.FS) error {
+	dir, err := openDirectory(files, r.path)
+	if err != nil {
+		return err
+	}
+	return r.run(newStore(dir, usualSizes(), slog.New(slog.DiscardHandler)))
+}
+
+func (r *Repair) run(s *store) (err error) {
+	defer func() { err = errors.Join(err, s.closeFiles()) }()
+	found, err := s.scan()
+	if !found.complete {
+		return err
+	}
+	if err := s.resume(found); err != nil {
+		return err
+	}
+	if err := s.index.apply(r.batch.records(), 0, 0); err != nil {
+		return err
+	}
+	if err := s.prepareNext(s.active.number + 1); err != nil {
+		return err
+	}
+	return s.rotate()
+}
+
+// recordsAroundDamage returns the records of a corrupt batch if all the damage is inside stored entries. A CRC is linear, so an
+// entry's own checksum determines what its original bytes have contributed to the checksum of the batch.
+func recordsAroundDamage(content []byte, offset int64, salt uint64) (records []byte, ok bool) {
+	if records, _ = recordsAt(content, offset, salt); len(records) == 0 {
+		return nil, false
+	}
+	table := crc32.MakeTable(crc32.Castagnoli)
+	var ifEntries, ifChecksums uint32 // the batch's checksum, depending on which of the two is damaged
+	for d := (decoder{rest: records}); len(d.rest) > 0; {
+		record := d.rest
+		k, _, body := d.record()
+		record = record[:len(record)-len(d.rest)]
+		ifEntries = crc32.Update(ifEntries, table, record)
+		if body.number(); (k == kindEntry || k == kindMoved) && len(body.rest) > checksumBytes {
+			actual := checksum(body.rest[checksumBytes:])
+			ifEntries ^= actual ^ binary.LittleEndian.Uint32(body.rest)
+			record = slices.Clone(record)
+			binary.LittleEndian.PutUint32(record[len(record)-len(body.rest):], actual)
+		}
+		ifChecksums = crc32.Update(ifChecksums, table, record)
+	}
+	want := binary.LittleEndian.Uint32(content[offset+12:])
+	return records, want == ifEntries || want == ifChecksums
+}
+
+// advance moves a snapshot forward to the last applied command. It returns false if damage hides the members or the term.
+func (s *store) advance(snapshot *raftpb.Snapshot, id replicaID, applied uint64) bool {
+	log, term := s.index.of(id), snapshot.Term
+	if log.first > snapshot.Index+1 || applied >= log.end() {
+		return false
+	}
+	members := raftpb.Membership{
+		ConfigChangeId: snapshot.Membership.ConfigChangeId,
+		Addresses:      map[uint64]string{}, NonVotings: map[uint64]string{}, Removed: map[uint64]bool{},
+	}
+	maps.Copy(members.Addresses, snapshot.Membership.Addresses)
+	maps.Copy(members.NonVotings, snapshot.Membership.NonVotings)
+	maps.Copy(members.Removed, snapshot.Membership.Removed)
+	for index := snapshot.Index + 1; index <= applied; index++ {
+		var stored []byte
+		var entry raftpb.Entry
+		whole := s.checkEntry(&stored, id, index, nil) == nil || correctBit(stored)
+		decoded := entry.Unmarshal(stored[checksumBytes:]) == nil && entry.Index == index
+		switch {
+		case whole && decoded:
+			if term = entry.Term; entry.Type == raftpb.ConfigChangeEntry && !changeMembers(&members, &entry) {
+				return false
+			}
+		case index == applied, len(stored) > raftEntryBytesMax, decoded && entry.Type == raftpb.EncodedEntry && entry.ClientID != 0:
+			// It is a command. It has the term of the previous entry, because each term starts with an empty entry.
+		default:
+			return false
+		}
+	}
+	*snapshot = raftpb.Snapshot{
+		ShardID: id.shard, Index: applied, Term: term, OnDiskIndex: applied, Dummy: true, Type: raftpb.OnDiskStateMachine, Membership: members,
+	}
+	return term > 0 && len(members.Addresses) > 0
+}
+
+// raftEntryBytesMax is more than the stored size of Raft's own entries: empty entries, and membership changes with a node's UUID.
+const raftEntryBytesMax = 128
+
+// correctBit undoes a single flipped bit in a small stored entry. At that size, CRC-32C distinguishes it from all other errors of up
+// to four bits. Random damage is mistaken for it once in four million cases.
+func correctBit(stored []byte) bool {
+	if len(stored) > raftEntryBytesMax {
+		return false
+	}
+	for bit := range 8 * len(stored) {
+		if stored[bit/8] ^= 1 << (bit % 8); isWhole(stored) {
+			return true
+		}
+		stored[bit/8] ^= 1 << (bit % 8)
+	}
+	return false
+}
+
+// changeMembers applies a membership change as the engine does. It returns false for an unusual change, which the engine may
+// have rejected.
+func changeMembers(m *raftpb.Membership, entry *raftpb.Entry) bool {
+	var change raftpb.ConfigChange
+	if change.Unmarshal(entry.Cmd) != nil {
+		return false
+	}
+	if !change.Initialize && change.ConfigChangeId != m.ConfigChangeId {
+		return true // rejected, because another change came first
+	}
+	id := change.ReplicaID
+	nodes := slices.AppendSeq(slices.Collect(maps.Values(m.Addresses)), maps.Values(m.NonVotings))
+	isNew := !m.Removed[id] && m.Addresses[id] == "" && m.NonVotings[id] == "" && !slices.Contains(nodes, change.Address)
+	switch {
+	case change.Type == raftpb.AddNonVoting && isNew:
+		m.NonVotings[id] = change.Address
+	case change.Type == raftpb.AddNode && (isNew || m.NonVotings[id] == change.Address):
+		delete(m.NonVotings, id)
+		m.Addresses[id] = change.Address
+	case change.Type == raftpb.RemoveNode && (len(m.Addresses) > 1 || m.Addresses[id] == ""):
+		delete(m.Addresses, id)
+		delete(m.NonVotings, id)
+		m.Removed[id] = true
+	default:
+		return false
+	}
+	m.ConfigChangeId = entry.Index
+	return true
+}
