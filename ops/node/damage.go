@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -17,6 +18,8 @@ import (
 // A replica whose Raft log is damaged may have forgotten a vote or an acknowledged entry, so it must never vote again. The node
 // moves the damaged log aside before the engine starts. The replica is then one that ran here and has no log, which placement
 // replaces as soon as the other voters are a quorum. Until then the node waits, and is not ready.
+//
+// The exception is damage to entries or snapshots that the stored state includes. The node repairs that by itself: see raftlog.Repair.
 
 const damageAdvice = "The replicas on this node will not vote again, and are replaced once the other voters are a quorum: start all other nodes. " +
 	"If those are lost, are damaged too, or do not vote, stop all nodes and run 'flotilla recover' with the reports of all that are left"
@@ -77,7 +80,12 @@ func (n *Node) verify(state store.Stored) error {
 }
 
 func (n *Node) verifyReplicas(replicas []shards.ReplicaSpec, state store.Stored) error {
+	n.repairableLogs = nil
 	return host.Verify(n.hostConfig(), replicas, state, func(log *host.DamagedLog) error {
+		if log.Repair != nil {
+			n.repairableLogs = append(n.repairableLogs, log)
+			return nil
+		}
 		if n.isOnlyNode() {
 			return fmt.Errorf("the Raft log is damaged: %s: %s. Nothing was deleted, and no other node has the data. "+
 				"Restore a complete copy of the data directory or a backup, or run 'flotilla recover --data-dir %s' to continue with what is left",
@@ -90,6 +98,18 @@ func (n *Node) verifyReplicas(replicas []shards.ReplicaSpec, state store.Stored)
 		n.cfg.Log.Error("the Raft log is damaged and was moved aside. "+damageAdvice, "file", log.File, "reason", log.Reason, "moved_to", moved)
 		return nil
 	})
+}
+
+// repairLogs runs the repairs that verifyReplicas has found.
+func (n *Node) repairLogs(context.Context) (func() error, error) {
+	for _, log := range n.repairableLogs {
+		if err := log.Repair(); err != nil {
+			return nil, fmt.Errorf("repair the Raft log: %s: %w", log.File, err)
+		}
+		n.cfg.Log.Warn("the Raft log was damaged and is repaired: check the disk", "file", log.File, "reason", log.Reason)
+	}
+	n.repairableLogs = nil
+	return nothing, nil
 }
 
 // isOnlyNode reports whether there is no other node to wait for.

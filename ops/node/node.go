@@ -74,6 +74,8 @@ type Node struct {
 	keyUses       *intercept.KeyUses
 	guard         *intercept.Guard
 	requests      *intercept.Metrics
+	// repairableLogs are damaged Raft logs, until repairLogs has run.
+	repairableLogs []*host.DamagedLog
 	// peers are the other nodes; nil for one that is alone.
 	peers *peer.Pool
 	// proxies are believed in where a request came from, on all ports that have callers.
@@ -139,6 +141,7 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 		{"the wait for room on the disk", n.awaitRoom},
 		{"the traces", n.startTracing},
 		{"the store", n.openStore},
+		{"the repair of the Raft log", n.repairLogs},
 		{"the shards", n.startHost},
 		{"the routing", n.startRouting},
 		{"the set-aside replicas", n.watchSetAside},

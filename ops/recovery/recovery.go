@@ -55,7 +55,7 @@ const (
 	atOnce = 16
 )
 
-// A Recovery holds a data directory. Until Run it changes no data, though it moves a damaged Raft log aside.
+// A Recovery holds a data directory. Until Run it changes no data, though it repairs a damaged Raft log or moves it aside.
 type Recovery struct {
 	cfg     Config
 	dir     *datadir.Dir
@@ -97,11 +97,20 @@ func (r *Recovery) open() (err error) {
 	if len(r.dir.Replicas()) == 0 {
 		return &ObstacleError{[]string{fmt.Sprintf("the data directory %s has no replicas, so there is nothing to recover from: recover a node that has some, and start this one with an empty directory", r.dir.Path())}}
 	}
+	var damaged []*host.DamagedLog
 	verify := func(state store.Stored) error {
-		return host.Verify(r.hostConfig(), r.dir.ReplicaSpecs(), state, r.quarantine)
+		return host.Verify(r.hostConfig(), r.dir.ReplicaSpecs(), state, func(log *host.DamagedLog) error {
+			damaged = append(damaged, log)
+			return nil
+		})
 	}
 	if r.store, err = store.Open(store.Config{Dir: r.dir.State(), Logger: r.cfg.Log, OnFatal: r.failed, Verify: verify}); err != nil {
 		return err
+	}
+	for _, log := range damaged {
+		if err := r.repairOrQuarantine(log); err != nil {
+			return err
+		}
 	}
 	if damage, ok := errors.AsType[*store.DamagedError](r.store.Scrub(r.ctx, func(int) error { return r.ctx.Err() })); ok {
 		r.cfg.Log.Error("this node's store is damaged, and a recovery does not repair it: use an intact node if there is one", "file", damage.File, "reason", damage.Reason)
@@ -125,8 +134,12 @@ func (r *Recovery) startHost() (err error) {
 	return err
 }
 
-// quarantine moves a damaged log aside, as a node with peers does when it starts. The engine cannot start on it.
-func (r *Recovery) quarantine(log *host.DamagedLog) error {
+// repairOrQuarantine repairs a damaged log or moves it aside, as a node with peers does when it starts. The engine cannot start on it.
+func (r *Recovery) repairOrQuarantine(log *host.DamagedLog) error {
+	if log.Repair != nil {
+		r.cfg.Log.Error("the Raft log is damaged, and is repaired without loss: check the disk", "file", log.File, "reason", log.Reason)
+		return log.Repair()
+	}
 	moved, err := log.Quarantine()
 	if err != nil {
 		return fmt.Errorf("move the damaged Raft log aside: %w", err)

@@ -38,6 +38,7 @@ func (h *Host) halt(s *shard, err error) bool {
 		return false
 	}
 	if !s.halted.Swap(true) {
+		h.guard.freeze(s)
 		_ = h.node.StopReplica(uint64(s.id), s.replicaID) // it fails if the replica is already stopping
 		h.lost <- s                                       // its buffer holds all replicas
 	}

@@ -51,6 +51,13 @@ func (h *Host) ReplicasStop() bool {
 	return errors.Is(err, dragonboat.ErrClosed)
 }
 
+// FreezeLog does to a replica's log what halt does.
+func (h *Host) FreezeLog(id shards.ShardID) {
+	if s, err := h.shard(id); err == nil {
+		h.guard.freeze(s)
+	}
+}
+
 // AdoptHostname is adoptHostname.
 var AdoptHostname = adoptHostname
 

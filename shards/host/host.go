@@ -41,6 +41,7 @@ type Host struct {
 	store    atomic.Pointer[store.Store]
 	node     *dragonboat.NodeHost
 	logs     raftio.ILogDB // nil for the library's own store, which it does not let others read
+	guard    *guardedLog
 	registry *registry
 	markers  Markers
 	metrics  *metrics
@@ -101,6 +102,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 		turns: turns.New(cfg.LongReadsMax), slices: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 	h.store.Store(st)
+	h.guard = newGuardedLog()
 	h.metrics.watchTurns(h.turns)
 	h.watching = watch.NewMetrics(reg, &h.accounts)
 	h.level.Store(machine.Level)
@@ -115,11 +117,14 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	}
 	h.entrance.takeovers.lasts = electionTicks * h.cfg.RTT / 2
 	logs, err := findLogs(cfg.FS, cfg.Dir, log)
+	if err == nil {
+		err = removeDamagedFlags(cfg.Dir, log)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("look at the Raft logs: %w", err)
 	}
 	if logs != nil {
-		logs = keepingFactory{logs, &h.logs}
+		logs = guardingFactory{keepingFactory{logs, &h.logs}, h.guard}
 	}
 	node, err := dragonboat.NewNodeHost(h.nodeConfig(h.entrance, logs))
 	if err != nil {
@@ -137,6 +142,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	h.workers.Go(func() { h.compareAll(ctx) })
 	h.workers.Go(func() { h.settleDeposed(ctx) })
 	h.workers.Go(func() { h.retireLost(ctx) })
+	h.workers.Go(func() { h.repairLogs(ctx) })
 	h.workers.Go(func() { h.measureLoads(ctx) })
 	return h, nil
 }

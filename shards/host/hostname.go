@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/md5" //nolint:gosec // the engine's checksum
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -43,15 +42,12 @@ func cutStatusSum(content []byte) (encoded []byte, ok bool) {
 func adoptHostname(dir, name string) error {
 	path := filepath.Join(dir, statusName)
 	content, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) { // the engine has never started
-		return nil
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	var status raftpb.RaftDataStatus
 	if encoded, ok := cutStatusSum(content); !ok || status.Unmarshal(encoded) != nil {
-		return fmt.Errorf("%s is damaged", path)
+		return renameEngineFiles(dir, "", name) // the engine writes a new file: see removeDamagedFlags
 	}
 	if status.Hostname == name || status.Hostname == "" {
 		return nil

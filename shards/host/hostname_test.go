@@ -25,6 +25,7 @@ func TestNodeStartsOnAMachineOfAnotherName(t *testing.T) {
 		"the engine has refused to start": {"former", func(dir string) error {
 			return os.MkdirAll(filepath.Join(dir, here, "00000000000000000001", "log-0"), 0o700)
 		}},
+		"the file with the name is damaged": {"former", func(dir string) error { return os.Truncate(filepath.Join(dir, "dragonboat.ds"), 20) }},
 		"a crash after the files were moved": {"former", func(dir string) error {
 			return os.Rename(filepath.Join(dir, "former"), filepath.Join(dir, "between"))
 		}},
@@ -47,11 +48,4 @@ func TestNodeStartsOnAMachineOfAnotherName(t *testing.T) {
 			require.Equal(t, revision+1, n.put(10, "key", "after"))
 		})
 	}
-}
-
-func TestDamagedStatusOfTheEngineIsNamed(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "dragonboat.ds"), []byte("not what was written"), 0o600))
-	require.ErrorContains(t, host.AdoptHostname(dir, "name"), "dragonboat.ds is damaged")
 }

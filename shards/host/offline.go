@@ -91,7 +91,11 @@ func (s *shard) applyCommitted(ctx context.Context, log readableLog) error {
 	s.term.Store(snapshot.Term)
 	for next := max(snapshot.Index+1, min(s.replica.AppliedIndex(), state.State.Commit)); next <= state.State.Commit; next++ {
 		entries, _, err := log.IterateEntries(nil, 0, shard, s.replicaID, next, next+1, 0)
-		if errors.As(err, new(*raftlog.DamagedError)) || err == nil && len(entries) == 0 {
+		damaged := errors.As(err, new(*raftlog.DamagedError))
+		if damaged && next <= s.replica.AppliedIndex() {
+			continue
+		}
+		if damaged || err == nil && len(entries) == 0 {
 			return nil
 		}
 		if err := errors.Join(err, ctx.Err()); err != nil {

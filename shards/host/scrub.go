@@ -1,9 +1,11 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/lni/dragonboat/v4"
 
@@ -19,19 +21,40 @@ func (h *Host) ScrubBytes() int64 { return h.Store().ScrubBytes() + raftlog.Scru
 // Scrub verifies the checksums of the store and the Raft logs. It calls pace with the size of each read, and stops if that fails.
 // It repairs a log from the state where it can. For other damage it returns a *store.DamagedError, which the store also reports.
 func (h *Host) Scrub(ctx context.Context, pace func(bytes int) error) error {
-	if err := h.Store().Scrub(ctx, pace); err != nil {
-		return err
+	stored := h.Store().Scrub(ctx, pace)
+	if stored != nil && !errors.As(stored, new(*store.DamagedError)) { // the replicas of a damaged store still need their logs
+		return stored
 	}
-	findings, err := raftlog.Scrub(ctx, h.logs, pace)
-	if err != nil {
-		return err
+	repaired, err := h.scrubLogs(ctx, pace)
+	h.repairedLog.Store(repaired)
+	return cmp.Or(stored, err)
+}
+
+// repairLogsEvery is the minimum time between two runs of repairLogs, each of which reads all logs.
+const repairLogsEvery = 5 * time.Second
+
+// repairLogs scrubs the Raft logs whenever the engine needs a damaged entry, until ctx ends.
+func (h *Host) repairLogs(ctx context.Context) {
+	for ; ; pause(ctx, repairLogsEvery) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-h.guard.damaged:
+		}
+		if _, err := h.scrubLogs(ctx, func(int) error { return ctx.Err() }); err != nil && ctx.Err() == nil {
+			h.log.Error("a replica needs a damaged entry of the Raft log: restart the node if this persists", "err", err)
+		}
 	}
-	var repaired *raftlog.DamagedError
-	defer func() { h.repairedLog.Store(repaired) }()
+}
+
+// scrubLogs verifies and repairs the Raft logs. It returns the last damage that it has repaired, and the first error.
+func (h *Host) scrubLogs(ctx context.Context, pace func(bytes int) error) (repaired *raftlog.DamagedError, failed error) {
+	findings, failed := raftlog.Scrub(ctx, h.logs, pace)
 	for _, found := range findings {
 		if s, err := h.shard(shards.ShardID(found.Shard)); err == nil && s.replicaID == found.Replica {
 			if err := h.dropDamaged(ctx, s, found); err != nil {
-				return err
+				failed = cmp.Or(failed, err)
+				continue
 			}
 		} else if found.Index != 0 {
 			continue // its replica is being replaced
@@ -40,7 +63,7 @@ func (h *Host) Scrub(ctx context.Context, pace func(bytes int) error) error {
 		h.metrics.logRepairs.Inc()
 		h.log.Warn("the Raft log was damaged and is repaired: check the disk", "file", found.Damage.File, "reason", found.Damage.Reason)
 	}
-	return nil
+	return repaired, failed
 }
 
 // RepairedLog returns damage to a Raft log that the last scrub has repaired, or nil.
@@ -64,14 +87,14 @@ func (h *Host) dropDamaged(ctx context.Context, s *shard, found raftlog.Finding)
 var errNoLaterEntry = errors.New("no later entry has been applied")
 
 func (h *Host) compactPast(ctx context.Context, s *shard, index uint64) error {
-	if s.leads() { // the engine compacts only after a new entry, and reads that one
+	if s.leads() { // the engine compacts only after a new entry
 		h.proposeMaintenance(ctx, s, &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{}}})
 	}
-	if s.replica.AppliedIndex() <= index {
+	if s.replica.AppliedIndex() < index {
 		return errNoLaterEntry
 	}
 	done, err := h.shorten(ctx, s, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
-	if err == nil && done.Dropped == 0 {
+	if err == nil && done.Dropped == 0 && s.firstLogIndex() <= index {
 		return errNoLaterEntry
 	}
 	return err

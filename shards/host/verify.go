@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,10 +16,14 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// A DamagedLog is a log store that lacks something that was durable. Any of its replicas may have forgotten a vote or an entry.
+// A DamagedLog is a log store that lacks something that was durable. Unless it can be repaired, any of its replicas may have
+// forgotten a vote or an entry.
 type DamagedLog struct {
 	// File and Reason say what is wrong.
 	File, Reason string
+	// Repair removes the damage without losing anything. It is nil unless the stored state includes all that is damaged. Call it
+	// before Start, and after the store has opened, which makes the state durable.
+	Repair func() error
 
 	reader *raftlog.Reader
 }
@@ -50,68 +55,68 @@ func Verify(cfg Config, replicas []shards.ReplicaSpec, state store.Stored, damag
 				its = append(its, r)
 			}
 		}
-		if err := verifyStore(cfg.Dir, number, its, state, damaged); err != nil {
+		if err := verifyStore(cfg, number, its, state, damaged); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func verifyStore(dir string, number uint64, replicas []shards.ReplicaSpec, state store.Stored, damaged func(*DamagedLog) error) (err error) {
-	log, err := raftlog.OpenReader(dir, number)
+func verifyStore(cfg Config, number uint64, replicas []shards.ReplicaSpec, state store.Stored, damaged func(*DamagedLog) error) (err error) {
+	log, err := raftlog.OpenReader(cfg.Dir, number)
 	if err != nil || log == nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
-	damage := log.Damage
+	lost := false
+	damage, applied := log.Damage, make(map[replicaKey]uint64)
 	for _, r := range replicas {
-		err := verifyReplica(dir, log, r, state)
-		found, ok := errors.AsType[*raftlog.DamagedError](err)
-		switch {
-		case err != nil && !ok:
-			return err
-		case damage == nil:
-			damage = found
+		key := replicaKey{uint64(r.Shard), r.Replica}
+		if !log.Has(key.shard, key.replica) {
+			continue // StartReplica rejects it
 		}
+		if applied[key], err = state.AppliedIndex(key.shard); err != nil {
+			return err
+		}
+		needed, err := verifyReplica(cfg.Dir, log, r, state, applied[key])
+		found, ok := errors.AsType[*raftlog.DamagedError](err)
+		if err != nil && !ok {
+			return err
+		}
+		damage, lost = cmp.Or(damage, found), lost || needed
 	}
 	if damage == nil {
 		return nil
 	}
-	return damaged(&DamagedLog{File: damage.File, Reason: damage.Reason, reader: log})
+	found := &DamagedLog{File: damage.File, Reason: damage.Reason, reader: log}
+	if repair := log.PlanRepair(func(shard, replica uint64) uint64 { return applied[replicaKey{shard, replica}] }); repair != nil && !lost {
+		found.Repair = func() error { return repair.Run(cfg.FS) }
+	}
+	return damaged(found)
 }
 
-// verifyReplica returns a *raftlog.DamagedError or a *store.DamagedError, depending on which of the two is behind.
-func verifyReplica(dir string, log *raftlog.Reader, r shards.ReplicaSpec, state store.Stored) error {
+// verifyReplica returns a *raftlog.DamagedError or a *store.DamagedError, depending on which of the two is behind. needed reports
+// that the state cannot replace the damaged part of the log. For damaged entries, raftlog decides that.
+func verifyReplica(dir string, log *raftlog.Reader, r shards.ReplicaSpec, state store.Stored, applied uint64) (needed bool, err error) {
 	shard := uint64(r.Shard)
-	if !log.Has(shard, r.Replica) {
-		return nil // StartReplica rejects it
-	}
-	applied, err := state.AppliedIndex(shard)
-	if err != nil {
-		return err
-	}
 	if last := log.LastIndex(shard, r.Replica); last < applied {
-		return &raftlog.DamagedError{File: log.File(), Reason: fmt.Sprintf("the log of shard %d ends at entry %d, but entry %d was applied", shard, last, applied)}
-	}
-	if err := log.CheckEntries(shard, r.Replica); err != nil {
-		return err
+		return true, &raftlog.DamagedError{File: log.File(), Reason: fmt.Sprintf("the log of shard %d ends at entry %d, but entry %d was applied", shard, last, applied)}
 	}
 	snapshot, err := log.GetSnapshot(shard, r.Replica)
-	if err != nil || snapshot.Index == 0 {
-		return err
+	if err != nil {
+		return false, err
 	}
-	if !snapshot.Dummy { // it came from a leader, and has the state until the engine shrinks it
+	var size int64
+	if snapshot.Index != 0 && !snapshot.Dummy { // it came from a leader, and has the state until the engine shrinks it
 		name := fmt.Sprintf("snapshot-%016X", snapshot.Index)
-		pattern := snapshotsPattern(r) + "/" + name + "/" + name + ".gbsnap"
-		size, err := sizeOfMatch(dir, pattern)
-		if errors.Is(err, fs.ErrNotExist) {
-			return &raftlog.DamagedError{File: filepath.Join(dir, pattern), Reason: "the snapshot is missing"}
-		}
-		if err != nil || size > shrunkSnapshotBytes {
-			return err
+		if size, err = checkSnapshotFile(dir, snapshotsPattern(r)+"/"+name+"/"+name+".gbsnap"); err != nil {
+			return applied < snapshot.OnDiskIndex, err
 		}
 	}
-	return verifyState(state, shard, applied, &snapshot)
+	if size <= shrunkSnapshotBytes {
+		err = verifyState(state, shard, applied, &snapshot)
+	}
+	return false, cmp.Or(err, log.CheckEntries(shard, r.Replica))
 }
 
 // shrunkSnapshotBytes is the size of a snapshot file once the engine has removed the state from it. An empty table of
@@ -137,13 +142,16 @@ func verifySnapshotFiles(dir string, replicas []shards.ReplicaSpec, state store.
 		if err != nil {
 			return err
 		}
-		found, err := fs.Glob(os.DirFS(dir), snapshotsPattern(r)+"/snapshot-????????????????/snapshot.metadata")
+		found, err := fs.Glob(os.DirFS(dir), snapshotsPattern(r)+"/snapshot-????????????????")
 		if err != nil {
 			return err
 		}
 		for _, path := range found {
-			content, err := os.ReadFile(filepath.Join(dir, path))
-			if err != nil {
+			content, err := os.ReadFile(filepath.Join(dir, path, "snapshot.metadata"))
+			if errors.Is(err, fs.ErrNotExist) && path == found[len(found)-1] { // the newest came from a leader
+				_, err = checkSnapshotFile(dir, path+"/*.gbsnap")
+			}
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 			var snapshot raftpb.Snapshot
@@ -161,22 +169,6 @@ func verifySnapshotFiles(dir string, replicas []shards.ReplicaSpec, state store.
 // snapshotsPattern matches the directory in which the engine keeps a replica's snapshots.
 func snapshotsPattern(r shards.ReplicaSpec) string {
 	return fmt.Sprintf("*/*/snapshot-part-*/snapshot-%d-%d", r.Shard, r.Replica)
-}
-
-// sizeOfMatch returns the size of the file that matches a pattern, or fs.ErrNotExist.
-func sizeOfMatch(dir, pattern string) (int64, error) {
-	found, err := fs.Glob(os.DirFS(dir), pattern)
-	if err != nil {
-		return 0, err
-	}
-	if len(found) == 0 {
-		return 0, fs.ErrNotExist
-	}
-	info, err := os.Stat(filepath.Join(dir, found[0]))
-	if err != nil {
-		return 0, err
-	}
-	return info.Size(), nil
 }
 
 // RemoveQuarantined deletes the log stores that DamagedLog.Quarantine has moved aside. Call it once all their replicas

@@ -1,10 +1,13 @@
 package host_test
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -22,7 +25,10 @@ func (g *group) verify(id string, replica uint64) (logDamage string, err error) 
 	dir := g.members[id].dir
 	st, err := store.Open(store.Config{Dir: dir + "/state", Verify: func(state store.Stored) error {
 		return host.Verify(host.Config{Dir: dir + "/raft"}, []shards.ReplicaSpec{{Shard: dataShard, Replica: replica}}, state, func(d *host.DamagedLog) error {
-			logDamage = d.Reason
+			if logDamage = d.Reason; d.Repair != nil {
+				logDamage = "repaired: " + d.Reason
+				return d.Repair()
+			}
 			return nil
 		})
 	}})
@@ -149,15 +155,34 @@ func TestStateBehindAReceivedSnapshot(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, damage)
 
+		files, err := filepath.Glob(g.members["03"].dir + "/raft/*/*/snapshot-part-*/snapshot-2-3/*/*.gbsnap")
+		require.NoError(t, err)
+		require.Len(t, files, 1)
+		shrunk, err := os.ReadFile(files[0])
+		require.NoError(t, err)
+		restoreLog := g.keepPart("03", "raft")
+		for _, at := range []int{1, 1030} { // the header and the data
+			require.NoError(t, os.WriteFile(files[0], slices.Concat(shrunk[:at], []byte{^shrunk[at]}, shrunk[at+1:]), 0o600))
+			require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(files[0]), "dragonboat.snapshot.message"), nil, 0o600))
+			damage, err = g.verify("03", 3)
+			require.NoError(t, err)
+			require.Equal(t, "repaired: the snapshot is corrupt or truncated", damage)
+			require.NoError(t, g.again("03", 3).WaitReady(g.ctx()))
+			g.stop("03")
+			restoreLog()
+		}
+
 		restore()
 		_, err = g.verify("03", 3)
 		require.ErrorAs(t, err, new(*store.DamagedError), "the snapshot was shrunk, so nothing has its state")
 
 		// Before the engine shrinks it, the file has the state, and a start restores it.
-		files, err := filepath.Glob(g.members["03"].dir + "/raft/*/*/snapshot-part-*/snapshot-2-3/*/*.gbsnap")
-		require.NoError(t, err)
-		require.Len(t, files, 1)
-		require.NoError(t, os.Truncate(files[0], 1100))
+		full := slices.Clone(shrunk[:1024])
+		for _, block := range [][]byte{make([]byte, 2<<20), []byte("the rest")} {
+			full = binary.BigEndian.AppendUint32(append(full, block...), crc32.ChecksumIEEE(block))
+		}
+		full = append(binary.LittleEndian.AppendUint64(full, uint64(len(full)-1024)), shrunk[len(shrunk)-8:]...)
+		require.NoError(t, os.WriteFile(files[0], full, 0o600))
 		damage, err = g.verify("03", 3)
 		require.NoError(t, err)
 		require.Empty(t, damage)

@@ -1,0 +1,112 @@
+package host
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/shards/raftlog"
+)
+
+// The engine panics on damage to its own files, so they are checked before it starts. It never reads snapshot.metadata,
+// DELETED.dragonboat or the files of snapshots that a replica took itself, and it creates missing directories.
+
+// removeDamagedFlags deletes the engine's small files that fail their checksums. The engine recreates the first two from its
+// configuration. The third only repeats the name of its directory.
+func removeDamagedFlags(dir string, log *slog.Logger) error {
+	for _, pattern := range []string{statusName, "NODEHOST.ID", "*/*/snapshot-part-*/*/snapshot-????????????????/dragonboat.snapshot.message"} {
+		found, err := fs.Glob(os.DirFS(dir), pattern)
+		if err != nil {
+			return err
+		}
+		for _, name := range found {
+			path := filepath.Join(dir, name)
+			content, err := os.ReadFile(path)
+			if err != nil {
+				return err
+			}
+			if _, ok := cutStatusSum(content); ok {
+				continue
+			}
+			if err := os.Remove(path); err != nil {
+				return err
+			}
+			log.Warn("a file of the Raft engine was damaged and is replaced; no data was lost", "file", path)
+		}
+	}
+	return nil
+}
+
+// checkSnapshotFile verifies the snapshot file that matches a pattern, and returns its size or a *raftlog.DamagedError.
+// stream_chunks.go describes the format.
+func checkSnapshotFile(dir, pattern string) (int64, error) {
+	found, err := fs.Glob(os.DirFS(dir), pattern)
+	if err != nil {
+		return 0, err
+	}
+	if len(found) == 0 {
+		return 0, &raftlog.DamagedError{File: filepath.Join(dir, pattern), Reason: "the snapshot is missing"}
+	}
+	file, err := os.Open(filepath.Join(dir, found[0]))
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return 0, err
+	}
+	if err := readSnapshotFile(file, info.Size()); err != nil {
+		return 0, &raftlog.DamagedError{File: file.Name(), Reason: err.Error()}
+	}
+	return info.Size(), nil
+}
+
+var errCorruptSnapshot = errors.New("the snapshot is corrupt or truncated")
+
+func readSnapshotFile(file io.Reader, size int64) error {
+	if size < shrunkSnapshotBytes {
+		return errCorruptSnapshot
+	}
+	buffer := make([]byte, min(size, engineBlockBytes+engineSumBytes))
+	check := func(bytes int64, valid func([]byte) bool) error {
+		if _, err := io.ReadFull(file, buffer[:bytes]); err != nil || valid(buffer[:bytes]) {
+			return err
+		}
+		return errCorruptSnapshot
+	}
+	if err := check(engineHeaderBytes, isSnapshotHeader); err != nil {
+		return err
+	}
+	blocks := size - engineHeaderBytes - engineEndBytes
+	for left := blocks; left > 0; left -= int64(len(buffer)) {
+		if err := check(min(left, int64(len(buffer))), endsWithSum); err != nil {
+			return err
+		}
+	}
+	return check(engineEndBytes, func(end []byte) bool { return binary.LittleEndian.Uint64(end) == uint64(blocks) })
+}
+
+// isSnapshotHeader checks what the engine uses of a header. The checksum is 0 in a shrunk file.
+//
+//	| size, 8 B | raftpb.SnapshotHeader | crc32 of it, 4 B | zeros |
+func isSnapshotHeader(content []byte) bool {
+	size, rest := binary.LittleEndian.Uint64(content), content[8:]
+	var header raftpb.SnapshotHeader
+	return size <= uint64(len(rest)-engineSumBytes) &&
+		(binary.BigEndian.Uint32(rest[size:]) == 0 || endsWithSum(rest[:size+engineSumBytes])) &&
+		header.Unmarshal(rest[:size]) == nil &&
+		header.Version == 2 && header.ChecksumType == raftpb.CRC32IEEE && header.CompressionType == raftpb.NoCompression
+}
+
+func endsWithSum(block []byte) bool {
+	end := len(block) - engineSumBytes
+	return end > 0 && crc32.ChecksumIEEE(block[:end]) == binary.BigEndian.Uint32(block[end:])
+}
