@@ -59,7 +59,7 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 func (n *Node) hostConfig() host.Config {
 	cfg := n.cfg.Shards
 	cfg.NodeID, cfg.Dir, cfg.LogStores = n.dir.Identity().NodeID, n.dir.Raft(), n.dir.Identity().LogStoreShards
-	cfg.FS, cfg.Now = n.cfg.System.FS, n.cfg.System.Now
+	cfg.FS, cfg.Now, cfg.Exit = n.cfg.System.FS, n.cfg.System.Now, n.cfg.System.Exit
 	return cfg
 }
 

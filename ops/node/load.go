@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/ops/memory"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -131,7 +130,7 @@ func (n *Node) load() *internalv1.LoadResponse {
 		NodeId: n.dir.Identity().NodeID, MemoryBytes: residentBytes(), MemoryLimitBytes: memory.Find().Least(),
 		DiskReserveBytes: n.cfg.Disk.WithDefaults().LowBytes,
 	}
-	if free, err := datadir.FreeBytes(n.dir.Path()); err == nil {
+	if free, err := n.freeBytes(); err == nil {
 		said.DiskFreeBytes = free
 	}
 	n.gauges.mu.Lock()

@@ -203,7 +203,7 @@ func (n *Node) openStore(context.Context) (func() error, error) {
 func (n *Node) storeConfig() store.Config {
 	cfg := n.cfg.Store
 	cfg.Dir, cfg.Logger, cfg.OnFatal, cfg.Verify = n.dir.State(), n.cfg.Log, n.fail, n.verify
-	if cfg.FS == nil {
+	if cfg.Exit = n.cfg.System.Exit; cfg.FS == nil {
 		cfg.FS = n.cfg.System.FS
 	}
 	return cfg

@@ -31,8 +31,16 @@ func (e *NoRoomError) Error() string {
 func (n *Node) diskWatch() datadir.DiskWatch {
 	return datadir.DiskWatch{
 		Watermark: n.cfg.Disk, Interval: roomEvery, Log: n.cfg.Log,
-		Free: func() (uint64, error) { return datadir.FreeBytes(n.dir.Path()) },
+		Free: n.freeBytes,
 	}
+}
+
+func (n *Node) freeBytes() (uint64, error) {
+	usage, err := n.cfg.System.FS.GetDiskUsage(n.dir.Path())
+	if err != nil {
+		return 0, fmt.Errorf("read the free space of %s: %w", n.dir.Path(), err)
+	}
+	return usage.AvailBytes, nil
 }
 
 // awaitRoom waits until the disk has room for a start: the store and the Raft log write

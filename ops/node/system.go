@@ -5,6 +5,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/failstop"
 	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/store"
 )
@@ -12,16 +13,17 @@ import (
 // System holds the node's operating system interfaces. Zero fields default to the real ones.
 // Tests replace them to run a cluster in one process, and to inject faults.
 //
-// Timers are not part of it, because testing/synctest replaces those. Nor is there a way to exit:
-// a node that cannot continue returns the reason from Run.
+// Timers are not part of it, because testing/synctest replaces those.
 type System struct {
 	// Listen opens the node's ports.
 	Listen func(ctx context.Context, address string) (net.Listener, error)
 	// Dial connects to another node. The dialer has the timeout and the local address.
 	Dial func(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error)
-	// FS accesses the store and the Raft logs. It must wrap the real file system, because
-	// the Raft library and the small files of the data directory do not go through it.
+	// FS writes the store, the Raft logs and the snapshots. It must wrap the real file system, because some reads do
+	// not go through it. Nor do the small files of the data directory, which are synced through package fsync.
 	FS store.FS
+	// Exit ends the process after a failure that allows no orderly stop: see package failstop. Run returns all other failures.
+	Exit func(error)
 	// Now reads the wall clock.
 	Now func() time.Time
 }
@@ -39,6 +41,9 @@ func (s System) withDefaults() System {
 	}
 	if s.FS == nil {
 		s.FS = store.DefaultFS()
+	}
+	if s.Exit == nil {
+		s.Exit = failstop.Exit
 	}
 	if s.Now == nil {
 		s.Now = fault.Now

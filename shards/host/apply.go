@@ -64,6 +64,14 @@ func (r *measuredReplica) Update(entries []statemachine.Entry) ([]statemachine.E
 	return applied, err //nolint:wrapcheck // it is the engine's, and halts the replica
 }
 
+// Sync implements statemachine.IOnDiskStateMachine. The engine truncates the log when it returns.
+func (r *measuredReplica) Sync() error {
+	if err := r.Replica.Sync(); err != nil {
+		r.host.exit(r.shard, err)
+	}
+	return nil
+}
+
 // RecoverFromSnapshot implements statemachine.IOnDiskStateMachine.
 func (r *measuredReplica) RecoverFromSnapshot(from io.Reader, stop <-chan struct{}) error {
 	r.shard.views.changes.Add(1)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 
+	"github.com/flotillakv/flotilla/internal/failstop"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/fault"
@@ -26,6 +27,8 @@ type Config struct {
 	Dir string
 	// FS accesses the Raft logs in Dir. Default: the real file system.
 	FS store.FS
+	// Exit ends the process after an error on which the engine would panic. The default is failstop.Exit.
+	Exit func(error)
 	// Now reads the wall clock. Default: the real one.
 	Now func() time.Time
 	// Transport carries what replicas say to those of other nodes, which it finds
@@ -98,6 +101,9 @@ func (c Config) WithDefaults() Config {
 	c.CompactionAge = cmp.Or(c.CompactionAge, tenancy.HistorySecondsMin*time.Second)
 	c.MaintenanceInterval = cmp.Or(c.MaintenanceInterval, time.Second)
 	c.Queue = c.Queue.WithDefaults()
+	if c.Exit == nil {
+		c.Exit = failstop.Exit
+	}
 	if c.FS == nil {
 		c.FS = store.DefaultFS()
 	}

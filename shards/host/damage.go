@@ -1,10 +1,14 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/flotillakv/flotilla/internal/failstop"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -31,11 +35,17 @@ func (h *Host) redirect(s *shard, err error) error {
 	}
 }
 
-// halt stops a replica whose state cannot be changed because of damage, and reports whether that is the error's cause. It is called by the
-// engine, which would end the process on an error. The engine must stop first, or it would confirm reads that the state does not reflect.
+// halt handles an error of a replica's state, on which the engine would panic, and reports whether there is one. Damage stops the replica,
+// and anything else ends the process. The engine must stop first, or it would confirm reads that the state does not reflect.
 func (h *Host) halt(s *shard, err error) bool {
-	if !s.rows.NoteDamage(err) {
+	if err == nil || errors.Is(err, statemachine.ErrSnapshotStopped) {
 		return false
+	}
+	if !s.rows.NoteDamage(err) {
+		h.exit(s, err)
+		s.halted.Store(true)
+		_ = h.node.StopReplica(uint64(s.id), s.replicaID)
+		return true
 	}
 	if !s.halted.Swap(true) {
 		h.guard.freeze(s)
@@ -45,14 +55,14 @@ func (h *Host) halt(s *shard, err error) bool {
 	return true
 }
 
+func (h *Host) exit(s *shard, err error) {
+	h.cfg.Exit(cmp.Or(failstop.Explain(err), fmt.Errorf("shard %d cannot continue: %w", s.id, err)))
+}
+
 // withholdsSnapshots reports whether a replica leaves snapshots to a healthy leader. A sole voter sends them, because nothing else can
 // save its shard. A snapshot fails if it meets the damage.
 func (h *Host) withholdsSnapshots(s *shard) bool {
-	if h.Store().Damage() == nil {
-		return false
-	}
-	group, _ := h.groupHere(s.id)
-	return len(group.Replicas) != 1
+	return h.Store().Damage() != nil && !h.isSoleVoter(s)
 }
 
 // checkStore returns the damage that keeps a replica from starting, if any. It needs changing.

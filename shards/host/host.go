@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/failstop"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -116,17 +117,19 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 		refuses: h.refuses, admitsSnapshot: h.admitsSnapshot, awaitSaved: h.awaitSaved,
 	}
 	h.entrance.takeovers.lasts = electionTicks * h.cfg.RTT / 2
-	logs, err := findLogs(cfg.FS, cfg.Dir, log)
+	files := &failstop.FS{FS: cfg.FS, Exit: cfg.Exit}
+	logs, err := findLogs(files, cfg.Dir, log)
 	if err == nil {
 		err = removeDamagedFlags(cfg.Dir, log)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look at the Raft logs: %w", err)
 	}
-	if logs != nil {
-		logs = guardingFactory{keepingFactory{logs, &h.logs}, h.guard}
+	engine := h.nodeConfig(h.entrance)
+	if logs != nil { // the library's own log store accepts no other file system
+		engine.Expert.LogDBFactory, engine.Expert.FS = guardingFactory{keepingFactory{logs, &h.logs}, h.guard}, newEngineFS(files)
 	}
-	node, err := dragonboat.NewNodeHost(h.nodeConfig(h.entrance, logs))
+	node, err := dragonboat.NewNodeHost(engine)
 	if err != nil {
 		return nil, fmt.Errorf("start the Raft engine: %w", err)
 	}
@@ -141,6 +144,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	h.workers.Go(func() { h.expireLeases(ctx) })
 	h.workers.Go(func() { h.compareAll(ctx) })
 	h.workers.Go(func() { h.settleDeposed(ctx) })
+	h.workers.Go(func() { h.watchForStalls(ctx) })
 	h.workers.Go(func() { h.retireLost(ctx) })
 	h.workers.Go(func() { h.repairLogs(ctx) })
 	h.workers.Go(func() { h.measureLoads(ctx) })
@@ -171,7 +175,7 @@ func (f keepingFactory) Create(cfg config.NodeHostConfig, busy config.LogDBCallb
 	return *f.created, err
 }
 
-func (h *Host) nodeConfig(transport config.TransportFactory, logStore config.LogDBFactory) config.NodeHostConfig {
+func (h *Host) nodeConfig(transport config.TransportFactory) config.NodeHostConfig {
 	logs := config.GetSmallMemLogDBConfig()
 	logs.Shards = h.cfg.LogStores
 	// This is for the library's own store. Entries are dropped soon after they are
@@ -190,7 +194,6 @@ func (h *Host) nodeConfig(transport config.TransportFactory, logStore config.Log
 			NodeRegistryFactory: h.registry,
 			TransportFactory:    transport,
 			LogDB:               logs,
-			LogDBFactory:        logStore,
 			Engine: config.EngineConfig{
 				ExecShards: h.cfg.LogStores, CommitShards: 4, ApplyShards: 4,
 				SnapshotShards: snapshotWorkers, CloseShards: 2,

@@ -33,10 +33,20 @@ func (h *Host) LeaderUpdated(info raftio.LeaderInfo) {
 	if err != nil || s.replicaID != info.ReplicaID {
 		return
 	}
-	led := s.leads()
+	s.leadership.Lock()
+	defer s.leadership.Unlock()
 	s.term.Store(info.Term) // before it may be seen to lead in it: see Host.Watches
-	s.leader.Store(info.LeaderID)
-	if info.LeaderID != 0 {
+	s.engineLeader = info.LeaderID
+	h.publishLeader(s)
+}
+
+// publishLeader acts on a change of the leader that the engine knows, or of a stall. It needs s.leadership.
+func (h *Host) publishLeader(s *shard) {
+	led, leader := s.leads(), s.engineLeader
+	if s.reader.stalled.Load() {
+		leader = 0
+	}
+	if s.leader.Store(leader); leader != 0 {
 		s.leaderless.Store(0)
 	} else {
 		s.leaderless.CompareAndSwap(0, time.Now().UnixNano())
@@ -46,7 +56,7 @@ func (h *Host) LeaderUpdated(info raftio.LeaderInfo) {
 		s.metrics.leader.Set(1)
 	}
 	if led != s.leads() {
-		h.log.Info("leadership changed", "shard_id", info.ShardID, "replica_id", info.ReplicaID, "term", info.Term, "leads", s.leads())
+		h.log.Info("leadership changed", "shard_id", uint64(s.id), "replica_id", s.replicaID, "term", s.term.Load(), "leads", s.leads())
 	}
 	s.reader.leaderChanged()
 	if !led && s.leads() {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -24,6 +25,8 @@ type reader struct {
 	metrics *shardMetrics
 	// patience is the timer of the question that was asked last.
 	patience *time.Timer
+	// stalled is set while the engine waits for the disk: see stall.go.
+	stalled atomic.Bool
 
 	mu   sync.Mutex
 	next *round        // the round that gathers reads; nil when none waits
@@ -129,7 +132,7 @@ func (r *reader) readIndex() error {
 	giveUp := time.Now().Add(r.timeout)
 	var late lateAnswers
 	defer late.end()
-	for patience := readIndexPatienceMin; ; patience = min(2*patience, readIndexPatienceMax) {
+	for patience := readIndexPatienceMin; !r.stalled.Load(); patience = min(2*patience, readIndexPatienceMax) {
 		err := r.readIndexOnce(patience, &late)
 		if err == nil || !errors.Is(err, dragonboat.ErrShardNotReady) && !errors.Is(err, dragonboat.ErrSystemBusy) {
 			return err
@@ -146,6 +149,7 @@ func (r *reader) readIndex() error {
 			return shards.ErrStopping
 		}
 	}
+	return &shards.NotLeaderError{Shard: r.shard}
 }
 
 func (r *reader) readIndexOnce(patience time.Duration, late *lateAnswers) error {

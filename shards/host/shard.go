@@ -62,6 +62,11 @@ type shard struct {
 	// leader is the replica that leads as far as this one knows, 0 for none.
 	leader atomic.Uint64
 	term   atomic.Uint64
+	// leadership is held while leader changes. It guards engineLeader, which differs from leader during a stall.
+	leadership   sync.Mutex
+	engineLeader uint64
+	// pending belongs to watchForStalls.
+	pending pendingWrite
 	// leaderless is since when no leader is known, in Unix nanoseconds; 0 while
 	// one is.
 	leaderless atomic.Int64

@@ -71,6 +71,16 @@ func TornTails(db raftio.ILogDB) (count int) {
 	return count
 }
 
+// PendingWrite returns a number that identifies the write that a shard's log is waiting for, or 0 if there is none.
+func PendingWrite(db raftio.ILogDB, shard uint64) uint64 {
+	if all, ok := db.(logs); ok {
+		if writes := all.of(shard).writes.Load(); writes%2 == 1 {
+			return writes
+		}
+	}
+	return 0
+}
+
 // logs are the stores of a node. Shards are divided among them as among the library's threads.
 type logs []*store
 

@@ -6,8 +6,11 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/internal/waitlock"
 )
 
 // sizes are in bytes, and multiples of blockBytes.
@@ -31,8 +34,10 @@ type store struct {
 	tornTails int
 
 	// writing is held from putting a batch together until it is applied. Lock order: writing, then mu.
-	writing sync.Mutex
+	writing waitlock.Mutex
 	batch   batch
+	// writes is incremented before and after each write, so it is odd during one.
+	writes atomic.Uint64
 	// active is written to at tail, until that reaches full and next is there.
 	active, next *segment
 	tail, full   int64
@@ -127,6 +132,8 @@ func (s *store) write(durable bool) error {
 	if s.failed != nil {
 		return s.failed
 	}
+	s.writes.Add(1)
+	defer s.writes.Add(1)
 	if s.tail >= s.full && s.next != nil {
 		if err := s.rotate(); err != nil {
 			return fmt.Errorf("begin a segment of the Raft log: %w", err)

@@ -56,6 +56,8 @@ type Config struct {
 	// have. Pebble's goroutine never goes on after it, so calls to the store
 	// may block forever. Default: panic.
 	OnFatal func(error)
+	// Exit, if set, is called instead of OnFatal when the disk fails a write or a sync. It is a failstop.ExitFunc.
+	Exit func(error)
 
 	// Verify, if set, is called by Open before any file of the store is changed or deleted, also when
 	// there is no database yet. Open returns its error, wrapped, and leaves the store as it was.

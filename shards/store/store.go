@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/flotillakv/flotilla/internal/failstop"
 )
 
 // A Store is the database of one node, shared by its shards. Safe for
@@ -133,6 +136,9 @@ func (s *Store) open() error {
 	// Left by a crash; what was ingested is in db already.
 	if err := s.cfg.FS.RemoveAll(s.cfg.FS.PathJoin(s.cfg.Dir, incomingName)); err != nil {
 		return fmt.Errorf("empty the directory of restores: %w", err)
+	}
+	if s.cfg.Exit != nil { // Pebble writes a table again if that fails
+		s.cfg.FS = &failstop.FS{FS: s.cfg.FS, Exit: s.cfg.Exit, Except: func(name string) bool { return filepath.Ext(name) == ".sst" }}
 	}
 	s.opts = s.options()
 	s.opts.Cache = newCache(s.opts.CacheSize)

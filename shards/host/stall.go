@@ -1,0 +1,71 @@
+package host
+
+import (
+	"context"
+	"time"
+
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/raftlog"
+)
+
+// While a write to the Raft log hangs, the engine sends no heartbeats, so the other voters elect a new leader. But the engine
+// also handles no messages and no timeouts. Its replica would keep accepting calls as the leader, and never respond to them.
+// So a replica with a stalled log counts as having no leader, which sends its callers to other nodes.
+
+const (
+	// stallTicks is the longest election timeout.
+	stallTicks = 2 * electionTicks
+	// stallChecks is how many checks must find the same write pending. Counting checks ignores time in which the process was paused.
+	stallChecks = 4
+)
+
+// A pendingWrite is a write to a log, and how often it was seen again.
+type pendingWrite struct {
+	id     uint64
+	checks int
+}
+
+// watchForStalls runs until ctx ends.
+func (h *Host) watchForStalls(ctx context.Context) {
+	if h.cfg.Ask == nil {
+		return // callers have nowhere else to go
+	}
+	ticker := time.NewTicker(stallTicks * h.cfg.RTT / stallChecks)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		for _, s := range h.running() {
+			if id := raftlog.PendingWrite(h.logs, uint64(s.id)); id != 0 && id == s.pending.id {
+				s.pending.checks++
+			} else {
+				s.pending = pendingWrite{id: id}
+			}
+			h.setStalled(s, s.pending.checks >= stallChecks && !h.isSoleVoter(s))
+		}
+	}
+}
+
+func (h *Host) isSoleVoter(s *shard) bool {
+	group, _ := h.groupHere(s.id)
+	_, votes := group.Replicas[s.replicaID]
+	return votes && len(group.Replicas) == 1
+}
+
+func (h *Host) setStalled(s *shard, stalled bool) {
+	if s.reader.stalled.Swap(stalled) == stalled {
+		return
+	}
+	s.leadership.Lock()
+	h.publishLeader(s)
+	s.leadership.Unlock()
+	if !stalled {
+		h.log.Info("the disk responds again", "shard_id", uint64(s.id), "replica_id", s.replicaID)
+		return
+	}
+	s.watches.EndAll(&shards.NotLeaderError{Shard: s.id})
+	h.log.Warn("the disk is stalled, so calls go to other replicas", "shard_id", uint64(s.id), "replica_id", s.replicaID)
+}
