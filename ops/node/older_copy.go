@@ -9,12 +9,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -47,7 +47,7 @@ import (
 
 // past is what the node has found out about that.
 type past struct {
-	mu sync.Mutex
+	mu waitlock.Mutex
 	// memory is what other nodes are told of the replicas here.
 	memory map[shards.ShardID]internalv1.Memory
 	// kept are the shards whose replicas take part by M3, whatever the catalog knows.

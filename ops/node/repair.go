@@ -12,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/ops/clock"
-	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -119,7 +118,7 @@ func (n *Node) checkRepairable(ctx context.Context, quorums *quorumCheck) error 
 	if !n.isRegistered() {
 		return errors.New("the node has not reached the system shard since it started")
 	}
-	free, err := datadir.FreeBytes(n.dir.Path())
+	free, err := n.freeBytes()
 	if err != nil {
 		return err
 	}
@@ -179,6 +178,9 @@ func (n *Node) endRepair(ctx context.Context) error {
 		return err
 	}
 	if !isFullyReplicated(records.Directory) {
+		if _, awaited := awaitedBy(records.Directory, n.dir.Identity().NodeID); !awaited {
+			return n.catalog.EndRepair(ctx, n.dir.Identity().NodeID) // the missing replicas may belong on a node that waits for the lock
+		}
 		_ = n.catalog.BeginRepair(ctx, n.dir.Identity().NodeID) // a restart releases the lock, and another node may have it by now
 		return nil
 	}
