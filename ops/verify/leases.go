@@ -158,14 +158,14 @@ func leaseOutage(err error) bool {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled:
 		return true
 	default:
-		return flotilla.OutcomeUnknown(err) || overRate(err)
+		return flotilla.OutcomeUnknown(err) || askedToWait(err)
 	}
 }
 
-// overRate is whether the tenant's rates refused a call for as long as it was tried.
-func overRate(err error) bool {
+// askedToWait reports whether a rate limit or a full disk rejected a call for as long as it was tried.
+func askedToWait(err error) bool {
 	answered, ok := errors.AsType[*flotilla.Error](err)
-	return ok && errors.Is(err, flotilla.ErrQuotaExceeded) && answered.RetryAfter > 0
+	return ok && answered.Code == connect.CodeResourceExhausted && answered.RetryAfter > 0
 }
 
 // rest waits until all leases have ended that nobody renews. The others must be there.

@@ -79,7 +79,7 @@ func (SDK) Outage(err error) bool {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled, connect.CodeUnknown:
 		return true
 	default:
-		return overRate(err)
+		return askedToWait(err)
 	}
 }
 

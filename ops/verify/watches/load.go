@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -65,9 +66,10 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) error {
 		return err
 	}
 	l.full.revision, l.full.record.Opts.From = began, began+1
-	var watching, writing sync.WaitGroup
+	var following, watching, writing sync.WaitGroup
+	followed, stopFollowing := context.WithCancel(ctx)
 	watched, stopWatching := context.WithCancel(ctx)
-	watching.Go(func() { l.full.run(watched) })
+	following.Go(func() { l.full.run(followed) })
 	for _, w := range l.watchers {
 		watching.Go(func() { w.run(watched, l.cfg.Pace) })
 	}
@@ -77,9 +79,12 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) error {
 	kv := l.cfg.KV()
 	writing.Go(func() { l.compact(ctx, stop, kv, l.chance(300)) })
 	writing.Wait()
-	err = l.conclude(ctx, kv)
 	stopWatching()
 	watching.Wait()
+	err = l.conclude(ctx, kv)
+	stopFollowing()
+	following.Wait()
+	l.full.record.cutAfter(l.end)
 	for _, w := range l.watchers {
 		err = errors.Join(err, w.err)
 	}
@@ -110,13 +115,23 @@ func (l *Load) conclude(ctx context.Context, kv *flotilla.KV) error {
 	if err := l.full.waitFor(ctx, l.end); err != nil {
 		return err
 	}
-	for found, err := range kv.Range(ctx, flotilla.AllKeys(), nil) {
+	for found, err := range kv.Range(ctx, flotilla.AllKeys(), &flotilla.RangeOptions{Revision: l.end}) {
 		if err != nil {
 			return err
 		}
 		l.last[found.Key] = found
 	}
 	return nil
+}
+
+// cutAfter drops what followed the event at a revision. A write of unknown outcome may be applied after the last acknowledged one.
+func (r *Record) cutAfter(revision uint64) {
+	for i, batch := range r.Batches {
+		if at := slices.IndexFunc(batch.Events, func(e *flotilla.Event) bool { return e.KV.ModRevision == revision }); at >= 0 {
+			batch.Events, batch.Revision, r.Batches = batch.Events[:at+1], revision, r.Batches[:i+1]
+			return
+		}
+	}
 }
 
 // Count is how many writes were acknowledged; less than Needed while there were too few watches.

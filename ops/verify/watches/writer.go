@@ -75,7 +75,7 @@ func explained(err error) bool {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled:
 		return true
 	default:
-		return flotilla.OutcomeUnknown(err) || errors.Is(err, flotilla.ErrQuotaExceeded) && e.RetryAfter > 0
+		return flotilla.OutcomeUnknown(err) || e.Code == connect.CodeResourceExhausted && e.RetryAfter > 0
 	}
 }
 
