@@ -21,6 +21,8 @@ IN_PY := cd $(PY) && PYTHONPATH=src PYTHONDONTWRITEBYTECODE=1
 CONSOLE_PAGE := $(CURDIR)/gateway/console/page
 # How long `make fuzz` stays with each fuzz test.
 FUZZTIME ?= 30s
+# How long `make chaos-disk` starts new fault schedules.
+DISKTIME ?= 15m
 # How long `make soak` runs. It judges growth from 25m on.
 SOAKTIME ?= 30m
 # The released versions, which `make test-upgrade` upgrades from.
@@ -252,7 +254,12 @@ chaos: ## Kill, pause, cut off and replace the nodes of clusters, for an hour
 	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos
 	cd tests/conformance && FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
 	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
-	$(MAKE) test-upgrade
+	$(MAKE) chaos-disk test-upgrade
+
+.PHONY: chaos-disk
+chaos-disk: ## Run schedules of disk faults on simulated disks for DISKTIME (15m), then check that they find planted bugs
+	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_DISK_SCHEDULES=$(DISKTIME) $(GO) test -timeout 2h -count 1 -v -run '^TestDiskFaults$$' ./tests/chaos
+	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlantedDiskBugs$$' ./tests/chaos
 
 .PHONY: test-upgrade
 test-upgrade: ## Replace the nodes of each release by this tree's, one by one and under load

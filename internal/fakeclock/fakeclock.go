@@ -43,7 +43,10 @@ func Test(t *testing.T, test func(t *testing.T)) {
 }
 
 // Active reports whether this process runs a test on the fake clock.
-func Active() bool { return os.Getenv(childVariable) != "" }
+func Active() bool { return TestName() != "" }
+
+// TestName returns the full name of the test that this process runs on the fake clock, or "".
+func TestName() string { return os.Getenv(childVariable) }
 
 // runChild runs the test in a copy of the test binary.
 func runChild(t *testing.T) {

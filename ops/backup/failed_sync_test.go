@@ -49,6 +49,7 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 			}
 			folders, err := dir.Folders(t.Context())
 			require.NoError(t, err)
+			var visible []*Found
 			for _, folder := range folders {
 				manifest, err := Open(t.Context(), dir, folder)
 				if err != nil {
@@ -58,8 +59,11 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 				if failed {
 					require.NoError(t, intact(t.Context(), dir, found))
 				}
-				rebooted := Dir(filepath.Join(disk.Reboot(), "flotilla", "backups"))
-				_, err = Open(t.Context(), rebooted, folder)
+				visible = append(visible, found)
+			}
+			rebooted := Dir(filepath.Join(disk.Reboot(), "flotilla", "backups"))
+			for _, found := range visible {
+				_, err := Open(t.Context(), rebooted, found.Folder)
 				require.NoError(t, err, "sync %d, killed: %t", failing, killed)
 				require.NoError(t, intact(t.Context(), rebooted, found))
 			}

@@ -2,7 +2,5 @@
 // could break: a write that was acknowledged and is gone, a write that
 // happened twice, a refused write that happened, a revision that goes back.
 //
-// It uses kill -9, so data that the operating system holds for the process survives. The tests of
-// shards/store simulate a loss of power: they drop everything that
-// was not synced.
+// kill -9 keeps the page cache. TestDiskFaults also drops it, and fails, stalls, fills and damages the disks.
 package chaos

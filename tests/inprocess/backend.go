@@ -19,6 +19,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/internal/memnet"
+	"github.com/flotillakv/flotilla/internal/simdisk"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/ops/cli"
 	"github.com/flotillakv/flotilla/ops/node"
@@ -70,7 +71,7 @@ func (b *backend) Start(t *testing.T, call process.Invocation) process.Instance 
 		latency, dataDir = 0, dataDirOf(call.Args)
 	}
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(t.Context()))
-	i := &instance{t: t, backend: b, host: b.network.Host(latency), dataDir: dataDir, cancel: cancel, exited: make(chan struct{})}
+	i := &instance{t: t, backend: b, host: b.network.Host(latency), stderr: call.Stderr, cancel: cancel, exited: make(chan struct{})}
 
 	// Commands find relative paths and their context file through the process.
 	variables := call.Home.Environ()
@@ -87,21 +88,27 @@ func (b *backend) Start(t *testing.T, call process.Invocation) process.Instance 
 		value, _ := lookup(name)
 		require.NoError(t, os.Setenv(name, value)) //nolint:usetesting // likewise
 	}
+	system := &node.System{Listen: i.listen, Dial: i.host.Dial, FS: fakeclock.FS(), Exit: i.exit}
+	if dataDir != "" {
+		i.disk = diskAt(dataDir)
+		require.NoError(t, i.disk.Boot(i.disconnect))
+		system.FS = i.disk.FS()
+	}
 	env := &cli.Env{
-		In: cmp.Or[io.Reader](call.Stdin, strings.NewReader("")), Out: call.Stdout, Err: call.Stderr,
+		In: cmp.Or[io.Reader](call.Stdin, strings.NewReader("")), Out: i.whileAlive(call.Stdout), Err: i.whileAlive(call.Stderr),
 		LookupEnv: lookup, Environ: func() []string { return variables },
-		Embedded: &node.System{Listen: i.listen, Dial: i.host.Dial, FS: fakeclock.FS()},
+		Embedded: system,
 	}
 	go func() {
 		defer close(i.exited)
 		defer cancel(nil)
 		defer i.host.Close()
 		i.code = cli.Main(ctx, env, call.Args)
-		if restore := i.killed.Load(); restore != nil {
-			if err := (*restore)(); err != nil {
-				t.Errorf("restore the files of a killed node: %v", err)
-			}
-			i.code = -1
+		if i.disk == nil {
+			return
+		}
+		if err := i.disk.Revert(); err != nil {
+			t.Errorf("restore the files of a killed node: %v", err)
 		}
 	}()
 	return i
@@ -111,14 +118,29 @@ func (b *backend) Start(t *testing.T, call process.Invocation) process.Instance 
 type instance struct {
 	t       *testing.T
 	backend *backend
-	// dataDir is that of a node, and empty for other commands.
-	dataDir string
-	host    *memnet.Host
-	cancel  context.CancelCauseFunc
-	// killed restores the files to the moment of the kill.
-	killed atomic.Pointer[func() error]
-	exited chan struct{}
-	code   int
+	// disk is that of a node, and nil for other commands.
+	disk   *simdisk.Disk
+	host   *memnet.Host
+	stderr io.Writer
+	cancel context.CancelCauseFunc
+	// crashCode is the exit code once the instance has crashed, and 0 before.
+	crashCode atomic.Int32
+	exited    chan struct{}
+	code      int
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
+
+// whileAlive drops what a crashed instance prints while its goroutines shut down.
+func (i *instance) whileAlive(w io.Writer) io.Writer {
+	return writerFunc(func(b []byte) (int, error) {
+		if i.crashCode.Load() != 0 {
+			return len(b), nil
+		}
+		return w.Write(b)
+	})
 }
 
 // listen replaces port 0 with a port that is reserved on the real loopback too. A client that does not use
@@ -152,20 +174,37 @@ func (i *instance) Signal(signal os.Signal) error {
 func (i *instance) kill() {
 	i.backend.killing.Lock()
 	defer i.backend.killing.Unlock()
-	restore := func() error { return nil }
-	if i.dataDir != "" && i.t.Context().Err() == nil { // the files do not matter after the test
+	if i.disk != nil && i.t.Context().Err() == nil { // the files do not matter after the test
 		synctest.Wait()
-		restore = saveCrashImage(i.t, i.dataDir)
+		i.disk.Crash()
 	}
-	i.killed.CompareAndSwap(nil, &restore)
+	i.disconnect()
+}
+
+// exit implements node.System.Exit.
+func (i *instance) exit(err error) {
+	if i.crashCode.CompareAndSwap(0, 1) {
+		fmt.Fprintln(i.stderr, "flotilla:", err)
+	}
+	if i.disk != nil {
+		i.disk.Crash()
+	}
+	i.disconnect()
+}
+
+func (i *instance) disconnect() {
+	i.crashCode.CompareAndSwap(0, -1)
 	i.host.Close() // first, so that it cannot send cleanup calls
 	i.cancel(node.ErrKilled)
 }
 
+// LosePower drops what the node has not synced. See process.PowerOff.
+func (i *instance) LosePower() error { return i.disk.LosePower(nil) }
+
 // Wait implements process.Instance.
 func (i *instance) Wait() int {
 	<-i.exited
-	return i.code
+	return cmp.Or(int(i.crashCode.Load()), i.code)
 }
 
 // PID implements process.Instance.

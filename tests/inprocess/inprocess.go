@@ -4,8 +4,9 @@
 // The test uses package process as usual, and also runs against real processes: see Test.
 //
 // These need real processes: pausing a node, signals other than SIGTERM, other programs, other builds and
-// ClusterConfig.Faults. Kill leaves the store and the Raft logs as kill -9 would, but never interrupts a write
-// to them. Clients that the test builds itself must connect through process.Dial.
+// ClusterConfig.Faults. Clients that the test builds itself must connect through process.Dial.
+//
+// Each node's data directory is on a simulated disk: see DiskOf.
 package inprocess
 
 import (
@@ -13,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -26,6 +28,7 @@ func Test(t *testing.T, test func(t *testing.T)) {
 			b := newBackend()
 			t.Cleanup(b.close)
 			process.Use(b)
+			t.Cleanup(fsync.Replace(syncFile))
 			http.DefaultTransport = &http.Transport{DialContext: process.Dial}
 		}
 		test(t)

@@ -51,7 +51,7 @@ func (d *disk) shutDown(t *testing.T) {
 	require.NoError(t, root.Close())
 }
 
-// PowerOff kills nodes at the same moment. Those that have a disk (ClusterConfig.Disks) lose what was not synced.
+// PowerOff kills nodes at the same moment. Those that have a disk (ClusterConfig.Disks) or run in process lose what was not synced.
 func PowerOff(t *testing.T, nodes ...*Process) {
 	t.Helper()
 	for _, p := range nodes {
@@ -66,6 +66,9 @@ func PowerOff(t *testing.T, nodes ...*Process) {
 			p.disk.shutDown(t)
 		}
 		p.Kill(t)
+		if simulated, ok := p.job.Instance.(interface{ LosePower() error }); ok {
+			require.NoError(t, simulated.LosePower())
+		}
 		if p.disk != nil {
 			run(t, "umount", p.disk.mount)
 			run(t, "mount", "-o", "loop", p.disk.image, p.disk.mount)

@@ -1,0 +1,130 @@
+package chaos
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/ops/verify"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/inprocess"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+const (
+	// schedulesVariable selects the schedules: seeds separated by commas, or a duration to fill with consecutive seeds.
+	schedulesVariable = "FLOTILLA_DISK_SCHEDULES"
+	// fixedSeeds cover each cluster size and each fault.
+	fixedSeeds = "0,1,2,3"
+	// faultsPerSchedule does not count the power loss on all nodes that ends each schedule.
+	faultsPerSchedule = 4
+)
+
+// TestDiskFaults runs clusters on simulated disks, under a load that the models of package verify check. A seed selects the cluster's
+// size and its faults (disk_faults_test.go). Goroutine scheduling varies, so a seed may need several runs to fail again.
+func TestDiskFaults(t *testing.T) {
+	t.Parallel()
+	chosen := cmp.Or(os.Getenv(schedulesVariable), fixedSeeds)
+	if fakeclock.Active() {
+		chosen = strings.Split(fakeclock.TestName(), "/")[1]
+	}
+	budget, _ := time.ParseDuration(chosen)
+	if budget == 0 {
+		for text := range strings.SplitSeq(chosen, ",") {
+			seed, err := strconv.ParseUint(text, 10, 64)
+			require.NoError(t, err, schedulesVariable)
+			runDiskSchedule(t, seed)
+		}
+		return
+	}
+	var workers sync.WaitGroup
+	var count, failed atomic.Uint64
+	first, deadline := process.Seed(t)%1e9, time.Now().Add(budget)
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for time.Now().Before(deadline) {
+				if !runDiskSchedule(t, first+count.Add(1)) {
+					failed.Add(1)
+				}
+			}
+		})
+	}
+	workers.Wait()
+	t.Logf("%d fault schedules ran in %s, and %d failed", count.Load(), budget, failed.Load())
+}
+
+// runDiskSchedule returns when the schedule has ended, and reports whether it passed.
+func runDiskSchedule(t *testing.T, seed uint64) bool {
+	t.Helper()
+	nodes := []int{1, 2, 3, 5}[seed%4]
+	return t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			inprocess.Test(t, func(t *testing.T) {
+				if !fakeclock.Active() {
+					t.Skip("real processes have no simulated disks")
+				}
+				t.Logf("to run it again: %s=%d go test -count 1 -run TestDiskFaults ./tests/chaos", schedulesVariable, seed)
+				c := startFaultyCluster(t, nodes, seed)
+				parts := startModels(t, c.Cluster, seed)
+				for _, fault := range chooseDiskFaults(nodes, rand.New(rand.NewPCG(seed, 1))) {
+					c.strike(fault)
+					for _, part := range parts {
+						part.Advance()
+					}
+				}
+				requireModelsPass(t, parts)
+				c.requireBulkValues()
+				c.requireIntact()
+			})
+		})
+	})
+}
+
+func startModels(t *testing.T, c *process.Cluster, seed uint64) []*verify.Part {
+	t.Helper()
+	target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, DialContext: process.Dial})
+	require.NoError(t, err)
+	t.Cleanup(target.Close)
+	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), "keys", "watches", "leases", "locks", "queues"))
+	stage := func(namespace string, rate float64) verify.Stage {
+		return verify.Stage{Target: target, Namespace: namespace, Seed: seed, Rate: rate}
+	}
+	return []*verify.Part{
+		verify.StartKeys(t.Context(), stage("keys", 30)).Part,
+		verify.StartWatches(t.Context(), stage("watches", 10), 8<<10),
+		verify.StartLeases(t.Context(), stage("leases", 3)),
+		verify.StartContention(t.Context(), stage("locks", 5), "locks", 1+2/len(c.Nodes), verify.Exclusive).Part,
+		verify.StartQueue(t.Context(), stage("queues", 10)),
+	}
+}
+
+func requireModelsPass(t *testing.T, parts []*verify.Part) {
+	t.Helper()
+	findings := make([]verify.Finding, len(parts))
+	var finishing sync.WaitGroup
+	for i, part := range parts {
+		finishing.Go(func() {
+			for began := time.Now(); !part.Enough() && time.Since(began) < healMax; {
+				<-time.After(pollEvery)
+			}
+			findings[i] = part.Finish(t.Context(), verify.Bounds{Patience: healMax, CheckTime: time.Minute})
+		})
+	}
+	finishing.Wait()
+	for _, f := range findings {
+		if t.Logf("%s: %s", f.Name, f.Summary); f.Verdict != verify.Passed {
+			t.Errorf("%s: %s: %s", f.Name, f.Verdict, strings.Join(f.Seen, "\n"))
+		}
+	}
+}

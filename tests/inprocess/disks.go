@@ -1,0 +1,51 @@
+package inprocess
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/flotillakv/flotilla/internal/simdisk"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+// disks has the simulated disk of each data directory. A process runs only one test.
+var disks = struct {
+	sync.Mutex
+	byDir map[string]*simdisk.Disk
+}{byDir: make(map[string]*simdisk.Disk)}
+
+// DiskOf returns the simulated disk of a node, which stays the same across restarts. Real processes do not use it.
+func DiskOf(node *process.Process) *simdisk.Disk { return diskAt(node.DataDir) }
+
+func diskAt(dataDir string) *simdisk.Disk {
+	dataDir, _ = filepath.Abs(dataDir) // it fails only without a working directory
+	disks.Lock()
+	defer disks.Unlock()
+	if disks.byDir[dataDir] == nil {
+		disks.byDir[dataDir] = simdisk.New(dataDir)
+	}
+	return disks.byDir[dataDir]
+}
+
+// syncFile replaces fsync.File. Files outside data directories never lose power, so they need no sync.
+func syncFile(file *os.File) error {
+	disks.Lock()
+	for _, disk := range disks.byDir {
+		if disk.Holds(file.Name()) {
+			disks.Unlock()
+			return disk.Sync(file)
+		}
+	}
+	disks.Unlock()
+	return nil
+}
+
+// dataDirOf returns the value of --data-dir.
+func dataDirOf(args []string) string {
+	if i := slices.Index(args, "--data-dir"); i >= 0 && i+1 < len(args) {
+		return args[i+1]
+	}
+	return ""
+}
