@@ -1,0 +1,122 @@
+package chaos
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// plantedVariable names the bug that is active in a build that has all of them.
+const plantedVariable = "FLOTILLA_PLANTED_BUG"
+
+// A plantedBug is a change of the source that the fault schedules must find.
+type plantedBug struct {
+	name string
+	// firstSeed selects the cluster size, which every fourth seed shares.
+	firstSeed uint64
+	// edits are a file, its text, and the replacement, in which PLANTED is true if the bug is active.
+	edits [][3]string
+}
+
+var plantedBugs = []plantedBug{
+	{"a commit is announced before it is synced", 1, [][3]string{
+		{"shards/host/saved.go", "if m.Type != raftpb.Replicate {", "if m.Type != raftpb.Replicate || PLANTED {"},
+	}},
+	{"a truncated log is taken for a torn write", 2, [][3]string{
+		{"shards/raftlog/open.go", "case !end.before(found.length):", "case !end.before(found.length) || PLANTED:"},
+	}},
+	{"a write is trusted after its sync has failed", 0, [][3]string{
+		{"shards/raftlog/open.go", "if found.length.before(s.end()) {", "if found.length.before(s.end()) && !PLANTED {"},
+	}},
+	{"the state and the log are not compared", 0, [][3]string{
+		{"shards/host/verify.go", "last < applied {", "last < applied && !PLANTED {"},
+		{"shards/host/verify.go", "if applied >= snapshot.OnDiskIndex {", "if applied >= snapshot.OnDiskIndex || PLANTED {"},
+		{"shards/host/shard.go", "last < applied {", "last < applied && !PLANTED {"},
+	}},
+	{"the log is not synced", 0, [][3]string{
+		{"shards/raftlog/store.go", "if err := s.synced(s.active.sync());", "if PLANTED {} else if err := s.synced(s.active.sync());"},
+	}},
+	{"the directory of the log is not synced for a new segment", 0, [][3]string{
+		{"shards/raftlog/tidy.go", "err = s.dir.sync()", "if !PLANTED { err = s.dir.sync() }"},
+	}},
+	{"the directory of the store is not synced", 0, [][3]string{
+		{"shards/store/durable.go", "if err := d.File.Sync();", "if PLANTED {} else if err := d.File.Sync();"},
+	}},
+}
+
+// plantBugs returns the edited sources by their paths.
+func plantBugs(t *testing.T) map[string]string {
+	t.Helper()
+	sources := make(map[string]string)
+	for _, bug := range plantedBugs {
+		for _, edit := range bug.edits {
+			path, err := filepath.Abs(filepath.Join("../..", edit[0]))
+			require.NoError(t, err)
+			if sources[path] == "" {
+				source, err := os.ReadFile(path)
+				require.NoError(t, err)
+				sources[path] = strings.Replace(string(source), "import (", `import (environment "os"`, 1)
+			}
+			require.Equal(t, 1, strings.Count(sources[path], edit[1]), "%s has changed: update the edit of %q", edit[0], bug.name)
+			active := fmt.Sprintf("(environment.Getenv(%q) == %q)", plantedVariable, bug.name)
+			sources[path] = strings.Replace(sources[path], edit[1], strings.ReplaceAll(edit[2], "PLANTED", active), 1)
+		}
+	}
+	return sources
+}
+
+func TestPlantedBugsMatchTheSource(t *testing.T) { require.NotEmpty(t, plantBugs(t)) }
+
+// TestPlantedDiskBugs looks for a schedule that fails with a bug and passes without it.
+func TestPlantedDiskBugs(t *testing.T) {
+	if os.Getenv("FLOTILLA_PLANTED_BUGS") == "" {
+		t.Skip("it builds the server again: run make chaos-disk")
+	}
+	const schedulesMax = 60
+	binary := buildWith(t, plantBugs(t))
+	evidence := regexp.MustCompile(`(?m)(Messages:|panic:|violated:|inconclusive:|does not heal|flotilla: .*damaged).*`)
+	for _, bug := range plantedBugs {
+		t.Run(bug.name, func(t *testing.T) {
+			t.Parallel()
+			run := func(seed uint64, bug string) (string, error) {
+				cmd := exec.CommandContext(t.Context(), binary, "-test.run=^TestDiskFaults$", "-test.timeout=5m")
+				cmd.Env = append(os.Environ(), fmt.Sprint(schedulesVariable, "=", seed), plantedVariable+"="+bug)
+				output, err := cmd.CombinedOutput()
+				return string(output), err
+			}
+			for i := range uint64(schedulesMax) {
+				seed := bug.firstSeed + 4*i
+				if output, err := run(seed, bug.name); err != nil {
+					t.Logf("found by schedule %d (seed %d): %q", i+1, seed, evidence.FindAllString(output, 2))
+					output, err = run(seed, "")
+					require.NoError(t, err, "the schedule also fails without the bug:\n%s", output)
+					return
+				}
+			}
+			t.Errorf("%d schedules do not find the bug", schedulesMax)
+		})
+	}
+}
+
+// buildWith builds this package's tests with some sources replaced.
+func buildWith(t *testing.T, sources map[string]string) (binary string) {
+	t.Helper()
+	dir, replace := t.TempDir(), make(map[string]string)
+	for path, source := range sources {
+		replace[path] = filepath.Join(dir, fmt.Sprint(len(replace), ".go"))
+		require.NoError(t, os.WriteFile(replace[path], []byte(source), 0o600))
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": replace})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(dir+"/overlay.json", overlay, 0o600))
+	output, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", dir+"/overlay.json", "-o", dir+"/planted.test").CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	return dir + "/planted.test"
+}
