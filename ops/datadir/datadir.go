@@ -48,6 +48,7 @@ type Dir struct {
 	starts   starts
 	// recovering is the recovery that was begun; its cluster is "" if there is none.
 	recovering recoveryFile
+	repaired   []string
 }
 
 // Open takes the directory for this process, and makes it, with mode 0700, when
@@ -96,6 +97,9 @@ func (d *Dir) load(opts Options) (err error) {
 	if d.IsRecovering() && !opts.Recover {
 		return &RecoveringError{Path: d.path}
 	}
+	if err := d.repairCopies(); err != nil {
+		return err
+	}
 	if err := errors.Join(d.replicas.open(d.path), d.starts.open(d.path)); err != nil {
 		return err
 	}
@@ -129,8 +133,10 @@ func (d *Dir) Identity() Identity { return d.identity }
 // still opens, and can be discarded again.
 func (d *Dir) Discard() error {
 	for _, name := range []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, identityName} {
-		if err := errors.Join(os.RemoveAll(filepath.Join(d.path, name)), fsync.Dir(d.path)); err != nil {
-			return fmt.Errorf("empty the data directory: %w", err)
+		for _, file := range []string{name + copySuffix, name} {
+			if err := errors.Join(os.RemoveAll(filepath.Join(d.path, file)), fsync.Dir(d.path)); err != nil {
+				return fmt.Errorf("empty the data directory: %w", err)
+			}
 		}
 	}
 	return nil

@@ -181,7 +181,7 @@ func TestOpenRefusesDataWithoutIdentity(t *testing.T) {
 			dir := open(t, path, datadir.Options{})
 			require.NoError(t, dir.MarkReplica(1, 1))
 			require.NoError(t, dir.Close())
-			for _, name := range []string{"identity.json", "state", "raft", "replicas.json"} {
+			for _, name := range []string{"identity.json", "identity.json.copy", "state", "raft", "replicas.json"} {
 				if name != left {
 					require.NoError(t, os.RemoveAll(filepath.Join(path, name)))
 				}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -41,7 +39,7 @@ func (d *Dir) SaveDirectory(directory *internalv1.Directory) error {
 // file, or one that this version cannot read: the others tell it anew.
 func (d *Dir) LoadDirectory() (*internalv1.Directory, error) {
 	directory := &internalv1.Directory{}
-	data, err := os.ReadFile(filepath.Join(d.path, directoryName))
+	data, _, err := readOrCopy(d.path, directoryName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return directory, nil
 	}

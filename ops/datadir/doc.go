@@ -11,7 +11,8 @@
 //	DIR/raft/           their Raft logs
 //
 // The JSON files are replaced as a whole: after a crash the old or the new one
-// is there.
+// is there. They have checksums, and those that a node needs have a second copy
+// (NAME.copy), from which Open repairs them: see checksum.go.
 //
 // Nothing is trusted to be on disk because it can be read. After a failed fsync,
 // Linux keeps showing the change, and a second fsync succeeds without writing it.

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/flotillakv/flotilla/internal/fsync"
 )
@@ -20,9 +21,15 @@ func writeJSON(dir, name string, value any) error {
 	if err != nil {
 		return err
 	}
+	path, data := filepath.Join(dir, name), withChecksum(append(data, '\n'))
+	if slices.Contains(copiedNames(), name) {
+		if err := WriteSecret(path+copySuffix, data); err != nil {
+			return err
+		}
+	}
 	// The name is fixed and the directory is locked: what a crash leaves
 	// behind is overwritten by the next write.
-	return WriteSecret(filepath.Join(dir, name), append(data, '\n'))
+	return WriteSecret(path, data)
 }
 
 // WriteSecret writes a file that only its owner can read. After a crash it is there
@@ -70,7 +77,7 @@ func writeSynced(path string, data []byte) error {
 // readJSON reads a file of the directory, if it is there. Its errors say what that file has.
 func readJSON(dir, name, what string, value any) (found bool, err error) {
 	path := filepath.Join(dir, name)
-	data, err := os.ReadFile(path)
+	data, _, err := readOrCopy(dir, name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return false, nil

@@ -35,7 +35,7 @@ type Identity struct {
 // Recorded reads the identity of a directory without taking it, and whether it
 // has one: it has none before its first Open. Its errors are those of Open.
 func Recorded(path string) (identity Identity, ok bool, err error) {
-	data, err := os.ReadFile(filepath.Join(path, identityName))
+	data, _, err := readOrCopy(path, identityName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Identity{}, false, nil
 	}
@@ -111,12 +111,12 @@ func (id Identity) validate() error {
 // written there, so a directory with data but without it has lost it: a new
 // identity would then disown the data.
 func makeIdentity(dir string, opts Options) (Identity, error) {
-	for _, name := range []string{stateName, raftName, replicasName} {
-		if _, err := os.Stat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
-			return Identity{}, &DamagedError{
-				Path: filepath.Join(dir, identityName),
-				Err:  fmt.Errorf("it is missing, but %s is there", name),
-			}
+	if name := firstData(dir); name != "" {
+		return Identity{}, &DamagedError{Path: filepath.Join(dir, identityName), Err: fmt.Errorf("it is missing, but %s is there", name)}
+	}
+	for _, name := range copiedNames() { // a released version leaves them when it empties the directory
+		if err := os.RemoveAll(filepath.Join(dir, name+copySuffix)); err != nil {
+			return Identity{}, err
 		}
 	}
 	identity := Identity{
@@ -139,6 +139,16 @@ func makeIdentity(dir string, opts Options) (Identity, error) {
 		return Identity{}, fmt.Errorf("write the node's identity: %w", err)
 	}
 	return identity, nil
+}
+
+// firstData returns the name of something that only a directory with an identity has, or "".
+func firstData(dir string) string {
+	for _, name := range []string{stateName, raftName, replicasName} {
+		if _, err := os.Stat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+			return name
+		}
+	}
+	return ""
 }
 
 // newUUID returns a random UUID, version 4.

@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"path/filepath"
 )
@@ -75,14 +74,12 @@ func (d *Dir) FinishRecovery(givenUp []Replica) error {
 	// The file is a new one, and what the directory had forgotten is nobody's concern any more.
 	d.starts.mu.Lock()
 	d.starts.birth = birthOf(filepath.Join(d.path, identityName))
+	file := d.starts.file
+	file.Birth, file.Outdated = d.starts.birth, givenUp
+	err := d.starts.write(file)
 	d.starts.mu.Unlock()
-	if err := errors.Join(d.Settle(), d.Trust()); err != nil {
+	if err != nil {
 		return err
-	}
-	for _, r := range givenUp {
-		if err := d.DistrustReplica(r.Shard, r.Replica); err != nil {
-			return err
-		}
 	}
 	if err := removeFile(filepath.Join(d.path, recoveryName)); err != nil {
 		return fmt.Errorf("finish the recovery of the data directory: %w", err)

@@ -52,6 +52,9 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 		return nil, err
 	}
 	n.dir = dir
+	for _, file := range dir.Repaired() {
+		n.cfg.Log.Warn("a damaged or missing file was restored from its copy: check the disk", "file", file)
+	}
 	directory, err := dir.LoadDirectory()
 	if err != nil {
 		n.cfg.Log.Warn("the others are found by --join alone", "err", err)

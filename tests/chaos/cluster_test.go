@@ -304,6 +304,7 @@ func TestOlderCopyElectsNobody(t *testing.T) {
 				require.NoError(t, os.CopyFS(copied, os.DirFS(older.DataDir)))
 				if it.released {
 					require.NoError(t, os.Remove(filepath.Join(copied, "starts.json")))
+					require.NoError(t, os.Remove(filepath.Join(copied, "starts.json.copy")))
 				}
 				require.Eventually(t, func() bool { return c.Status(1).NodeState("n3") == "draining" }, replicatedMax, 20*time.Millisecond)
 				older.Start(t)

@@ -111,6 +111,7 @@ func TestRefusedStarts(t *testing.T) {
 	require.NoError(t, os.Rename(state, away))
 	refused(t, node.DataDir, "the state is missing")
 	require.NoError(t, os.Rename(away, state))
+	require.NoError(t, os.Remove(identity+".copy")) // the node would repair the file from it
 	written, err := os.ReadFile(identity)
 	require.NoError(t, err)
 	for name, tt := range map[string]struct{ text, why string }{
