@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"google.golang.org/protobuf/proto"
 
@@ -116,6 +117,8 @@ func (n *Node) startKnown(inDoubt bool) error {
 				n.cfg.Log.Error("a replica is not started and has to be replaced", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", missing)
 			}
 			continue
+		} else if ok {
+			return fmt.Errorf("%s: %w", n.host.LogDir(r.Shard), err)
 		}
 		if err != nil && !errors.As(err, new(*store.DamagedError)) { // see repairStore
 			return err

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,11 @@ type readableLog interface {
 // HasLog reports whether the node has the Raft log of a replica.
 func (h *Host) HasLog(id shards.ShardID, replica uint64) bool {
 	return h.node.HasNodeInfo(uint64(id), replica)
+}
+
+// LogDir returns the directory of a shard's Raft log, for error messages.
+func (h *Host) LogDir(id shards.ShardID) string {
+	return cmp.Or(raftlog.Dir(h.logs, uint64(id)), h.cfg.Dir)
 }
 
 // OpenDamaged opens a replica that cannot lead, because its log is missing or it does not vote. The replica serves

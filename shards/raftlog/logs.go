@@ -81,6 +81,14 @@ func PendingWrite(db raftio.ILogDB, shard uint64) uint64 {
 	return 0
 }
 
+// Dir returns the directory of a shard's log, or "" unless Factory created the logs.
+func Dir(db raftio.ILogDB, shard uint64) string {
+	if all, ok := db.(logs); ok {
+		return all.of(shard).dir.path("")
+	}
+	return ""
+}
+
 // logs are the stores of a node. Shards are divided among them as among the library's threads.
 type logs []*store
 
