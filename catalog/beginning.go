@@ -1,10 +1,13 @@
 package catalog
 
 import (
+	"context"
 	"time"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // Programs may still have revisions and fencing tokens of a namespace that is gone, and would find them to be good for one
@@ -21,6 +24,31 @@ func PassOver(cluster *internalv1.ClusterRecord, now time.Time) {
 	if cluster.GetLevel() >= machine.LevelBeginnings { // replicas of before have all begin at 1
 		cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now)+numbersPassedOver)
 	}
+}
+
+// SkipLost is for a recovery that may have lost writes. It returns the namespaces of each shard, and a floor above all revisions and
+// fencing tokens that they can have issued. Namespaces that are created later begin well above the floor.
+func (c *Catalog) SkipLost(ctx context.Context) (floor uint64, namespaces map[shards.ShardID][]tenancy.NamespaceID, err error) {
+	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+	if err != nil {
+		return 0, nil, err
+	}
+	now, namespaces := c.now(), make(map[shards.ShardID][]tenancy.NamespaceID)
+	_, err = listAs(ctx, c, span{prefix: namespacesPrefix}, func(_ string, r record[*internalv1.NamespaceRecord]) error {
+		beginAbove(cluster.message, r.message, now)
+		shard := shards.ShardID(r.message.GetShardId())
+		namespaces[shard] = append(namespaces[shard], tenancy.NamespaceID(r.message.GetId()))
+		return nil
+	})
+	if err != nil {
+		return 0, nil, err
+	}
+	PassOver(cluster.message, now)
+	floor = max(cluster.message.GetNextNamespaceId(), momentOf(now)+numbersPassedOver) * machine.RevisionsPerMS
+	PassOver(cluster.message, now)
+	var t change
+	t.replace(clusterKey, cluster.revision, cluster.message)
+	return floor, namespaces, c.commit(ctx, &t)
 }
 
 // RaiseLevel raises the feature level of a cluster. Of what was deleted before LevelBeginnings nothing is known.

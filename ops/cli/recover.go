@@ -57,6 +57,10 @@ directories. It may be stopped at any moment, and goes on when it is run again.
 It also recovers a node whose Raft log is damaged, if no quorum of other nodes is left
 to replace its replicas. The node keeps its stored state and the log up to the damage.
 
+Revisions and fencing tokens jump forward as after a restore, so none is issued twice.
+This relies on the node's clock. Existing watches fail with REVISION_COMPACTED. Leases
+and locks whose release was lost are valid again until they expire.
+
 With --export, the command recovers nothing and leaves the data directory unchanged.
 It exports the replicas that the node has set aside because they hold committed writes
 that their shard lost. Each namespace becomes a backup, which 'flotilla backup restore'
@@ -85,7 +89,7 @@ the replica with --delete-set-aside.`,
 	f.StringVar(&opts.after, "after", "", "file "+recovery.ReportFile+" from the data directory of the node that was recovered first")
 	f.StringSliceVar(&opts.lost, "lost", nil, "names of nodes, by comma, that are lost for good although something answers at their address")
 	f.UintSliceVar(&opts.empty, "empty", nil, "numbers of shards, by comma, that begin anew with nothing in them if no copy is left")
-	f.BoolVar(&opts.dryRun, "dry-run", false, "show what the node has and what would be lost; it only moves a damaged Raft log aside")
+	f.BoolVar(&opts.dryRun, "dry-run", false, "show what the node has and what would be lost; it only repairs a damaged Raft log or moves it aside")
 	f.BoolVar(&opts.yes, "yes", false, "go on without asking")
 	f.StringVar(&opts.export, "export", "", "export the set-aside replicas as backups to this `location`, a directory or a bucket, instead of recovering")
 	f.StringVar(&opts.deleteAside, "delete-set-aside", "", "permanently delete the set-aside replica with this file `name`, instead of recovering")
@@ -114,6 +118,7 @@ func runRecover(ctx context.Context, env *Env, opts *recoverOptions) (err error)
 			return usageError{fmt.Errorf("--after: %w", err)}
 		}
 	}
+	cfg.Progress = newProgressBar(env).draw
 	r, err := recovery.Open(ctx, cfg)
 	if held, ok := errors.AsType[*datadir.LockedError](err); ok {
 		return fmt.Errorf("process %d runs on the data directory %s: if its shards have no quorum and the others are lost for good, stop it and run this again", held.PID, held.Path)
@@ -208,6 +213,7 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 		fmt.Fprint(w, "\nA recovery of this directory was begun, and is gone on with.\n")
 	default:
 	}
+	fmt.Fprint(w, "\nRevisions and fencing tokens will jump forward, and existing watches will fail\nwith REVISION_COMPACTED.\n")
 	if len(lost) == 0 {
 		return nil
 	}
@@ -232,7 +238,7 @@ func printDamaged(w io.Writer, r *recovery.Report) {
 		tellf(w, `
 The Raft log of these shards is damaged or missing: %s.
 The table shows what is left. Later writes are lost unless another node has them,
-even if they were acknowledged, and their revisions and fencing tokens are issued again.
+even if they were acknowledged. They may include revocations of API keys.
 `, strings.Join(damaged, ", "))
 	}
 }

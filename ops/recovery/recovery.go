@@ -40,6 +40,8 @@ type Config struct {
 	After *Report
 	// Log gets what goes wrong.
 	Log *slog.Logger
+	// Progress is called while the store is verified. It may be nil.
+	Progress func(done, all uint64, what string)
 	// Dial checks whether another node runs. Default: that of net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -99,7 +101,7 @@ func (r *Recovery) open() (err error) {
 	}
 	var damaged []*host.DamagedLog
 	verify := func(state store.Stored) error {
-		return host.Verify(r.hostConfig(), r.dir.ReplicaSpecs(), state, func(log *host.DamagedLog) error {
+		return host.Verify(r.hostConfig(), r.replicas(), state, func(log *host.DamagedLog) error {
 			damaged = append(damaged, log)
 			return nil
 		})
@@ -112,13 +114,35 @@ func (r *Recovery) open() (err error) {
 			return err
 		}
 	}
-	if damage, ok := errors.AsType[*store.DamagedError](r.store.Scrub(r.ctx, func(int) error { return r.ctx.Err() })); ok {
+	if damage, ok := errors.AsType[*store.DamagedError](r.scrub()); ok {
 		r.cfg.Log.Error("this node's store is damaged, and a recovery does not repair it: use an intact node if there is one", "file", damage.File, "reason", damage.Reason)
 	}
 	if err := r.startHost(); err != nil {
 		return err
 	}
 	return r.look()
+}
+
+func (r *Recovery) scrub() error {
+	read, total := uint64(0), uint64(r.store.ScrubBytes())
+	return r.store.Scrub(r.ctx, func(bytes int) error {
+		if read += uint64(bytes); r.cfg.Progress != nil {
+			r.cfg.Progress(read>>20, total>>20+1, "MiB of the store verified")
+		}
+		return r.ctx.Err()
+	})
+}
+
+// replicas returns the replicas whose state is in the store.
+func (r *Recovery) replicas() []shards.ReplicaSpec {
+	return slices.DeleteFunc(r.dir.ReplicaSpecs(), func(spec shards.ReplicaSpec) bool {
+		return r.isRebuilding(datadir.Replica{Shard: spec.Shard, Replica: spec.Replica})
+	})
+}
+
+// isRebuilding reports whether a replica's state was moved aside with a damaged store.
+func (r *Recovery) isRebuilding(replica datadir.Replica) bool {
+	return slices.Contains(r.dir.Outdated(), replica) && store.HasQuarantined(store.Config{Dir: r.dir.State()})
 }
 
 func (r *Recovery) hostConfig() host.Config {
@@ -156,17 +180,23 @@ func (r *Recovery) Close() error {
 }
 
 // stop ends what writes into the directory.
-func (r *Recovery) stop() (err error) {
-	if r.host != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), actTimeout)
-		defer cancel()
-		err = r.host.Stop(ctx)
-		r.host = nil
-	}
+func (r *Recovery) stop() error {
+	err := r.stopHost()
 	if r.store != nil {
 		err = errors.Join(err, r.store.Close())
 		r.store = nil
 	}
+	return err
+}
+
+func (r *Recovery) stopHost() error {
+	if r.host == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), actTimeout)
+	defer cancel()
+	err := r.host.Stop(ctx)
+	r.host = nil
 	return err
 }
 
@@ -199,7 +229,7 @@ func (r *Recovery) look() error {
 		}
 		r.report.Shards = append(r.report.Shards, describe(shards.ShardID(shard), copies[shards.ShardID(shard)], placed, id.NodeID, name))
 	}
-	r.report.Obstacles = r.obstacles(directory, knowsCatalog)
+	r.report.Obstacles = append(r.obstacles(directory, knowsCatalog), r.skipObstacles()...)
 	return nil
 }
 
@@ -212,7 +242,7 @@ func (r *Recovery) obstacles(directory *internalv1.Directory, knowsCatalog bool)
 	case follows:
 		return []string{"the recovery that was begun follows that of another node: name its file with --after again"}
 	case !knowsCatalog:
-		return []string{fmt.Sprintf("node %s has no replica of the system shard that could go on, and without that nobody knows what the cluster was: begin with a node that has one", r.report.Node)}
+		return []string{fmt.Sprintf("node %s has no replica of the system shard that could go on, and without that nobody knows what the cluster was: begin with a node that has one, or restore a backup", r.report.Node)}
 	case r.dir.IsRecovering() && directory.GetCluster().GetClusterId() == cluster:
 		for i := range r.report.Shards { // it was chosen, and is on record
 			s := &r.report.Shards[i]
@@ -248,7 +278,7 @@ func (r *Recovery) directory(ctx context.Context, knowsCatalog bool) (*internalv
 func (r *Recovery) copies(ctx context.Context) (map[shards.ShardID]host.Copy, error) {
 	copies := make(map[shards.ShardID]host.Copy)
 	var offline []shards.ReplicaSpec
-	for _, replica := range r.dir.ReplicaSpecs() {
+	for _, replica := range r.replicas() {
 		if r.keepsNonVoting(replica) {
 			offline = append(offline, replica)
 			continue

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"time"
+
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // Report is what a data directory has, and what would become of it.
@@ -27,6 +29,8 @@ type Report struct {
 	// recovered after this one have to know of it.
 	Recovered string          `json:"recovered_cluster_id,omitempty"`
 	Directory json.RawMessage `json:"directory,omitempty"`
+	// RevisionFloor is the lowest revision and fencing token from which a recovered namespace continues.
+	RevisionFloor uint64 `json:"revision_floor,omitempty"`
 }
 
 // Shard is what the directory has of a shard.
@@ -40,6 +44,8 @@ type Shard struct {
 	KeptReplica uint64 `json:"kept_replica,omitempty"`
 	// Empty tells that it begins anew there, as no copy is left.
 	Empty bool `json:"empty,omitempty"`
+	// Namespaces lists the shard's namespaces for the node that has yet to recover it.
+	Namespaces []tenancy.NamespaceID `json:"namespaces,omitempty"`
 }
 
 // Copy is how far a replica is.

@@ -58,6 +58,9 @@ func (r *Recovery) act(cluster string) error {
 	if err := r.dir.SaveDirectory(directory); err != nil {
 		return err
 	}
+	if err := r.skipLost(ctx); err != nil {
+		return err
+	}
 	if err := r.stop(); err != nil {
 		return err
 	}
@@ -77,14 +80,13 @@ func (r *Recovery) reopenNonVoting(ctx context.Context) error {
 	if !slices.ContainsFunc(r.dir.ReplicaSpecs(), r.keepsNonVoting) {
 		return nil
 	}
-	err := r.host.Stop(ctx)
-	if r.host = nil; err != nil {
+	if err := r.stopHost(); err != nil {
 		return err
 	}
 	if err := r.startHost(); err != nil {
 		return err
 	}
-	_, err = r.copies(ctx)
+	_, err := r.copies(ctx)
 	return err
 }
 
@@ -130,7 +132,7 @@ func (r *Recovery) outlive(ctx context.Context) error {
 // dropEmptied drops the damaged replicas of shards that start again empty. Their first replica may get the same id.
 func (r *Recovery) dropEmptied(ctx context.Context) error {
 	for _, replica := range r.dir.Replicas() {
-		if s := r.report.shard(uint64(replica.Shard)); s != nil && s.Damaged && s.Replica == 0 && s.Kept == r.report.NodeID {
+		if s := r.report.shard(uint64(replica.Shard)); s != nil && (s.Damaged || r.isRebuilding(replica)) && s.Replica == 0 && s.Kept == r.report.NodeID {
 			if err := r.host.DropReplica(ctx, replica.Shard, replica.Replica); err != nil {
 				return err
 			}
@@ -143,7 +145,7 @@ func (r *Recovery) dropEmptied(ctx context.Context) error {
 func (r *Recovery) givenUp() []datadir.Replica {
 	return slices.DeleteFunc(r.dir.Replicas(), func(replica datadir.Replica) bool {
 		s := r.report.shard(uint64(replica.Shard))
-		return s == nil || s.Kept == r.report.NodeID && s.KeptReplica == replica.Replica
+		return !r.isRebuilding(replica) && (s == nil || s.Kept == r.report.NodeID && s.KeptReplica == replica.Replica)
 	})
 }
 
@@ -167,9 +169,12 @@ func (r *Recovery) settle(ctx context.Context, cluster string) (*internalv1.Dire
 	}); err != nil {
 		return nil, fmt.Errorf("change the catalog: %w", err)
 	}
-	for _, s := range r.report.Shards {
-		if s.Empty {
-			if err := cat.BeginAnew(ctx, shards.ShardID(s.Shard)); err != nil {
+	if err := r.planSkip(ctx, cat); err != nil {
+		return nil, err
+	}
+	for _, id := range r.cfg.Empty {
+		if s := r.report.shard(uint64(id)); s != nil && s.Empty || s == nil && r.report.Begun { // after an interruption, the report omits it: see isUnborn
+			if err := cat.BeginAnew(ctx, shards.ShardID(id)); err != nil {
 				return nil, err
 			}
 		}

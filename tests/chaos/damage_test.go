@@ -220,13 +220,15 @@ func TestLoneNodeWithDamagedLogIsRecovered(t *testing.T) {
 	}{
 		"after a clean stop, the state has everything": {(*process.Process).Stop, 30},
 		"after a crash, only the log had the writes":   {(*process.Process).Kill, 10},
+		"the namespace has lost all its writes":        {(*process.Process).Kill, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
 				node := process.Dev(t, "--data-shards", "2")
 				keys := writeKeys(t, node.Client(t).Namespace(node.Info.Namespace).KV)
+				seen := issue(t, node.Client(t).Namespace(node.Info.Namespace), "before")
 				tt.stop(node, t)
-				segment := cutLog(t, node, keys[10], zeroTail)
+				segment := cutLog(t, node, keys[min(tt.left, 10)], zeroTail)
 				before := filesIn(t, node.DataDir)
 				node.Launch(t)
 				require.Eventually(t, node.HasEnded, replicatedMax, 20*time.Millisecond)
@@ -245,6 +247,7 @@ func TestLoneNodeWithDamagedLogIsRecovered(t *testing.T) {
 				want := keys[:tt.left]
 				for _, key := range []string{"later", "next"} {
 					node.Start(t)
+					requireSkipped(t, node.Client(t).Namespace(node.Info.Namespace), key, seen)
 					kv := node.Client(t).Namespace(node.Info.Namespace).KV
 					_, err := kv.Put(t.Context(), key, nil, nil)
 					require.NoError(t, err)

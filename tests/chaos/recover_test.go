@@ -40,6 +40,36 @@ func look(t *testing.T, c *process.Cluster, node int) (found looked) {
 	return found
 }
 
+// issued is a revision and a fencing token that a client has seen.
+type issued struct {
+	revision uint64
+	token    uint64
+}
+
+// issue uses a new revision and a new fencing token, and leaves no key.
+func issue(t *testing.T, ns *flotilla.Namespace, name string) issued {
+	t.Helper()
+	written, err := ns.KV.Put(t.Context(), "issued", nil, nil)
+	require.NoError(t, err)
+	_, err = ns.KV.Delete(t.Context(), "issued", nil)
+	require.NoError(t, err)
+	lock, err := ns.Locks.Acquire(t.Context(), name, nil)
+	require.NoError(t, err)
+	require.NoError(t, lock.Release(t.Context()))
+	return issued{written.Revision, lock.Token()}
+}
+
+// requireSkipped checks that a recovered namespace continues far above what a client has seen, and that its watch fails.
+func requireSkipped(t *testing.T, ns *flotilla.Namespace, name string, seen issued) {
+	t.Helper()
+	now := issue(t, ns, name)
+	require.Greater(t, now.revision, seen.revision+1e9)
+	require.Greater(t, now.token, seen.token+1e9)
+	for _, err := range ns.KV.Watch(t.Context(), flotilla.AllKeys(), &flotilla.WatchOptions{From: seen.revision + 1}) {
+		require.ErrorAs(t, err, new(*flotilla.CompactedError))
+	}
+}
+
 // TestClusterIsRecoveredFromItsLastNode does step by step what "Losing the quorum" in
 // docs/operate/troubleshooting.md says, and has the lost nodes come back with their old disks.
 func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
@@ -51,6 +81,7 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		refused := c.Home.Run(t, "recover", "--data-dir", last.DataDir)
 		require.Contains(t, refused.Stderr, "runs on the data directory")
 		last.Kill(t)
+		seen := issue(t, c.Client(t, 0).Namespace(c.Info.Namespace), "lost")
 		found := look(t, c, 2)
 		require.Len(t, found.Obstacles, 1)
 		require.Contains(t, found.Obstacles[0], "with this node every shard has a quorum: start it as always")
@@ -99,6 +130,8 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		c.WaitReplicated(t, 2, 3, replicatedMax)
 		c.WaitCaughtUp(t, tenantShard, outageMax)
 		requireKeys(t, c, "first", "second", "third")
+		last.Stop(t) // the new replicas must have the same revisions
+		requireSkipped(t, c.Client(t, 0).Namespace(c.Info.Namespace), "later", seen)
 	})
 }
 
@@ -247,8 +280,7 @@ func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 			kept, err := kv.Get(t.Context(), "kept", nil)
 			require.NoError(t, err)
 			require.Equal(t, name, string(kept.Value))
-			_, err = kv.Put(t.Context(), "new", nil, nil)
-			require.NoError(t, err)
+			requireSkipped(t, c.Client(t, lost[0]).Namespace(name), "later", issued{revision: kept.ModRevision})
 		}
 	})
 }

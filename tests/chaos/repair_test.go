@@ -163,6 +163,7 @@ func TestRebuildSurvivesACrash(t *testing.T) {
 		node.Start(t)
 		awaitPage(t, c, 1, "/readyz", "is being rebuilt")
 		node.Kill(t)
+		require.Zero(t, look(t, c, 1).Shards[0].LastIndex, "flotilla recover reports that the node has nothing")
 		node.Start(t)
 		awaitPage(t, c, 1, "/readyz", "is being rebuilt")
 		requireStoredValues(t, clientOf(t, c, 1).Namespace(c.Info.Namespace).KV, nil)

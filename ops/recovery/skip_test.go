@@ -1,0 +1,35 @@
+package recovery
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/store"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// The shard is at the first feature level. The second run finds the namespaces by their rows alone, and must keep their history.
+func TestSkipCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	st, err := store.Open(store.Config{Dir: t.TempDir()})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, st.Close()) }()
+	var ids []tenancy.NamespaceID
+	for id := range tenancy.NamespaceID(2*skipBatch + 1) {
+		ids = append(ids, 10+id)
+	}
+	require.NoError(t, skipInShard(t.Context(), st.Shard(2), ids, 1e12))
+	require.NoError(t, skipInShard(t.Context(), st.Shard(2), nil, 2e12))
+	view := st.Shard(2).NewView()
+	defer func() { require.NoError(t, view.Close()) }()
+	for _, id := range ids {
+		row, _, err := view.Row(machine.TableState, id, nil)
+		require.NoError(t, err)
+		state, _, err := machine.DecodeNamespaceState(row)
+		require.NoError(t, err)
+		require.Equal(t, mvcc.State{Revision: 2e12, RestoredRevision: 2e12, BackupRevision: 1}, state)
+	}
+}
