@@ -127,6 +127,9 @@ func readBlock(buffer []byte, file vfs.File, path string, h block.Handle) ([]byt
 	if _, err := file.ReadAt(buffer, int64(h.Offset)); err != nil {
 		return nil, err
 	}
+	if _, verified := file.(*blobFile); verified {
+		return buffer[:h.Length], nil
+	}
 	return buffer[:h.Length], verifyBlock(buffer, path, int64(h.Offset))
 }
 

@@ -80,7 +80,7 @@ type rewriteGuard struct {
 // Create implements vfs.FS.
 func (f rewriteGuard) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if input := f.store.rewriting.Load(); category == rewriteFiles && input != nil {
-		if err := f.store.scrubFile(f.store.intact, input.DiskFileNum.String()+apartSuffix, input.Size, unpaced); err != nil {
+		if err := f.store.scrubFile(f.store.intact, f.store.cfg.FS, input.DiskFileNum.String()+apartSuffix, input.Size, unpaced); err != nil {
 			return nil, err
 		}
 	}

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // ScrubBytes returns about how many bytes Scrub would read.
@@ -21,7 +21,8 @@ func (s *Store) ScrubBytes() (total int64) {
 }
 
 // Scrub verifies the checksums of the MANIFEST and of all data files that exist when it starts. It records and returns the first
-// damage. It calls pace with the size of each block, and stops if that fails. It bypasses the block cache, and does not delay Close.
+// damage. It calls pace with the size of each block, and stops if that fails. It bypasses the block cache, and on Linux the page
+// cache of the data files. It does not delay Close.
 func (s *Store) Scrub(ctx context.Context, pace func(bytes int) error) error {
 	if damage := s.Damage(); damage != nil {
 		return damage
@@ -35,7 +36,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(bytes int) error) error {
 		return err
 	}
 	for name := range files { // in random order, so that a node that restarts often still covers them all
-		found := s.scrubFile(ctx, name, files[name], pace)
+		found := s.scrubFile(ctx, uncachedFiles{s.cfg.FS}, name, files[name], pace)
 		if found == nil {
 			continue
 		}
@@ -43,9 +44,12 @@ func (s *Store) Scrub(ctx context.Context, pace func(bytes int) error) error {
 		if err != nil {
 			return err
 		}
-		if _, needed := live[name]; needed || ctx.Err() != nil { // otherwise a compaction has replaced it
+		if _, needed := live[name]; needed { // otherwise a compaction has replaced it
 			s.NoteDamage(found)
 			return found
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
 	}
 	return nil
@@ -111,18 +115,17 @@ func (s *Store) scrubManifest() error {
 	return nil
 }
 
-func (s *Store) scrubFile(ctx context.Context, name string, size uint64, pace func(bytes int) error) error {
+func (s *Store) scrubFile(ctx context.Context, files vfs.FS, name string, size uint64, pace func(bytes int) error) error {
 	path := s.path(name)
-	file, err := checkedFiles{s.cfg.FS}.Open(path)
+	in := inspection{files: files, dir: s.path(""), manifest: "the MANIFEST"}
+	if err := in.checkSize(name, size); err != nil {
+		return fileError(path, err)
+	}
+	file, err := checkedFiles{files}.Open(path)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = file.Close() }() // it was only read
-	if info, err := file.Stat(); err != nil {
-		return fileError(path, err)
-	} else if uint64(info.Size()) != size {
-		return &DamagedError{File: path, Reason: fmt.Sprintf("the file has %d bytes instead of %d", info.Size(), size)}
-	}
 	blocks, err := listBlocks(ctx, file, path, s.opts.MakeReaderOptions())
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -75,7 +76,7 @@ func TestScrubFindsFlippedBits(t *testing.T) {
 		for _, at := range offsets(len(intact), 23) {
 			writeFile(t, files, s.path(name), []byte(flip(intact, at, at%8)))
 			var damage *DamagedError
-			require.ErrorAs(t, s.scrubFile(t.Context(), name, uint64(len(intact)), unpaced), &damage, "byte %d of %d", at, len(intact))
+			require.ErrorAs(t, s.scrubFile(t.Context(), files, name, uint64(len(intact)), unpaced), &damage, "byte %d of %d", at, len(intact))
 			require.Equal(t, s.path(name), damage.File)
 		}
 	}
@@ -123,6 +124,22 @@ func TestScrubIgnoresFilesThatAreReplacedMeanwhile(t *testing.T) {
 		}
 		return nil
 	}))
+	require.Nil(t, s.Damage())
+}
+
+func TestCancelledScrubIgnoresADeletedFile(t *testing.T) {
+	t.Parallel()
+	s := openStore(t, scrubConfig(newScrubImage(t).files(t)))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	require.ErrorIs(t, s.Scrub(ctx, func(int) error {
+		if ctx.Err() == nil {
+			require.NoError(t, s.Shard(1).Destroy())
+			s.db.TestOnlyWaitForCleaning()
+			cancel()
+		}
+		return nil // the scrub continues with the next file, which is gone
+	}), context.Canceled)
 	require.Nil(t, s.Damage())
 }
 
