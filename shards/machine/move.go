@@ -240,6 +240,7 @@ func (s *moveStep) open() error {
 		}
 	}
 	s.ns.drop = nil
+	s.ns.limits, s.ns.messagesMax = mvcc.Quota{}, 0 // a replica that restarted after the drop has none (R4)
 	s.enter(&internalv1.NamespaceMove{Stage: stageComing})
 	s.ns.told = true // nobody can be watching
 	return nil

@@ -160,6 +160,22 @@ func levelled(t *testing.T) *shard {
 	return s
 }
 
+func TestReturningNamespaceIsTheSameAfterARestart(t *testing.T) { // R4
+	t.Parallel()
+	running, restarted := levelled(t), levelled(t)
+	for _, s := range []*shard{running, restarted} {
+		m := &mover{t: t}
+		send := callOf(t, moving, &flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{}}})
+		send.KeysMax, send.MessagesMax = 100, 100
+		require.NoError(t, m.do(s, send).Err)
+		if m.drop(s, 2); s == restarted {
+			s.load()
+		}
+		m.step(s, 3, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE})
+	}
+	require.Equal(t, running.hash(), restarted.hash())
+}
+
 // TestNamespaceMoves writes to a namespace while it is copied: it ends up the same on the other shard, and
 // comes back.
 func TestNamespaceMoves(t *testing.T) {
