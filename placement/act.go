@@ -27,7 +27,7 @@ func (a *Agent) serve(ctx context.Context, id shards.ShardID) (acted bool, err e
 	if mustGo(placed, here) {
 		act := action{shard: id, replica: here.Replica, node: a.self}
 		if a.replaceable(act, placed) {
-			a.log.Error("replica has another history than a quorum and is replaced", "shard_id", uint64(id), "replica_id", here.Replica)
+			a.log.Error("a replica differs from a quorum and is being replaced", "shard_id", uint64(id), "replica_id", here.Replica)
 			return true, a.giveUp(ctx, act)
 		}
 	}

@@ -48,6 +48,8 @@ type ReplicaStatus struct {
 	// Verdict is what the replica has found of its history: anything but VerdictAgrees
 	// needs a person, or a new replica.
 	Verdict Verdict `json:"history,omitempty"`
+	// RowsDiffer reports whether a scrub has found that its stored rows differ from those of other replicas.
+	RowsDiffer bool `json:"rows_differ,omitempty"`
 	// Leaderless is for how long it has known of no leader.
 	Leaderless time.Duration `json:"-"`
 }

@@ -97,7 +97,7 @@ the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML file that
 	f.IntVar(&c.DataShards, dataShardsFlag, 0, "shards that hold namespaces: more than there are adds some, fewer is refused (default 16 in a new cluster, else those there are)")
 	f.IntVar(&c.Replication, "replicas", 3, "replicas of each shard that vote, in a new cluster")
 	f.DurationVar(&c.ReplaceAfter, "replace-after", 5*time.Minute, "how long a node may be dead before its replicas are replaced")
-	f.DurationVar(&c.ScrubInterval, "scrub-interval", node.ScrubIntervalDefault, "how often the node verifies the checksums of all its files")
+	f.DurationVar(&c.ScrubInterval, "scrub-interval", node.ScrubIntervalDefault, "how often the node verifies the checksums of all its files, and compares its rows with other replicas")
 	f.StringVar(&opts.tenant, "tenant", "", "make this tenant, and write its API key to tenant-NAME.json in the data directory")
 	bindAddresses(f, &c.Addresses)
 	f.StringVar(&c.ListenPeer, "listen-peer", "127.0.0.1:7701", "address of the RPC between nodes")

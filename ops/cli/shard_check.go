@@ -26,12 +26,18 @@ func newShardCheckCommand(env *Env) *cobra.Command {
 	opts := &adminOptions{}
 	cmd := &cobra.Command{
 		Use:   "check [SHARD]",
-		Short: "Verify the checksums of stored data now",
+		Short: "Verify checksums and compare replicas now",
 		Long: `Scrubs the nodes that host a shard, or all nodes, one at a time. The shards of a node share their
-files, so each node verifies its whole store and Raft log. Nodes also do this daily, at a slower pace.
+files, so each node verifies its whole store and Raft log. It then compares the stored rows of all
+its replicas with the other voters. Nodes also do this daily, at a slower pace.
 
-A node that finds damage rebuilds its store from the other nodes. The command fails if a node is
-damaged or could not be checked.`,
+A node with a damaged file rebuilds its store from the other nodes. A replica whose rows differ from
+an agreeing quorum is saved in set-aside/ and replaced. Without such a quorum, all replicas keep
+serving, and reads can return different values. Start any stopped nodes, and check again. If no
+quorum agrees even then, restore the shard's namespaces from a backup, and delete the originals.
+
+The command fails if a node is damaged or could not be checked completely. Raft logs in the legacy
+format cannot be checked, and rows are compared only from feature level 10 on.`,
 		Example: "  $ flotilla shard check\n  $ flotilla shard check 7",
 		Args:    args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {

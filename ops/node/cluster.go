@@ -222,7 +222,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 				agent.Lost(r.Shard, r.Replica)
 			}
 		}
-		parts = append(parts, agent.Run, n.scrubber.Run, func(ctx context.Context) error { return n.repairStore(ctx, agent) },
+		parts = append(parts, agent.Run, n.scrubber.Run, n.comparer.Run, func(ctx context.Context) error { return n.repairStore(ctx, agent) },
 			placement.NewReaper(id, n.host, n.catalog, n.cfg.Log).Run,
 			placement.NewMover(id, n.host, n.catalog, n.loads, n.cfg.System.Now, n.cfg.Log).Run)
 	}

@@ -15,7 +15,7 @@ type clusterCollector struct {
 	status func() Status
 	ready  func() error
 
-	info, isReady, dead, voters, hasLeader, differs, level, held *prometheus.Desc
+	info, isReady, dead, voters, hasLeader, differs, rowsDiffer, level, held *prometheus.Desc
 }
 
 func newClusterCollector(status func() Status, ready func() error) *clusterCollector {
@@ -24,20 +24,21 @@ func newClusterCollector(status func() Status, ready func() error) *clusterColle
 	}
 	return &clusterCollector{
 		status: status, ready: ready,
-		info:      desc("flotilla_node_info", "Always 1. Its labels say which node this is.", "node_name", "version", "cluster_id"),
-		isReady:   desc("flotilla_node_ready", "1 while /readyz answers 200."),
-		dead:      desc("flotilla_cluster_node_dead", "For each node of the cluster, 1 if the catalog lists it as dead.", "node_name"),
-		voters:    desc("flotilla_cluster_shard_live_voters", "For each shard of the cluster, its voters on nodes that the catalog lists as alive.", "shard"),
-		level:     desc("flotilla_cluster_feature_level", "The cluster's feature level, or 0 until the node has read it."),
-		held:      desc("flotilla_cluster_upgrade_held", "1 while an upgrade hold keeps the feature level from rising."),
-		hasLeader: desc("flotilla_shard_has_leader", "1 if this node's replica knows a leader.", "shard"),
-		differs:   desc("flotilla_shard_history_differs", "1 if this node's replica has another history than other replicas.", "shard"),
+		info:       desc("flotilla_node_info", "Always 1. Its labels say which node this is.", "node_name", "version", "cluster_id"),
+		isReady:    desc("flotilla_node_ready", "1 while /readyz answers 200."),
+		dead:       desc("flotilla_cluster_node_dead", "For each node of the cluster, 1 if the catalog lists it as dead.", "node_name"),
+		voters:     desc("flotilla_cluster_shard_live_voters", "For each shard of the cluster, its voters on nodes that the catalog lists as alive.", "shard"),
+		level:      desc("flotilla_cluster_feature_level", "The cluster's feature level, or 0 until the node has read it."),
+		held:       desc("flotilla_cluster_upgrade_held", "1 while an upgrade hold keeps the feature level from rising."),
+		hasLeader:  desc("flotilla_shard_has_leader", "1 if this node's replica knows a leader.", "shard"),
+		differs:    desc("flotilla_shard_history_differs", "1 if this node's replica has another history than other replicas.", "shard"),
+		rowsDiffer: desc("flotilla_shard_rows_differ", "1 if the stored rows of this node's replica differ from those of other replicas.", "shard"),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (c *clusterCollector) Describe(descs chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{c.info, c.isReady, c.dead, c.voters, c.hasLeader, c.differs, c.level, c.held} {
+	for _, desc := range []*prometheus.Desc{c.info, c.isReady, c.dead, c.voters, c.hasLeader, c.differs, c.rowsDiffer, c.level, c.held} {
 		descs <- desc
 	}
 }
@@ -71,6 +72,7 @@ func (c *clusterCollector) Collect(found chan<- prometheus.Metric) {
 	}
 	for _, r := range s.Shards {
 		gauge(c.hasLeader, oneIf(r.Leader != 0), label(r.Shard))
+		gauge(c.rowsDiffer, oneIf(r.RowsDiffer), label(r.Shard))
 		gauge(c.differs, oneIf(r.Verdict != shards.VerdictAgrees), label(r.Shard))
 	}
 }

@@ -68,7 +68,7 @@ type Config struct {
 	// ReplaceAfter is for how long a node may be dead before its replicas are
 	// replaced. Default 5 min.
 	ReplaceAfter time.Duration
-	// ScrubInterval is how often the checksums of all files are verified. Default ScrubIntervalDefault.
+	// ScrubInterval is how often the checksums of all files are verified, and all rows compared. Default ScrubIntervalDefault.
 	ScrubInterval time.Duration
 
 	// Addresses are where the node listens, and where it is reached.

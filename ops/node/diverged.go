@@ -61,13 +61,17 @@ func (n *Node) setAside(ctx context.Context, h *host.Host, r datadir.Replica) er
 		}
 	}
 	return h.SetAside(ctx, r.Shard, r.Replica, members, func(d host.Diverged) error {
-		n.cfg.Log.Warn("a replica has committed entries that the other replicas lack, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
+		n.cfg.Log.Warn("a replica differs from the others, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
 		path, err := setaside.Save(n.dir.Path(), setaside.Replica{
 			Shard: uint64(r.Shard), Replica: r.Replica, AppliedIndex: d.AppliedIndex, LastWrite: d.LastWrite,
 			SetAside: time.Now(), ClusterID: n.dir.Identity().ClusterID,
 		}, d.WriteState)
 		if err != nil {
 			return err
+		}
+		if d.RowsDiffer {
+			n.cfg.Log.Error("a replica was set aside, because its rows differ from those of other replicas", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "file", path)
+			return nil
 		}
 		n.cfg.Log.Error("a replica was set aside, because the cluster has lost writes that it holds: export them with 'flotilla recover --export'",
 			"shard_id", uint64(r.Shard), "replica_id", r.Replica, "applied_index", d.AppliedIndex, "file", path)

@@ -139,7 +139,7 @@ func (n *Node) load() *internalv1.LoadResponse {
 	if n.host != nil {
 		said.Replicas = placement.ReplicaLoads(n.host.Loads())
 		said.StoreDamaged = n.host.Store().Damage() != nil
-		said.Damage, said.ScrubbedMs = n.storeProblem(), uint64(max(n.scrubber.LastSuccess().UnixMilli(), 0))
+		said.Damage, said.ScrubbedMs = n.dataProblem(), uint64(max(n.scrubber.LastSuccess().UnixMilli(), 0))
 	}
 	return said
 }

@@ -56,8 +56,9 @@ type Node struct {
 	ports      listeners
 	directory  *catalog.Directory
 	store      *store.Store // until the host takes it over
-	host       *host.Host   // nil without replicas, as is scrubber
+	host       *host.Host   // nil without replicas, as are the scrubbers
 	scrubber   *scrub.Scrubber
+	comparer   *scrub.Scrubber // of rows
 	repair     repairState
 	router     *route.Router
 	catalog    *catalog.Catalog

@@ -2,13 +2,17 @@ package node
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/flotillakv/flotilla/ops/internal/scrub"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
+	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
@@ -23,13 +27,23 @@ func (m *membership) Scrub(ctx context.Context, req *internalv1.ScrubRequest) (*
 	if req.GetNodeId() != m.node.dir.Identity().NodeID {
 		return nil, status.Error(codes.NotFound, "another node has its address now")
 	}
-	return m.node.scrub(ctx, req.GetPass()), nil
+	return m.node.scrub(ctx, req), nil
 }
 
-// scrubOf starts a scrub on any node, or returns its progress. If the node does not respond, the scrub ends with that error.
+// scrubOf starts a scrub of any node's files, or returns its progress. If the node does not respond, the scrub ends with that error.
 func (n *Node) scrubOf(ctx context.Context, id string, pass uint64) (*internalv1.ScrubResponse, error) {
+	return n.sendScrub(ctx, &internalv1.ScrubRequest{NodeId: id, Pass: pass})
+}
+
+// checkOf is like scrubOf, but also compares the node's rows with other replicas.
+func (n *Node) checkOf(ctx context.Context, id string, pass uint64) (*internalv1.ScrubResponse, error) {
+	return n.sendScrub(ctx, &internalv1.ScrubRequest{NodeId: id, Pass: pass, Full: true})
+}
+
+func (n *Node) sendScrub(ctx context.Context, req *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error) {
+	id := req.GetNodeId()
 	if id == n.dir.Identity().NodeID {
-		return n.scrub(ctx, pass), nil
+		return n.scrub(ctx, req), nil
 	}
 	if n.directory.Node(id) == nil {
 		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the id of a node of the cluster"}
@@ -37,7 +51,7 @@ func (n *Node) scrubOf(ctx context.Context, id string, pass uint64) (*internalv1
 	ctx, cancel := context.WithTimeout(ctx, scrubCallTimeout)
 	defer cancel()
 	response, err := askMember(n, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.ScrubResponse, error) {
-		return there.Scrub(ctx, &internalv1.ScrubRequest{NodeId: id, Pass: pass})
+		return there.Scrub(ctx, req)
 	})
 	switch status.Code(err) {
 	case codes.OK:
@@ -49,17 +63,26 @@ func (n *Node) scrubOf(ctx context.Context, id string, pass uint64) (*internalv1
 	}
 }
 
-func (n *Node) scrub(ctx context.Context, pass uint64) *internalv1.ScrubResponse {
+func (n *Node) scrub(ctx context.Context, req *internalv1.ScrubRequest) *internalv1.ScrubResponse {
 	response := &internalv1.ScrubResponse{Done: true}
 	if n.host == nil {
 		return response
 	}
 	st := n.host.Store()
 	if st.Damage() == nil {
-		p := n.scrubber.Check(ctx, pass)
+		check := n.scrubber.Check
+		if req.GetFull() {
+			check = n.checkFilesAndRows
+		}
+		p := check(ctx, req.GetPass())
 		response = &internalv1.ScrubResponse{Pass: p.Pass, ReadBytes: uint64(p.ReadBytes), TotalBytes: uint64(p.TotalBytes), Done: p.Done}
 		if p.Err != nil {
-			response.Error = p.Err.Error()
+			problem := strings.ReplaceAll(p.Err.Error(), "\n", "; ")
+			if errors.As(p.Err, new(*host.RowsDifferError)) {
+				response.Damage = problem
+			} else {
+				response.Error = problem
+			}
 		} else if repaired := n.host.RepairedLog(); p.Done && repaired != nil {
 			response.Repaired = repaired.File + ": " + repaired.Reason
 		}
@@ -68,4 +91,42 @@ func (n *Node) scrub(ctx context.Context, pass uint64) *internalv1.ScrubResponse
 		response.Done, response.Damage, response.Error = true, damage.File+": "+damage.Reason, ""
 	}
 	return response
+}
+
+var errLegacyLog = errors.New("the store passed, but the Raft log has the legacy format, which cannot be verified")
+
+// checkFilesAndRows is Scrubber.Check for both scrubbers in turn. The pass number changes when the files are done.
+func (n *Node) checkFilesAndRows(ctx context.Context, pass uint64) scrub.Progress {
+	if !n.comparer.Owns(pass) {
+		if p := n.scrubber.Check(ctx, pass); !p.Done || p.Err != nil {
+			p.TotalBytes += n.host.RowBytes()
+			return p
+		}
+	}
+	p, files := n.comparer.Check(ctx, pass), n.scrubber.ReadBytes()
+	p.ReadBytes, p.TotalBytes = files+p.ReadBytes, files+p.TotalBytes
+	if p.Done && p.Err == nil && n.host.HasLegacyLog() {
+		p.Err = errLegacyLog
+	}
+	return p
+}
+
+// dataProblem describes damage to the store or a mismatch of rows, for the console and `flotilla placement status`.
+func (n *Node) dataProblem() string {
+	problem := n.storeProblem()
+	if err := n.host.RowsDiffer(); problem == "" && err != nil {
+		return err.Error()
+	}
+	return problem
+}
+
+// comparedRows is the rows of a node's replicas.
+type comparedRows struct{ node *Node }
+
+// ScrubBytes implements scrub.Target.
+func (r comparedRows) ScrubBytes() int64 { return r.node.host.RowBytes() }
+
+// Scrub implements scrub.Target.
+func (r comparedRows) Scrub(ctx context.Context, pace func(bytes int) error) error {
+	return r.node.host.CompareRows(ctx, r.node.router, pace)
 }

@@ -47,7 +47,7 @@ const (
 
 // admits tells why a replica may not serve, if so.
 func (s *shard) admits(c shards.Consistency) error {
-	switch shards.Verdict(s.verdict.Load()) {
+	switch s.currentVerdict() {
 	case shards.VerdictOutvoted:
 		return &shards.NotLeaderError{Shard: s.id} // others can
 	case shards.VerdictSplit:
@@ -318,20 +318,25 @@ func (h *Host) compareAll(ctx context.Context) {
 	}
 }
 
-// historyAsked answers a batch that asks for a replica's history, which is told before
-// the replica serves anything else. ok is false if it asks for something else.
-func (h *Host) historyAsked(ctx context.Context, s *shard, b *shards.QueryBatch) (ok bool, err error) {
+// comparisonAsked responds to a batch that asks for a replica's history or for a hash of its rows. The replica need not be current
+// for that. ok is false if the batch asks for something else.
+func (h *Host) comparisonAsked(ctx context.Context, s *shard, b *shards.QueryBatch) (ok bool, err error) {
 	if len(b.Queries) != 1 {
 		return false, nil
 	}
-	req, ok := b.Queries[0].Request.(*internalv1.HistoryRequest)
-	if !ok {
+	var respond func() (proto.Message, error)
+	switch req := b.Queries[0].Request.(type) {
+	case *internalv1.HistoryRequest:
+		respond = func() (proto.Message, error) { return h.tellHistory(ctx, s, req) }
+	case *internalv1.RowSlice:
+		respond = func() (proto.Message, error) { return h.rowHash(ctx, s, req) }
+	default:
 		return false, nil
 	}
 	if b.Tenant != tenancy.SystemTenant {
-		return true, errors.New("the history of a shard is the platform's alone")
+		return true, errors.New("only the system tenant may compare replicas")
 	}
-	response, err := h.tellHistory(ctx, s, req)
+	response, err := respond()
 	if err != nil {
 		return true, err
 	}

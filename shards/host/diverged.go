@@ -16,11 +16,13 @@ import (
 // the only copy. Raft assumes that this cannot happen: it overwrites that replica with a snapshot, or the replica is
 // replaced and dropped. Both check first whether the others have what the replica has applied (D3).
 
-// Diverged describes a replica that has committed entries which its group lacks.
+// Diverged describes a replica that has committed entries which its group lacks, or whose rows differ.
 type Diverged struct {
 	// AppliedIndex is the index of its last committed entry, and LastWrite is when that was proposed.
 	AppliedIndex uint64
 	LastWrite    time.Time
+	// RowsDiffer reports whether its rows are known to differ from those of other replicas.
+	RowsDiffer bool
 	// WriteState writes its state in the format of store.Snapshot.
 	WriteState func(io.Writer) error
 }
@@ -39,25 +41,32 @@ func (h *Host) SetAside(ctx context.Context, id shards.ShardID, replica uint64, 
 			return err
 		}
 		defer h.forget(s, shards.ErrShardNotFound)
+		if err := h.loadMismatch(s); err != nil {
+			return err
+		}
 	case s.replicaID != replica:
 		return nil // the state is that of its successor
 	}
 	if diverged, err := h.hasDiverged(ctx, s, nodes); err != nil || !diverged {
 		return err
 	}
-	return save(Diverged{AppliedIndex: s.replica.AppliedIndex(), LastWrite: s.lastWrite(), WriteState: func(w io.Writer) error {
+	write := func(w io.Writer) error {
 		snapshot := s.rows.Snapshot()
 		return errors.Join(snapshot.WriteTo(w, ctx.Done()), snapshot.Close())
-	}})
+	}
+	return save(Diverged{AppliedIndex: s.replica.AppliedIndex(), LastWrite: s.lastWrite(), RowsDiffer: s.mismatch.Load() != nil, WriteState: write})
 }
 
 // hasDiverged asks the nodes in turn until one responds that is up to date.
 func (h *Host) hasDiverged(ctx context.Context, s *shard, nodes []string) (bool, error) {
+	if s.mismatch.Load() != nil { // even if it was not outvoted, because it may be the correct replica
+		return true, nil
+	}
 	if err := h.awaitCommitted(ctx, s); err != nil {
 		return false, err
 	}
 	first, last := s.replica.Known()
-	if outvoted := shards.Verdict(s.verdict.Load()) == shards.VerdictOutvoted; outvoted || first == 0 {
+	if outvoted := s.currentVerdict() == shards.VerdictOutvoted; outvoted || first == 0 {
 		return outvoted, nil
 	}
 	errs := []error{fmt.Errorf("compare replica %d of shard %d with the others: no member that is up to date responds", s.replicaID, s.id)}

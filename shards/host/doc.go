@@ -4,7 +4,7 @@
 //
 // Repairs after disasters are here too, as they reach into logs and running replicas: compare.go finds replicas whose histories
 // differ, lost.go retires those that have lost entries, and by outlive.go and standin.go one goes on without its group. scrub.go finds
-// damaged files, and damage.go keeps the shards available until the store is replaced.
+// damaged files, and damage.go keeps the shards available until the store is replaced. rows.go finds replicas whose stored rows differ.
 //
 // The invariants that span the Raft log and the store:
 //

@@ -26,7 +26,7 @@ func (h *Host) refuses(m *raftpb.Message) bool {
 	}
 	// One that leads would keep the others from agreeing on anything; it hands over once it
 	// hears nobody.
-	if s.lost.Load() || s.deaf.Load() || shards.Verdict(s.verdict.Load()) == shards.VerdictOutvoted {
+	if s.lost.Load() || s.deaf.Load() || s.currentVerdict() == shards.VerdictOutvoted {
 		return true
 	}
 	if m.Type == raftpb.TimeoutNow && h.Store().Damage() != nil {

@@ -19,7 +19,7 @@ type metrics struct {
 	queued, logged, applied, readWait                                                         *prometheus.HistogramVec
 	leader                                                                                    *prometheus.GaugeVec
 	leaseDelay                                                                                prometheus.Histogram
-	tornTails, logRepairs                                                                     prometheus.Counter
+	tornTails, logRepairs, rowMismatches                                                      prometheus.Counter
 	reg                                                                                       prometheus.Registerer
 }
 
@@ -58,10 +58,14 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	logRepairs := prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "flotilla_raft_log_repairs_total", Help: "Damaged parts of the Raft log that a scrub found and repaired.",
 	})
-	reg.MustRegister(leaseDelay, tornTails, logRepairs)
+	rowMismatches := prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "flotilla_scrub_row_mismatches_total", Help: "Confirmed mismatches between the rows of this node's replicas and those of other replicas.",
+	})
+	reg.MustRegister(leaseDelay, tornTails, logRepairs, rowMismatches)
 	return &metrics{
 		tornTails:     tornTails,
 		logRepairs:    logRepairs,
+		rowMismatches: rowMismatches,
 		queries:       counter("flotilla_shard_queries_total", "Reads that this node's replica was asked for."),
 		queued:        histogram("flotilla_shard_queue_seconds", "Time that commands waited in line for their log entry, on the node that leads."),
 		logged:        histogram("flotilla_shard_log_seconds", "Time until a log entry was written, synced and committed, and came to its turn to be applied, on the node that leads."),

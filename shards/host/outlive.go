@@ -195,6 +195,9 @@ func (h *Host) Outlive(ctx context.Context, id shards.ShardID) error {
 	if err != nil {
 		return err
 	}
+	if err := s.rows.SetMismatch(nil); err != nil { // its rows are the only ones from now on
+		return err
+	}
 	if s.offline {
 		if s, err = h.revive(s); err != nil {
 			return fmt.Errorf("give the replica of shard %d a new Raft log: %w", id, err)

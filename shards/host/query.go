@@ -25,7 +25,7 @@ func (h *Host) QueryBatch(ctx context.Context, id shards.ShardID, b *shards.Quer
 	if err != nil {
 		return err
 	}
-	if asked, err := h.historyAsked(ctx, s, b); asked {
+	if asked, err := h.comparisonAsked(ctx, s, b); asked {
 		return err
 	}
 	began, current := shards.Now(), shards.Moment(0)

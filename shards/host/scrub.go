@@ -66,6 +66,9 @@ func (h *Host) scrubLogs(ctx context.Context, pace func(bytes int) error) (repai
 	return repaired, failed
 }
 
+// HasLegacyLog reports whether the Raft log has the format of versions before 0.2.0, which Scrub skips.
+func (h *Host) HasLegacyLog() bool { return h.logs == nil }
+
 // RepairedLog returns damage to a Raft log that the last scrub has repaired, or nil.
 func (h *Host) RepairedLog() *raftlog.DamagedError { return h.repairedLog.Load() }
 

@@ -84,6 +84,8 @@ type shard struct {
 	examining sync.Once
 	examined  chan struct{}
 	examine   func(context.Context) error
+	// mismatch is set while the replica's rows are known to differ from others: see rows.go.
+	mismatch atomic.Pointer[store.Mismatch]
 	// deaf is whether the replica hears nobody for a moment: see giveWay.
 	deaf atomic.Bool
 	// giveWayAt is when it may be so again, and giveWayPause how long that took the last time; they are compareAll's own.
@@ -206,7 +208,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 // It returns the applied index, and needs changing.
 func (h *Host) loadState(s *shard) (uint64, error) {
 	applied, err := s.replica.Open(nil)
-	if err == nil {
+	if err = errors.Join(err, h.loadMismatch(s)); err == nil {
 		return applied, nil
 	}
 	h.forget(s, shards.ErrShardNotFound)
@@ -351,7 +353,7 @@ func (h *Host) status(s *shard) shards.ReplicaStatus {
 		leaderless = time.Since(time.Unix(0, since))
 	}
 	return shards.ReplicaStatus{
-		Stale: s.isStale(), Verdict: shards.Verdict(s.verdict.Load()), Leaderless: leaderless,
+		Stale: s.isStale(), Verdict: s.currentVerdict(), RowsDiffer: s.mismatch.Load() != nil, Leaderless: leaderless,
 		Shard: s.id, Replica: s.replicaID, Leader: leader, LeaderNode: h.registry.node(s.id, leader),
 		Term: s.term.Load(), Applied: s.replica.AppliedIndex(), Queued: s.proposer.queued(),
 	}

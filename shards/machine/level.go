@@ -108,14 +108,17 @@ const levelBoundedCatchUp = 10
 // LevelReconcile is the level from which a rewind is reconciled with the namespace that it replaces.
 const LevelReconcile = 10
 
-// fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Levels 3
-// and 10 brought none.
+// LevelRowHashes is the level from which replicas hash their rows on request.
+const LevelRowHashes = 10
+
+// fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Level 3
+// brought none.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var fieldsOfLevels = [...]struct {
 	level uint32
 	last  protowire.Number
-}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}}
+}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}, {10, 29}}
 
 // levelField is where a command says itself what it needs.
 const levelField = 19

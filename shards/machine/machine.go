@@ -248,6 +248,8 @@ func (m *Machine) dispatch(b Batch, c *internalv1.Command) (proto.Message, error
 		return m.moveNamespace(b, c, op.MoveNamespace)
 	case *internalv1.Command_SetMark:
 		return m.setMark(b, op.SetMark)
+	case *internalv1.Command_HashRows: // the replica does the work, after it has committed the entry
+		return &internalv1.RowSlice{Start: op.HashRows.GetStart(), BytesMax: op.HashRows.GetBytesMax(), Index: m.Applied()}, nil
 	default:
 		return nil, fmt.Errorf("%w: unknown command: a newer version wrote it", ErrBadEntry)
 	}

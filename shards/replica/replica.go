@@ -11,6 +11,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/statemachine"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -44,7 +45,8 @@ type Listener interface {
 //	R3: Update returns an error only if the replica cannot go on.
 //
 // All entries that the library hands over at once share one batch: the commit
-// then costs the same for one command as for thousands.
+// then costs the same for one command as for thousands. Only an entry that asks
+// for a hash ends its batch early, so that all replicas hash the same state.
 type Replica struct {
 	shard    *store.Shard
 	machine  *machine.Machine
@@ -69,7 +71,8 @@ type Replica struct {
 	// histories are what the machine had lived through after each entry.
 	histories []uint64
 
-	past past
+	past   past
+	hashes hashes
 }
 
 // New makes a replica over a shard's store. It moves the clock with the entries
@@ -80,6 +83,7 @@ func New(shard *store.Shard, clock *Clock, listener Listener, watches *watch.Hub
 		listener: listener, recorder: watch.NewRecorder(watches),
 	}
 	r.expiry.Store(NoExpiry)
+	r.hashes.added = make(chan struct{})
 	return r
 }
 
@@ -120,7 +124,7 @@ func (r *Replica) Backlog() machine.Backlog {
 	return machine.Backlog{}
 }
 
-// Work tells what the last Update had to do. It is for the goroutine that calls Update.
+// Work tells what the last batch of Update had to do. It is for the goroutine that calls Update.
 func (r *Replica) Work() []machine.Work { return r.machine.Work() }
 
 // noteTime tells those who look from outside how late it is in the shard, what that
@@ -158,10 +162,18 @@ func (r *Replica) load() (uint64, error) {
 
 // Update implements statemachine.IOnDiskStateMachine.
 func (r *Replica) Update(entries []statemachine.Entry) ([]statemachine.Entry, error) {
-	if err := r.apply(entries); err != nil {
-		r.listener.Halted(err)
-		return nil, err
+	for rest := entries; len(rest) > 0; rest = rest[len(r.ends):] {
+		if err := r.apply(rest); err != nil {
+			r.listener.Halted(err)
+			return nil, err
+		}
+		r.publish(rest[:len(r.ends)])
 	}
+	return entries, nil
+}
+
+// publish delivers the changes and results of the entries that were just applied.
+func (r *Replica) publish(entries []statemachine.Entry) {
 	r.recorder.Publish(r.changes)
 	r.signals = r.machine.TakeSignals(r.signals[:0])
 	for _, c := range r.changes {
@@ -181,10 +193,9 @@ func (r *Replica) Update(entries []statemachine.Entry) ([]statemachine.Entry, er
 			r.listener.Applied(header, results)
 		}
 	}
-	return entries, nil
 }
 
-// apply leaves the results and changes of the entries in the replica.
+// apply commits one batch with the first len(r.ends) entries, and leaves their results and changes in the replica.
 func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 	clear(r.results)
 	r.results, r.ends, r.changes, r.histories = r.results[:0], r.ends[:0], r.changes[:0], r.histories[:0]
@@ -192,19 +203,26 @@ func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 	defer func() { err = errors.Join(err, batch.Close()) }()
 	recorded := r.recorder.Begin(batch)
 	size := 0
-	for i := range entries {
+	var toHash []*internalv1.RowSlice
+	for i := 0; i < len(entries) && len(toHash) == 0; i++ {
+		first := len(r.results)
 		size += len(entries[i].Cmd)
 		if r.results, err = r.machine.Apply(recorded, entries[i].Index, entries[i].Cmd, r.results); err != nil {
 			return err
 		}
 		r.ends = append(r.ends, len(r.results))
 		r.histories = append(r.histories, r.machine.History())
+		toHash = slicesToHash(r.results[first:])
 	}
+	entries = entries[:len(r.ends)]
 	if r.changes, err = r.machine.Finish(batch, r.changes); err != nil {
 		return err
 	}
 	if err := batch.Commit(); err != nil {
 		return fmt.Errorf("commit entries up to %d: %w", r.machine.Applied(), err)
+	}
+	for _, slice := range toHash {
+		r.startHash(slice)
 	}
 	r.applied.Store(r.machine.Applied())
 	r.past.mu.Lock()

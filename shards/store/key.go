@@ -26,7 +26,7 @@ import (
 // order: "a" 00 < "a" 00 00 < "a" 01 00 < "b" 00. Inverted revisions put the
 // newest version of a key first.
 //
-// Shard 0 is the store's own; it has one row, the format version. Rows of
+// Shard 0 is the store's own; it has the format version and each Mismatch. Rows of
 // namespace 0 are the shard's own. The numbers of tables are machine's.
 const (
 	shardBytes  = 4

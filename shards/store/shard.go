@@ -61,5 +61,8 @@ func (sh *Shard) Destroy() error {
 		return err
 	}
 	defer sh.store.release()
-	return sh.replace(nil)
+	if err := sh.replace(nil); err != nil {
+		return err
+	}
+	return sh.SetMismatch(nil)
 }

@@ -93,6 +93,21 @@ func TestUpgrade(t *testing.T) {
 		l.verify(t, c.Client(t, i).Namespace(c.Info.Namespace).KV)
 		require.NotContains(t, node.Output(), "history")
 	}
+	requireIntact(t, c)
+}
+
+// requireIntact runs this version's `shard check`. It must report a Raft log in the legacy format as unchecked.
+func requireIntact(t *testing.T, c *process.Cluster) {
+	t.Helper()
+	c.Home.Program = ""
+	segments, err := filepath.Glob(filepath.Join(c.Nodes[0].DataDir, logFiles))
+	require.NoError(t, err)
+	want := "intact"
+	if len(segments) == 0 {
+		want = "unchecked: the store passed, but the Raft log has the legacy format"
+	}
+	checked := c.Operate(t, 0, "shard", "check")
+	require.Equal(t, len(c.Nodes), strings.Count(checked.Stdout, want), "%s%s", checked.Stdout, checked.Stderr)
 }
 
 // TestUpgradeHeld upgrades all nodes under a hold, takes all of them back to the released version, upgrades them

@@ -100,13 +100,13 @@ groups:
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicabehind
 
       - alert: FlotillaReplicasDiffer
-        expr: group by (cluster, shard) (flotilla_shard_history_differs == 1)
+        expr: group by (cluster, shard) (flotilla_shard_history_differs == 1 or flotilla_shard_rows_differ == 1)
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: The replicas of shard {{ $labels.shard }} have different histories.
-          description: If no quorum agrees, the shard refuses writes and linearizable reads.
+          summary: The replicas of shard {{ $labels.shard }} have different histories or rows.
+          description: If no quorum agrees on a history, the shard rejects writes and linearizable reads. If only rows differ, reads can return wrong values.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicasdiffer
 
       - alert: FlotillaReplicaDamaged
@@ -134,8 +134,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Node {{ $labels.instance }} has set aside a replica with writes that its shard lost.
-          description: Acknowledged writes may be missing from the cluster. Export the replica to get them back.
+          summary: Node {{ $labels.instance }} has set aside a replica that differs from the others.
+          description: Either its rows are corrupt, or acknowledged writes are missing from the cluster. Export the replica to compare.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicasetaside
 
       - alert: FlotillaPlacementStalled

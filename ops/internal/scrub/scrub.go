@@ -1,4 +1,5 @@
-// Package scrub schedules and paces the passes in which a node verifies the checksums of its files.
+// Package scrub schedules and paces the passes in which a node verifies the checksums of its files, and those in which it compares
+// its rows with other replicas. Each kind has its own Scrubber, because only the second depends on other nodes.
 //
 // The first pass starts shortly after the node, because damage often comes with a crash. A scheduled pass is spread over half the
 // interval. A pass that somebody waits for replaces it, and runs much faster.
@@ -18,16 +19,12 @@ import (
 const (
 	// firstDelay is the time before the first pass, and before a failed pass is repeated.
 	firstDelay = 5 * time.Minute
-	// slowRate is the minimum rate of a scheduled pass, and fastRate the rate of a requested one, in bytes per second.
-	slowRate, fastRate = 1 << 20, 256 << 20
-	// burstBytes is how much a pass reads between two pauses.
-	burstBytes = 128 << 10
 	// checkWait is how long Check waits for a pass before it returns the progress.
 	checkWait = 500 * time.Millisecond
 )
 
-// Files are what is scrubbed: a *host.Host.
-type Files interface {
+// A Target is the files or the rows of a node.
+type Target interface {
 	ScrubBytes() int64
 	Scrub(ctx context.Context, pace func(bytes int) error) error
 }
@@ -45,7 +42,8 @@ type Progress struct {
 
 // A Scrubber runs one pass at a time. Safe for concurrent use.
 type Scrubber struct {
-	files    Files
+	target   Target
+	pacing   pacing
 	interval time.Duration
 	log      *slog.Logger
 	bytes    prometheus.Counter
@@ -62,17 +60,35 @@ type Scrubber struct {
 	changed               chan struct{} // closed and replaced when a pass ends
 }
 
-// New returns a scrubber that starts a pass once per interval.
-func New(files Files, interval time.Duration, reg prometheus.Registerer, log *slog.Logger) *Scrubber {
-	base := rand.Uint64N(1 << 52) //nolint:gosec // it is not a secret
-	s := &Scrubber{
-		files: files, interval: interval, log: log, requests: make(chan struct{}, 1), base: base, started: base, ended: base, changed: make(chan struct{}),
-		bytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "flotilla_scrub_bytes_total", Help: "Bytes of the store and the Raft log whose checksums were verified."}),
-	}
-	reg.MustRegister(s.bytes, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "flotilla_scrub_last_success_timestamp_seconds", Help: "When a scrub last found all files intact. 0 if none has since the node started.",
-	}, func() float64 { return float64(max(s.LastSuccess().Unix(), 0)) }))
+// New returns a scrubber that verifies files once per interval.
+func New(files Target, interval time.Duration, reg prometheus.Registerer, log *slog.Logger) *Scrubber {
+	s := newScrubber(files, paceFiles, interval, log)
+	s.register(reg,
+		prometheus.CounterOpts{Name: "flotilla_scrub_bytes_total", Help: "Bytes of the store and the Raft log whose checksums were verified."},
+		prometheus.GaugeOpts{Name: "flotilla_scrub_last_success_timestamp_seconds", Help: "When a scrub last found all files intact. 0 if none has since the node started."})
 	return s
+}
+
+// NewForRows returns a scrubber that compares rows once per interval. The target must call pace once per slice.
+func NewForRows(rows Target, interval time.Duration, reg prometheus.Registerer, log *slog.Logger) *Scrubber {
+	s := newScrubber(rows, paceRows, interval, log)
+	s.register(reg,
+		prometheus.CounterOpts{Name: "flotilla_scrub_compared_bytes_total", Help: "Estimated disk space of the rows that this node has compared with other replicas."},
+		prometheus.GaugeOpts{Name: "flotilla_scrub_last_match_timestamp_seconds", Help: "When a scrub last found that all rows match a quorum. 0 if none has since the node started."})
+	return s
+}
+
+func newScrubber(target Target, pace pacing, interval time.Duration, log *slog.Logger) *Scrubber {
+	base := rand.Uint64N(1 << 52) //nolint:gosec // it is not a secret
+	return &Scrubber{
+		target: target, pacing: pace, interval: interval, log: log,
+		requests: make(chan struct{}, 1), base: base, started: base, ended: base, changed: make(chan struct{}),
+	}
+}
+
+func (s *Scrubber) register(reg prometheus.Registerer, bytes prometheus.CounterOpts, success prometheus.GaugeOpts) {
+	s.bytes = prometheus.NewCounter(bytes)
+	reg.MustRegister(s.bytes, prometheus.NewGaugeFunc(success, func() float64 { return float64(max(s.LastSuccess().Unix(), 0)) }))
 }
 
 var errReplaced = errors.New("a fast pass was requested")
@@ -96,8 +112,10 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		if errors.Is(err, errReplaced) {
 			continue
 		}
-		if s.end(err); err != nil && ctx.Err() == nil {
-			s.log.Warn("the scrub failed and will be repeated", "err", err)
+		if before := s.end(err); err != nil && ctx.Err() == nil {
+			if before == nil || before.Error() != err.Error() { // an upgrade can be held for weeks
+				s.log.Warn("the scrub failed and will be repeated", "err", err)
+			}
 			next.Reset(retry)
 		}
 	}
@@ -108,10 +126,7 @@ func (s *Scrubber) Check(ctx context.Context, pass uint64) Progress {
 	s.mu.Lock()
 	if pass <= s.base || pass > s.started {
 		pass = s.started + 1
-		select {
-		case s.requests <- struct{}{}:
-		default:
-		}
+		s.request()
 	}
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, checkWait)
@@ -128,11 +143,32 @@ func (s *Scrubber) Check(ctx context.Context, pass uint64) Progress {
 	}
 }
 
-// LastSuccess returns when a pass last found all files intact, or the zero time.
+// Owns reports whether a pass number came from this scrubber's Check.
+func (s *Scrubber) Owns(pass uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return pass > s.base && pass <= s.started+1
+}
+
+// ReadBytes returns how much the latest pass has read.
+func (s *Scrubber) ReadBytes() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.readBytes
+}
+
+// LastSuccess returns when a pass last found everything intact, or the zero time.
 func (s *Scrubber) LastSuccess() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.succeeded
+}
+
+func (s *Scrubber) request() {
+	select {
+	case s.requests <- struct{}{}:
+	default:
+	}
 }
 
 func (s *Scrubber) progress(pass uint64) (Progress, <-chan struct{}) {
@@ -149,7 +185,7 @@ func (s *Scrubber) progress(pass uint64) (Progress, <-chan struct{}) {
 }
 
 func (s *Scrubber) pass(ctx context.Context, fast bool) error {
-	total := s.files.ScrubBytes()
+	total := s.target.ScrubBytes()
 	s.mu.Lock()
 	s.started, s.readBytes, s.totalBytes = s.started+1, 0, total
 	select {
@@ -158,22 +194,25 @@ func (s *Scrubber) pass(ctx context.Context, fast bool) error {
 	default:
 	}
 	s.mu.Unlock()
-	rate := max(slowRate, 2*float64(total)/s.interval.Seconds())
+	replaced := s.requests
 	if fast {
-		rate = fastRate
+		replaced = nil
 	}
-	unpaid, resumed := 0, time.Now()
-	return s.files.Scrub(ctx, func(bytes int) error {
-		if !fast && len(s.requests) > 0 {
+	pace, resumed := s.pacing(total, s.interval/2, fast), time.Now()
+	return s.target.Scrub(ctx, func(bytes int) error {
+		if len(replaced) > 0 {
 			return errReplaced
 		}
 		s.count(bytes)
-		if unpaid += bytes; unpaid >= burstBytes {
+		if pause := pace(bytes, time.Since(resumed)); pause > 0 {
 			select {
 			case <-ctx.Done():
-			case <-time.After(time.Duration(float64(unpaid)/rate*float64(time.Second)) - time.Since(resumed)):
+			case <-time.After(pause):
+			case <-replaced:
+				s.request()
+				return errReplaced
 			}
-			unpaid, resumed = 0, time.Now()
+			resumed = time.Now()
 		}
 		return ctx.Err()
 	})
@@ -186,12 +225,15 @@ func (s *Scrubber) count(bytes int) {
 	s.readBytes += int64(bytes)
 }
 
-func (s *Scrubber) end(err error) {
+// end records the result of a pass, and returns the previous result.
+func (s *Scrubber) end(err error) (before error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	before = s.result
 	if s.ended, s.result = s.started, err; err == nil {
 		s.succeeded = time.Now()
 	}
 	close(s.changed)
 	s.changed = make(chan struct{})
+	return before
 }

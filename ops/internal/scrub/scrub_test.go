@@ -92,3 +92,20 @@ func TestCheckStartsANewPass(t *testing.T) {
 		require.True(t, s.LastSuccess().After(failed), "a failed pass is repeated early")
 	})
 }
+
+func TestRowsArePacedBySlice(t *testing.T) {
+	t.Parallel()
+	for interval, takes := range map[time.Duration]time.Duration{24 * time.Hour: 1000 * slicePause, time.Hour: 30 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			s := NewForRows(&files{bytes: 100 << 20}, interval, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+			go func() { _ = s.Run(t.Context()) }()
+			want := time.Now().Add(firstDelay + takes)
+			<-time.After(interval + firstDelay + time.Second)
+			require.WithinDuration(t, want, s.LastSuccess(), time.Second)
+			requested := s.Check(t.Context(), 0)
+			require.True(t, requested.Done, "it interrupts the pause of the second pass")
+			require.True(t, s.Owns(requested.Pass))
+			require.False(t, s.Owns(0))
+		})
+	}
+}

@@ -154,6 +154,15 @@ scenarios:
       - FlotillaReplicasDiffer{shard="2"}
       - FlotillaLeaderChangesOften{shard="2"}
 
+  - name: a replica with wrong rows was replaced, and another shard has no agreeing quorum
+    after: 10m
+    step: 1m
+    series:
+      a/n1 flotilla_shard_rows_differ{shard="1"}: 1x2 0...
+      a/n2 flotilla_shard_rows_differ{shard="2"}: 1...
+    fires:
+      - FlotillaReplicasDiffer{shard="2"}
+
   - name: one damaged replica waits, and another one was found a moment ago
     after: 10m
     step: 1m

@@ -51,6 +51,7 @@ type Command struct {
 	//	*Command_Call
 	//	*Command_MoveNamespace
 	//	*Command_SetMark
+	//	*Command_HashRows
 	Operation isCommand_Operation `protobuf_oneof:"operation"`
 	// How much the namespace may hold: number of keys, and bytes of their newest
 	// versions; 0 is no bound. What would pass it is refused, unless it lessens what
@@ -277,6 +278,15 @@ func (x *Command) GetSetMark() *SetMark {
 	return nil
 }
 
+func (x *Command) GetHashRows() *RowSlice {
+	if x != nil {
+		if x, ok := x.Operation.(*Command_HashRows); ok {
+			return x.HashRows
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetKeysMax() uint64 {
 	if x != nil {
 		return x.KeysMax
@@ -434,6 +444,11 @@ type Command_SetMark struct {
 	SetMark *SetMark `protobuf:"bytes,28,opt,name=set_mark,json=setMark,proto3,oneof"`
 }
 
+type Command_HashRows struct {
+	// Hash a slice of the rows on every replica.
+	HashRows *RowSlice `protobuf:"bytes,29,opt,name=hash_rows,json=hashRows,proto3,oneof"`
+}
+
 func (*Command_Put) isCommand_Operation() {}
 
 func (*Command_Delete) isCommand_Operation() {}
@@ -463,6 +478,8 @@ func (*Command_Call) isCommand_Operation() {}
 func (*Command_MoveNamespace) isCommand_Operation() {}
 
 func (*Command_SetMark) isCommand_Operation() {}
+
+func (*Command_HashRows) isCommand_Operation() {}
 
 // ProcedureNames is names of one procedure.
 type ProcedureNames struct {
@@ -1522,7 +1539,7 @@ var File_flotilla_internal_v1_command_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xd2\v\n" +
+	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\x91\f\n" +
 	"\aCommand\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -1545,7 +1562,8 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"raiseLevel\x120\n" +
 	"\x04call\x18\x14 \x01(\v2\x1a.flotilla.internal.v1.CallH\x00R\x04call\x12L\n" +
 	"\x0emove_namespace\x18\x1a \x01(\v2#.flotilla.internal.v1.MoveNamespaceH\x00R\rmoveNamespace\x12:\n" +
-	"\bset_mark\x18\x1c \x01(\v2\x1d.flotilla.internal.v1.SetMarkH\x00R\asetMark\x12\x19\n" +
+	"\bset_mark\x18\x1c \x01(\v2\x1d.flotilla.internal.v1.SetMarkH\x00R\asetMark\x12=\n" +
+	"\thash_rows\x18\x1d \x01(\v2\x1e.flotilla.internal.v1.RowSliceH\x00R\bhashRows\x12\x19\n" +
 	"\bkeys_max\x18\r \x01(\x04R\akeysMax\x12(\n" +
 	"\x10stored_bytes_max\x18\x0e \x01(\x04R\x0estoredBytesMax\x12=\n" +
 	"\bwritable\x18\x11 \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bwritable\x12\x1a\n" +
@@ -1671,8 +1689,9 @@ var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*v1.RevokeLeaseRequest)(nil),      // 23: flotilla.v1.RevokeLeaseRequest
 	(*MoveNamespace)(nil),              // 24: flotilla.internal.v1.MoveNamespace
 	(*SetMark)(nil),                    // 25: flotilla.internal.v1.SetMark
-	(*v1.Fence)(nil),                   // 26: flotilla.v1.Fence
-	(*v1.GrantLeaseRequest)(nil),       // 27: flotilla.v1.GrantLeaseRequest
+	(*RowSlice)(nil),                   // 26: flotilla.internal.v1.RowSlice
+	(*v1.Fence)(nil),                   // 27: flotilla.v1.Fence
+	(*v1.GrantLeaseRequest)(nil),       // 28: flotilla.v1.GrantLeaseRequest
 }
 var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
 	18, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
@@ -1690,20 +1709,21 @@ var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
 	2,  // 12: flotilla.internal.v1.Command.call:type_name -> flotilla.internal.v1.Call
 	24, // 13: flotilla.internal.v1.Command.move_namespace:type_name -> flotilla.internal.v1.MoveNamespace
 	25, // 14: flotilla.internal.v1.Command.set_mark:type_name -> flotilla.internal.v1.SetMark
-	4,  // 15: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
-	1,  // 16: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
-	4,  // 17: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	4,  // 18: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
-	26, // 19: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
-	4,  // 20: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	27, // 21: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
-	11, // 22: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	13, // 23: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	26, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
+	4,  // 16: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
+	1,  // 17: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
+	4,  // 18: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
+	4,  // 19: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
+	27, // 20: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
+	4,  // 21: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
+	28, // 22: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
+	11, // 23: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	13, // 24: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_command_proto_init() }
@@ -1713,6 +1733,7 @@ func file_flotilla_internal_v1_command_proto_init() {
 	}
 	file_flotilla_internal_v1_move_proto_init()
 	file_flotilla_internal_v1_pack_proto_init()
+	file_flotilla_internal_v1_scrub_proto_init()
 	file_flotilla_internal_v1_command_proto_msgTypes[0].OneofWrappers = []any{
 		(*Command_Put)(nil),
 		(*Command_Delete)(nil),
@@ -1729,6 +1750,7 @@ func file_flotilla_internal_v1_command_proto_init() {
 		(*Command_Call)(nil),
 		(*Command_MoveNamespace)(nil),
 		(*Command_SetMark)(nil),
+		(*Command_HashRows)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

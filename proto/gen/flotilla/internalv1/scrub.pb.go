@@ -27,7 +27,9 @@ type ScrubRequest struct {
 	// The node that is meant. Another node may have its address by now.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The pass of the previous response, or 0 to start one.
-	Pass          uint64 `protobuf:"varint,2,opt,name=pass,proto3" json:"pass,omitempty"`
+	Pass uint64 `protobuf:"varint,2,opt,name=pass,proto3" json:"pass,omitempty"`
+	// Also compare the rows with other replicas, and return an error if anything was skipped.
+	Full          bool `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -74,6 +76,13 @@ func (x *ScrubRequest) GetPass() uint64 {
 		return x.Pass
 	}
 	return 0
+}
+
+func (x *ScrubRequest) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
 }
 
 // ScrubResponse has the fields of admin.v1.CheckNodeResponse.
@@ -169,14 +178,135 @@ func (x *ScrubResponse) GetRepaired() string {
 	return ""
 }
 
+// RowSlice identifies consecutive rows of a shard. As a command, it makes every replica hash them, and returns itself with the index.
+// As a query, it returns a replica's RowHash.
+type RowSlice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The `next` of the previous slice, or empty for the first slice.
+	Start []byte `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	// The slice ends with the row that reaches this size.
+	BytesMax uint32 `protobuf:"varint,2,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
+	// The rows are hashed as they are after this log entry.
+	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RowSlice) Reset() {
+	*x = RowSlice{}
+	mi := &file_flotilla_internal_v1_scrub_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RowSlice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RowSlice) ProtoMessage() {}
+
+func (x *RowSlice) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_scrub_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RowSlice.ProtoReflect.Descriptor instead.
+func (*RowSlice) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_scrub_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RowSlice) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *RowSlice) GetBytesMax() uint32 {
+	if x != nil {
+		return x.BytesMax
+	}
+	return 0
+}
+
+func (x *RowSlice) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+// RowHash is one replica's hash of a RowSlice.
+type RowHash struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The SHA-256 of the rows and of `next`.
+	Hash []byte `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	// The start of the next slice, or empty after the last slice.
+	Next          []byte `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RowHash) Reset() {
+	*x = RowHash{}
+	mi := &file_flotilla_internal_v1_scrub_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RowHash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RowHash) ProtoMessage() {}
+
+func (x *RowHash) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_scrub_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RowHash.ProtoReflect.Descriptor instead.
+func (*RowHash) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_scrub_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RowHash) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *RowHash) GetNext() []byte {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
 var File_flotilla_internal_v1_scrub_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_scrub_proto_rawDesc = "" +
 	"\n" +
-	" flotilla/internal/v1/scrub.proto\x12\x14flotilla.internal.v1\";\n" +
+	" flotilla/internal/v1/scrub.proto\x12\x14flotilla.internal.v1\"O\n" +
 	"\fScrubRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
-	"\x04pass\x18\x02 \x01(\x04R\x04pass\"\xc1\x01\n" +
+	"\x04pass\x18\x02 \x01(\x04R\x04pass\x12\x12\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\"\xc1\x01\n" +
 	"\rScrubResponse\x12\x12\n" +
 	"\x04pass\x18\x01 \x01(\x04R\x04pass\x12\x1d\n" +
 	"\n" +
@@ -186,7 +316,14 @@ const file_flotilla_internal_v1_scrub_proto_rawDesc = "" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x12\x16\n" +
 	"\x06damage\x18\x05 \x01(\tR\x06damage\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12\x1a\n" +
-	"\brepaired\x18\a \x01(\tR\brepairedB\xd6\x01\n" +
+	"\brepaired\x18\a \x01(\tR\brepaired\"S\n" +
+	"\bRowSlice\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\fR\x05start\x12\x1b\n" +
+	"\tbytes_max\x18\x02 \x01(\rR\bbytesMax\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"1\n" +
+	"\aRowHash\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\fR\x04nextB\xd6\x01\n" +
 	"\x18com.flotilla.internal.v1B\n" +
 	"ScrubProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
@@ -202,10 +339,12 @@ func file_flotilla_internal_v1_scrub_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_scrub_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_scrub_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_flotilla_internal_v1_scrub_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_flotilla_internal_v1_scrub_proto_goTypes = []any{
 	(*ScrubRequest)(nil),  // 0: flotilla.internal.v1.ScrubRequest
 	(*ScrubResponse)(nil), // 1: flotilla.internal.v1.ScrubResponse
+	(*RowSlice)(nil),      // 2: flotilla.internal.v1.RowSlice
+	(*RowHash)(nil),       // 3: flotilla.internal.v1.RowHash
 }
 var file_flotilla_internal_v1_scrub_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -226,7 +365,7 @@ func file_flotilla_internal_v1_scrub_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_scrub_proto_rawDesc), len(file_flotilla_internal_v1_scrub_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,134 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+const (
+	// sliceBytes is the size of the slices in which rows are compared.
+	sliceBytes = 1 << 20
+	// pollTimeout limits one attempt to collect the hashes of a slice.
+	pollTimeout = 5 * time.Second
+	// pollAttempts and pollPause let a comparison outlast a failover.
+	pollAttempts, pollPause = 5, time.Second
+)
+
+var errTooFewHashes = errors.New("too few replicas responded")
+
+// A Proposer sends a command to a shard's leader on any node.
+type Proposer interface {
+	Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (proto.Message, error)
+}
+
+// A rowBallot has the hashes of one slice at one index.
+type rowBallot struct {
+	own    *internalv1.RowHash
+	voters []shards.Member
+	// hashes has the voters that responded, including this replica if it is a voter.
+	hashes map[shards.Member]*internalv1.RowHash
+}
+
+// poll has all replicas hash a slice, and collects the voters' hashes. If enough is not nil, poll returns as soon as that is true.
+func (c rowComparison) poll(ctx context.Context, voters []shards.Member, position []byte, enough func(rowBallot) bool) (rowBallot, error) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	response, err := c.leaders.Propose(ctx, c.shard.id, tenancy.SystemTenant, &internalv1.Command{
+		Operation: &internalv1.Command_HashRows{HashRows: &internalv1.RowSlice{Start: position, BytesMax: sliceBytes}},
+	})
+	if err != nil {
+		return rowBallot{}, err
+	}
+	slice, _ := response.(*internalv1.RowSlice)
+	own, err := c.shard.replica.RowHash(ctx, slice)
+	if err != nil {
+		return rowBallot{}, err
+	}
+	hashes, responded := make([]*internalv1.RowHash, len(voters)), make(chan int, len(voters))
+	for i, voter := range voters {
+		go func() {
+			if voter.Replica == c.shard.replicaID {
+				hashes[i] = own
+			} else if response, err := c.host.cfg.Ask(ctx, voter.Node, c.shard.id, slice); err == nil {
+				hashes[i], _ = response.(*internalv1.RowHash)
+			}
+			responded <- i
+		}()
+	}
+	b := rowBallot{own: own, voters: voters, hashes: make(map[shards.Member]*internalv1.RowHash)}
+	for range voters {
+		if i := <-responded; hashes[i] != nil {
+			b.hashes[voters[i]] = hashes[i]
+		}
+		if enough != nil && enough(b) {
+			break
+		}
+	}
+	return b, nil
+}
+
+func (c rowComparison) retry(ctx context.Context, attempt func() error) error {
+	for n := 1; ctx.Err() == nil; n++ {
+		if err := attempt(); err == nil || n == pollAttempts || !c.host.isRunning(c.shard) {
+			return err
+		}
+		pause(ctx, pollPause)
+	}
+	return context.Cause(ctx)
+}
+
+// rowHash responds to another replica's poll. A replica that is about to be replaced must not help to outvote another.
+func (h *Host) rowHash(ctx context.Context, s *shard, slice *internalv1.RowSlice) (*internalv1.RowHash, error) {
+	if h.Store().Damage() != nil || s.currentVerdict() == shards.VerdictOutvoted {
+		return nil, &shards.NotLeaderError{Shard: s.id}
+	}
+	return s.replica.RowHash(ctx, slice)
+}
+
+// judge counts the hashes like histories, except that a single voter does not outvote a non-voting replica.
+func (b rowBallot) judge() (verdict shards.Verdict, known bool) {
+	switch {
+	case b.agrees():
+		return shards.VerdictAgrees, true
+	case len(b.largestGroup()) >= outvotingQuorum(len(b.voters)):
+		return shards.VerdictOutvoted, true
+	case len(b.votersWith(b.own)) < len(b.hashes):
+		return shards.VerdictSplit, true
+	default:
+		return shards.VerdictAgrees, false
+	}
+}
+
+func outvotingQuorum(voters int) int { return max(voters/2+1, 2) }
+
+// agrees reports whether a quorum has this replica's hash.
+func (b rowBallot) agrees() bool { return len(b.votersWith(b.own)) > len(b.voters)/2 }
+
+// largestGroup returns the voters that have the most common hash.
+func (b rowBallot) largestGroup() (largest []shards.Member) {
+	for _, hash := range b.hashes {
+		if group := b.votersWith(hash); len(group) > len(largest) {
+			largest = group
+		}
+	}
+	return largest
+}
+
+func (b rowBallot) votersWith(hash *internalv1.RowHash) (group []shards.Member) {
+	for voter, theirs := range b.hashes {
+		if sameHash(theirs, hash) {
+			group = append(group, voter)
+		}
+	}
+	return group
+}
+
+func sameHash(a, b *internalv1.RowHash) bool { return bytes.Equal(a.GetHash(), b.GetHash()) }

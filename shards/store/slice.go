@@ -1,0 +1,84 @@
+package store
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/flotillakv/flotilla/shards/machine"
+)
+
+// sliceRowBytes is added to the size of each row in a slice, so that small rows do not make a slice much slower.
+const sliceRowBytes = 64
+
+// HashSlice hashes the rows from the position start on, until it has read bytesMax. It returns the position of the next slice, which the
+// hash includes. The empty position is both the start and the end of the shard. HashSlice bypasses the row caches.
+//
+// It skips the stored responses to request IDs. A newer version can add a field to a response without a new feature level, and an idle
+// shard keeps such a response long after the upgrade.
+//
+// Replicas compare these hashes, so any change to the result requires a new feature level.
+func (v *View) HashSlice(start []byte, bytesMax int) (hash Hash, next []byte, err error) {
+	from, err := v.shard.keyAt(start)
+	if err != nil {
+		return Hash{}, nil, err
+	}
+	it, err := v.openScan(from, v.shard.upper)
+	if err != nil {
+		return Hash{}, nil, err
+	}
+	hash, next, err = hashSlice(it, v.shard.number, bytesMax)
+	return hash, next, errors.Join(err, it.Close())
+}
+
+func hashSlice(it *pebble.Iterator, shard uint32, bytesMax int) (hash Hash, next []byte, err error) {
+	responses := appendHeader(nil, shard, 0, machine.TableRequests)
+	sum, size := sha256.New(), 0
+	var row []byte
+	for ok := it.First(); ok; ok = it.Next() {
+		if bytes.HasPrefix(it.Key(), responses) && !it.SeekGE(appendTableEnd(nil, shard, 0, machine.TableRequests)) {
+			break
+		}
+		if size >= bytesMax {
+			next = bytes.Clone(it.Key()[shardBytes:])
+			break
+		}
+		value, err := it.ValueAndErr()
+		if err != nil {
+			return Hash{}, nil, err
+		}
+		row = appendStreamRow(row[:0], it.Key()[shardBytes:], value)
+		size += len(row) + sliceRowBytes
+		_, _ = sum.Write(row) // never fails
+	}
+	_, _ = sum.Write(appendStreamRow(row[:0], nil, next)) // no row has an empty key
+	return Hash(sum.Sum(nil)), next, nil
+}
+
+// DiskBytesBefore estimates the disk space of the rows before a position of HashSlice.
+func (sh *Shard) DiskBytesBefore(position []byte) (uint64, error) {
+	end, err := sh.keyAt(position)
+	if err != nil {
+		return 0, err
+	}
+	if err := sh.store.acquire(); err != nil {
+		return 0, err
+	}
+	defer sh.store.release()
+	return sh.store.db.EstimateDiskUsage(sh.lower, end)
+}
+
+func (sh *Shard) keyAt(position []byte) ([]byte, error) {
+	if len(position) == 0 {
+		return sh.lower, nil
+	}
+	key := append(binary.BigEndian.AppendUint32(nil, sh.number), position...)
+	if splitKey(key) < keyBytesMin || validateKey(key) != nil {
+		return nil, fmt.Errorf("invalid position in shard %d", sh.id)
+	}
+	return key, nil
+}

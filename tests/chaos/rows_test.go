@@ -1,0 +1,126 @@
+package chaos
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/store"
+	"github.com/flotillakv/flotilla/tests/inprocess"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+// plantRow restarts a node with a row that no other replica has. Neither checksums nor histories reveal it.
+func plantRow(t *testing.T, node *process.Process, shard uint64, flags ...string) {
+	t.Helper()
+	node.Stop(t)
+	st, err := store.Open(store.Config{Dir: filepath.Join(node.DataDir, "state"), FS: fakeclock.FS()})
+	require.NoError(t, err)
+	b := st.Shard(shard).NewBatch()
+	require.NoError(t, b.SetRow(machine.TableProcedures, 999_999, []byte("planted"), []byte(node.DataDir)))
+	require.NoError(t, b.Commit())
+	require.NoError(t, b.Close())
+	require.NoError(t, st.Close())
+	node.Start(t, flags...)
+}
+
+// requireOnlySetAside waits until a node has saved and replaced its replica, and requires that no other node was blamed.
+func requireOnlySetAside(t *testing.T, c *process.Cluster, node int) {
+	t.Helper()
+	c.Nodes[node].WaitOutput(t, "a replica was set aside, because its rows differ")
+	c.WaitReplicated(t, node, 3, replicatedMax)
+	operate(t, c, 0, "shard", "check")
+	for i, p := range c.Nodes {
+		saved, err := filepath.Glob(filepath.Join(p.DataDir, "set-aside", "*.replica"))
+		require.NoError(t, err)
+		require.Equal(t, i == node, len(saved) > 0)
+		require.Equal(t, i == node, strings.Contains(p.Output(), "rows differ"))
+		requireStoredValues(t, clientOf(t, c, i).Namespace(c.Info.Namespace).KV, nil)
+	}
+}
+
+// The scheduled scrub finds the row. The node restarts before placement has replaced its replica of the system shard.
+func TestRowsOfAFollowerDiffer(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := startWithStoredValues(t)
+		plantRow(t, c.Nodes[1], 1, "--scrub-interval", "1s")
+		c.Nodes[1].WaitOutput(t, "so it stops serving")
+		c.Nodes[1].Kill(t)
+		c.Nodes[1].Start(t)
+		requireOnlySetAside(t, c, 1)
+	})
+}
+
+func TestRowsOfTheLeaderDiffer(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := startWithStoredValues(t)
+		plantRow(t, c.Nodes[2], tenantShard)
+		operate(t, c, 0, "placement", "transfer-leader", fmt.Sprint(tenantShard), "n3", "--wait")
+		require.Equal(t, 2, c.WaitLeader(t, tenantShard, outageMax))
+		p := startPulse(t, clusterKVs(t, c, 1))
+		checked := c.Operate(t, 0, "shard", "check")
+		require.Equal(t, 1, checked.Code)
+		require.Regexp(t, `n3 .* damaged: the rows of shard 2 differ from those of a quorum`, checked.Stdout)
+		requireOnlySetAside(t, c, 2)
+		_, failed := p.end()
+		require.Empty(t, failed)
+	})
+}
+
+func TestRowsDifferWithoutAQuorum(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := startWithStoredValues(t)
+		replicas := c.Status(0).ReplicasOf(tenantShard)
+		plantRow(t, c.Nodes[1], tenantShard)
+		plantRow(t, c.Nodes[2], tenantShard)
+		checked := c.Operate(t, 0, "shard", "check")
+		require.Equal(t, 1, checked.Code)
+		require.Equal(t, 3, strings.Count(checked.Stdout, "no quorum agrees"), checked.Stdout)
+		require.Contains(t, operate(t, c, 0, "placement", "status"), "no quorum agrees")
+		c.Nodes[1].Kill(t)
+		c.Nodes[1].Start(t)
+		for i := range c.Nodes {
+			require.Contains(t, opsPage(c, i, "/metrics"), `flotilla_shard_rows_differ{shard="2"} 1`)
+			put(t, c, i, "0-later")
+			requireStoredValues(t, clientOf(t, c, i).Namespace(c.Info.Namespace).KV, nil)
+		}
+		require.Equal(t, replicas, c.Status(0).ReplicasOf(tenantShard))
+	})
+}
+
+// Not even an unconfirmed mismatch may occur.
+func TestRowsMatchUnderLoad(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 3, "--data-shards", "2", "--scrub-interval", "1s")
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		s := clusterSite(t, c)
+		ns := s.namespaces[0]
+		storeBefore(t, ns)
+		w := startWriters(t, clusterKVs(t, c, 3), newLedger(), 0, process.Seed(t))
+		check := func() {
+			operate(t, c, 0, "shard", "check")
+			for _, node := range c.Nodes {
+				require.NotRegexp(t, `does not match|differ|damaged`, node.Output())
+			}
+		}
+		s.begin(t)
+		check()
+		s.settled(t)
+		last, err := ns.KV.Put(t.Context(), "last", nil, nil)
+		require.NoError(t, err)
+		require.NoError(t, ns.KV.Compact(t.Context(), last.Revision))
+		saved, failed := saveNamespace(t, c, c.Info.Namespace)
+		require.Empty(t, failed)
+		operate(t, c, 0, "backup", "restore", saved.Path, c.Info.Tenant+"/restored")
+		check()
+		c.Nodes[2].Kill(t)
+		c.Nodes[2].Start(t)
+		check()
+		require.NoError(t, w.finish())
+	})
+}
