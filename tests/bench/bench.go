@@ -53,7 +53,7 @@ func (b *bench) build(ctx context.Context) error {
 			return err
 		}
 	}
-	if b.opts.traces > 0 && b.opts.beforePath == "" {
+	if (b.opts.traces > 0 || b.opts.scrub > 0) && b.opts.beforePath == "" {
 		b.opts.beforePath = b.opts.flotillaPath
 	}
 	if b.opts.etcdPath == "" && b.opts.beforePath == "" && (b.opts.compares() || b.opts.kubernetes > 0 || b.opts.plotsDir != "") {
@@ -164,6 +164,11 @@ func (b *bench) withSides(ctx context.Context, do func(both[*side]) error) error
 			return err
 		}
 		defer stop() //nolint:errcheck // what it still has is dropped either way
+	}
+	if b.opts.scrub > 0 {
+		for _, member := range ours.server.members() {
+			member.args = append(member.args, "--scrub-interval", b.opts.scrub.String())
+		}
 	}
 	theirs, err := b.makeOther(b.opts.other())
 	if err != nil {

@@ -33,6 +33,7 @@ type options struct {
 	flotillaPath, etcdPath       string
 	beforePath                   string
 	traces                       float64
+	scrub                        time.Duration
 	goMaxProcs                   int
 	memoryLimit                  byteSize
 	cgroup                       string
@@ -96,6 +97,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.StringVar(&o.etcdPath, "etcd", "", "binary to measure; built from the version in go.mod if empty")
 	f.StringVar(&o.beforePath, "before", "", "binary of another version of Flotilla, which is measured in the place of etcd")
 	f.Float64Var(&o.traces, "traces", 0, "have Flotilla trace so many of its calls, from 0 to 1, and measure it beside itself without traces, or beside -before")
+	f.DurationVar(&o.scrub, "scrub", 0, "with -nodes 3, scrub at this interval, and compare with the same binary before its first scrub")
 	f.IntVar(&o.goMaxProcs, "gomaxprocs", 0, "GOMAXPROCS of the servers; 0 leaves it to Go")
 	f.Var(&o.memoryLimit, "memory-limit", "GOMEMLIMIT of the servers, such as 1.8GB; also the limit of their -cgroup")
 	f.StringVar(&o.cgroup, "cgroup", "", "directory of a cgroup (v1 memory or v2) in which to make one per server")
@@ -217,6 +219,9 @@ func (o *options) validate() error {
 	}
 	if o.kubernetesStockBytes < 1 || o.kubernetesStockBytes > stockBytesMax {
 		errs = append(errs, fmt.Errorf("-kubernetes-stock-bytes must be 1 to %d", stockBytesMax))
+	}
+	if o.scrub > 0 && o.nodes == 1 {
+		errs = append(errs, errors.New("-scrub requires -nodes 3"))
 	}
 	if o.traces < 0 || o.traces > 1 {
 		errs = append(errs, errors.New("-traces must be from 0 to 1"))
