@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -133,7 +134,7 @@ func writeTenantFile(path string, info tenantInfo) error {
 
 // writeSecret writes a file for its owner's eyes only, whole or not at all, also if others write it too.
 // The file survives a power failure.
-func writeSecret(path string, data []byte) error { return writeSecretWith(path, data, (*os.File).Sync) }
+func writeSecret(path string, data []byte) error { return writeSecretWith(path, data, fsync.File) }
 
 func writeSecretWith(path string, data []byte, sync func(*os.File) error) error {
 	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.new")

@@ -169,7 +169,7 @@ func (n *Node) finishRebuild(ctx context.Context, st *store.Store) {
 	}
 }
 
-// endRepair deletes the damaged database and releases the lock, if all shards are fully replicated.
+// endRepair releases the lock if no shard waits for this node, and deletes the damaged database if all shards are fully replicated.
 func (n *Node) endRepair(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, repairCallTimeout)
 	defer cancel()

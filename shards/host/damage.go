@@ -62,7 +62,11 @@ func (h *Host) exit(s *shard, err error) {
 // withholdsSnapshots reports whether a replica leaves snapshots to a healthy leader. A sole voter sends them, because nothing else can
 // save its shard. A snapshot fails if it meets the damage.
 func (h *Host) withholdsSnapshots(s *shard) bool {
-	return h.Store().Damage() != nil && !h.isSoleVoter(s)
+	if h.Store().Damage() == nil {
+		return false
+	}
+	group, _ := h.groupHere(s.id)
+	return len(group.Replicas) != 1
 }
 
 // checkStore returns the damage that keeps a replica from starting, if any. It needs changing.

@@ -36,9 +36,10 @@ func (h *Host) refuses(m *raftpb.Message) bool {
 	if log == nil {
 		return true // it is starting, and Raft sends again
 	}
-	if m.Type != raftpb.Heartbeat || m.Commit == 0 {
+	if m.Type != raftpb.Heartbeat {
 		return false
 	}
+	s.heardLeader.Store(true)
 	// An entry is in there before it is acknowledged.
 	if _, last := (*log).GetRange(); m.Commit <= last {
 		return false

@@ -65,8 +65,9 @@ type shard struct {
 	// leadership is held while leader changes. It guards engineLeader, which differs from leader during a stall.
 	leadership   sync.Mutex
 	engineLeader uint64
-	// pending belongs to watchForStalls.
-	pending pendingWrite
+	// pending belongs to watchForStalls. heardLeader is set if a heartbeat has arrived during that write.
+	pending     pendingWrite
+	heardLeader atomic.Bool
 	// leaderless is since when no leader is known, in Unix nanoseconds; 0 while
 	// one is.
 	leaderless atomic.Int64

@@ -10,7 +10,8 @@ import (
 
 // While a write to the Raft log hangs, the engine sends no heartbeats, so the other voters elect a new leader. But the engine
 // also handles no messages and no timeouts. Its replica would keep accepting calls as the leader, and never respond to them.
-// So a replica with a stalled log counts as having no leader, which sends its callers to other nodes.
+// So once a heartbeat shows that another replica leads, a replica with a stalled log counts as having no leader, which sends its
+// callers to other nodes. Nothing here may call the engine, which can hold its locks during the write.
 
 const (
 	// stallTicks is the longest election timeout.
@@ -43,16 +44,11 @@ func (h *Host) watchForStalls(ctx context.Context) {
 				s.pending.checks++
 			} else {
 				s.pending = pendingWrite{id: id}
+				s.heardLeader.Store(false)
 			}
-			h.setStalled(s, s.pending.checks >= stallChecks && !h.isSoleVoter(s))
+			h.setStalled(s, s.pending.checks >= stallChecks && s.heardLeader.Load())
 		}
 	}
-}
-
-func (h *Host) isSoleVoter(s *shard) bool {
-	group, _ := h.groupHere(s.id)
-	_, votes := group.Replicas[s.replicaID]
-	return votes && len(group.Replicas) == 1
 }
 
 func (h *Host) setStalled(s *shard, stalled bool) {
