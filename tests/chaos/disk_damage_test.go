@@ -19,7 +19,7 @@ const (
 // damageable are the kinds of files that are damaged, weighted by repetition.
 var damageable = []string{
 	logFiles, logFiles, logFiles, lengthFile, "state/db/*.sst", "state/db/*.sst", "state/db/*.blob", manifestFiles, manifestFiles, storeFiles,
-	"raft/*.*", "raft/*/*/snapshot-part-*/*/*/*",
+	"raft/*.*", "raft/*/*/snapshot-part-*/*/*/*", "[^t]*.json*", // all but the tenant's credentials
 }
 
 // A harm damages a file at an offset.
@@ -54,7 +54,8 @@ func (c *faultyCluster) damageFile(node int, pattern string, how harm) (undo fun
 	if len(used) == 0 {
 		how = deleteFile
 	}
-	offset := int(c.random.Float64() * float64(len(used)))
+	share := pick(c.random, 1, 0.05) // the end of a file is the hardest to tell from a torn write
+	offset := len(used) - 1 - int(c.random.Float64()*share*float64(len(used)))
 	for offset > 0 && used[offset] == 0 { // most of a log is padding
 		offset--
 	}
@@ -133,13 +134,14 @@ func (c *faultyCluster) damageOnlyCopy() {
 	<-time.After(c.between(0, time.Second))
 	node.Stop(c.t)
 	c.cutPower(0)
-	undo := []func(){c.damageFile(0, pick(c.random, logFiles, manifestFiles), pick(c.random, flipBit, truncateFile))}
+	undo := []func(){c.damageFile(0, pick(c.random, logFiles, logFiles, manifestFiles), pick(c.random, flipBit, truncateFile))}
 	if c.oneIn(2) {
 		undo = append(undo, c.damageFile(0, lengthFile, deleteFile))
 	}
 	c.launch(0)
 	require.True(c.t, poll(healMax, func() bool { return node.HasEnded() || c.isReady(0) }), "the node neither starts nor exits")
 	if !node.HasEnded() {
+		require.True(c.t, c.writeBulk(1, 100), "the node is ready, but accepts no write")
 		c.repair(0)
 		return
 	}

@@ -21,7 +21,10 @@ type diskFault struct {
 	inject func(*faultyCluster)
 }
 
-func chooseDiskFaults(nodes int, random *rand.Rand) (chosen []diskFault) {
+func clusterSize(seed uint64) int { return []int{1, 2, 3, 5}[seed%4] }
+
+func chooseDiskFaults(seed uint64) (chosen []diskFault) {
+	nodes, random := clusterSize(seed), rand.New(rand.NewPCG(seed, 1))
 	faults := []diskFault{
 		{"power loss", (*faultyCluster).powerLoss},
 		{"power loss", (*faultyCluster).powerLoss},

@@ -21,32 +21,39 @@ type plantedBug struct {
 	name string
 	// firstSeed selects the cluster size, which every fourth seed shares.
 	firstSeed uint64
+	// symptom matches the failure that it causes.
+	symptom string
 	// edits are a file, its text, and the replacement, in which PLANTED is true if the bug is active.
 	edits [][3]string
 }
 
+const (
+	lostWrites = `has diverged|violated: |has lost or changed`
+	lostLog    = lostWrites + `|flotilla: .*the Raft log is damaged`
+)
+
 var plantedBugs = []plantedBug{
-	{"a commit is announced before it is synced", 1, [][3]string{
+	{"a commit is announced before it is synced", 1, lostWrites, [][3]string{
 		{"shards/host/saved.go", "if m.Type != raftpb.Replicate {", "if m.Type != raftpb.Replicate || PLANTED {"},
 	}},
-	{"a truncated log is taken for a torn write", 2, [][3]string{
+	{"a truncated log is taken for a torn write", 2, lostWrites, [][3]string{
 		{"shards/raftlog/open.go", "case !end.before(found.length):", "case !end.before(found.length) || PLANTED:"},
 	}},
-	{"a write is trusted after its sync has failed", 0, [][3]string{
+	{"a write is trusted after its sync has failed", 0, lostLog, [][3]string{
 		{"shards/raftlog/open.go", "if found.length.before(s.end()) {", "if found.length.before(s.end()) && !PLANTED {"},
 	}},
-	{"the state and the log are not compared", 0, [][3]string{
+	{"the state and the log are not compared", 0, `accepts no write|panic:`, [][3]string{
 		{"shards/host/verify.go", "last < applied {", "last < applied && !PLANTED {"},
 		{"shards/host/verify.go", "if applied >= snapshot.OnDiskIndex {", "if applied >= snapshot.OnDiskIndex || PLANTED {"},
 		{"shards/host/shard.go", "last < applied {", "last < applied && !PLANTED {"},
 	}},
-	{"the log is not synced", 0, [][3]string{
+	{"the log is not synced", 0, lostLog, [][3]string{
 		{"shards/raftlog/store.go", "if err := s.synced(s.active.sync());", "if PLANTED {} else if err := s.synced(s.active.sync());"},
 	}},
-	{"the directory of the log is not synced for a new segment", 0, [][3]string{
+	{"the directory of the log is not synced for a new segment", 0, lostLog, [][3]string{
 		{"shards/raftlog/tidy.go", "err = s.dir.sync()", "if !PLANTED { err = s.dir.sync() }"},
 	}},
-	{"the directory of the store is not synced", 0, [][3]string{
+	{"the directory of the store is not synced", 0, `flotilla: .*the store is damaged`, [][3]string{
 		{"shards/store/durable.go", "if err := d.File.Sync();", "if PLANTED {} else if err := d.File.Sync();"},
 	}},
 }
@@ -81,7 +88,6 @@ func TestPlantedDiskBugs(t *testing.T) {
 	}
 	const schedulesMax = 60
 	binary := buildWith(t, plantBugs(t))
-	evidence := regexp.MustCompile(`(?m)(Messages:|panic:|violated:|inconclusive:|does not heal|flotilla: .*damaged).*`)
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
 			t.Parallel()
@@ -94,7 +100,9 @@ func TestPlantedDiskBugs(t *testing.T) {
 			for i := range uint64(schedulesMax) {
 				seed := bug.firstSeed + 4*i
 				if output, err := run(seed, bug.name); err != nil {
-					t.Logf("found by schedule %d (seed %d): %q", i+1, seed, evidence.FindAllString(output, 2))
+					symptom := regexp.MustCompile(bug.symptom).FindString(output)
+					require.NotEmpty(t, symptom, "the schedule fails in an unexpected way:\n%s", output)
+					t.Logf("found by schedule %d (seed %d): %s", i+1, seed, symptom)
 					output, err = run(seed, "")
 					require.NoError(t, err, "the schedule also fails without the bug:\n%s", output)
 					return

@@ -3,7 +3,6 @@ package chaos
 import (
 	"cmp"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"runtime"
 	"strconv"
@@ -25,8 +24,8 @@ import (
 const (
 	// schedulesVariable selects the schedules: seeds separated by commas, or a duration to fill with consecutive seeds.
 	schedulesVariable = "FLOTILLA_DISK_SCHEDULES"
-	// fixedSeeds cover each cluster size and each fault.
-	fixedSeeds = "0,1,2,3"
+	// fixedSeeds are the default. Five nodes take too long for them.
+	fixedSeeds = "68,17,274"
 	// faultsPerSchedule does not count the power loss on all nodes that ends each schedule.
 	faultsPerSchedule = 4
 )
@@ -41,9 +40,7 @@ func TestDiskFaults(t *testing.T) {
 	}
 	budget, _ := time.ParseDuration(chosen)
 	if budget == 0 {
-		for text := range strings.SplitSeq(chosen, ",") {
-			seed, err := strconv.ParseUint(text, 10, 64)
-			require.NoError(t, err, schedulesVariable)
+		for _, seed := range parseSeeds(t, chosen) {
 			runDiskSchedule(t, seed)
 		}
 		return
@@ -64,10 +61,34 @@ func TestDiskFaults(t *testing.T) {
 	t.Logf("%d fault schedules ran in %s, and %d failed", count.Load(), budget, failed.Load())
 }
 
+func parseSeeds(t *testing.T, list string) (seeds []uint64) {
+	t.Helper()
+	for text := range strings.SplitSeq(list, ",") {
+		seed, err := strconv.ParseUint(text, 10, 64)
+		require.NoError(t, err, schedulesVariable)
+		seeds = append(seeds, seed)
+	}
+	return seeds
+}
+
+func TestFixedSeedsCoverEveryDiskFault(t *testing.T) {
+	covered := make(map[string]bool)
+	for _, seed := range parseSeeds(t, fixedSeeds) {
+		for _, fault := range chooseDiskFaults(seed) {
+			covered[fault.name] = true
+		}
+	}
+	for seed := range uint64(100) {
+		for _, fault := range chooseDiskFaults(seed) {
+			require.Contains(t, covered, fault.name)
+		}
+	}
+}
+
 // runDiskSchedule returns when the schedule has ended, and reports whether it passed.
 func runDiskSchedule(t *testing.T, seed uint64) bool {
 	t.Helper()
-	nodes := []int{1, 2, 3, 5}[seed%4]
+	nodes := clusterSize(seed)
 	return t.Run(fmt.Sprint(seed), func(t *testing.T) {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
@@ -77,7 +98,7 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 				t.Logf("to run it again: %s=%d go test -count 1 -run TestDiskFaults ./tests/chaos", schedulesVariable, seed)
 				c := startFaultyCluster(t, nodes, seed)
 				parts := startModels(t, c.Cluster, seed)
-				for _, fault := range chooseDiskFaults(nodes, rand.New(rand.NewPCG(seed, 1))) {
+				for _, fault := range chooseDiskFaults(seed) {
 					c.strike(fault)
 					for _, part := range parts {
 						part.Advance()
