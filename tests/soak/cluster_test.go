@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
@@ -32,6 +33,7 @@ type run struct {
 	certs   string
 	mounted bool // the victim has a disk of its own
 	load    *load
+	admin   *flotilla.Client
 	began   time.Time
 	// endedFull is how often the victim has ended on its full disk.
 	endedFull int
@@ -55,9 +57,9 @@ func TestClusterStaysFlat(t *testing.T) {
 	t.Logf("after %s, with the faults %v (%d full disks ended the node):\n%s", r.elapsed(), faults, r.endedFull, &report)
 	r.load.finish(t)
 	r.verify(t)
+	r.requireScrubbed(t)
 	require.NoError(t, verdict)
 	for _, p := range r.Nodes {
-		require.NotContains(t, p.Output(), "different histories")
 		p.Stop(t)
 	}
 }
@@ -77,6 +79,7 @@ func startRun(t *testing.T) *run {
 	r.Home.Program = ""
 	require.Zero(t, r.Home.Run(t, "--version").Code) // builds this version now, and not while a node is down
 	r.awaitWhole(t, victim)
+	r.admin = r.Client(t, 0)
 	r.load, r.began = startLoad(t, r.Cluster), time.Now()
 	return r
 }
@@ -107,12 +110,21 @@ func (r *run) upgrade(t *testing.T) {
 	t.Helper()
 	for node, p := range r.Nodes {
 		p.Stop(t)
+		p.Home = p.Home.With(scrubContinuously)
 		p.Home.Program = ""
 		p.Start(t)
 		r.awaitWhole(t, node)
 		r.load.awaitWrites(t, node)
 		t.Logf("%s: %s is upgraded", r.elapsed(), nodeName(node))
+		if node < victim { // both versions apply this
+			r.moveAndRestore(t, node)
+		}
 	}
+	// Compare the rows that both versions wrote before n2 loses its copy.
+	require.Eventually(t, func() bool {
+		return metrics(t.Context(), r.Cluster, 1)["flotilla_scrub_last_match_timestamp_seconds"] > 0
+	}, settled, 250*time.Millisecond, "the rows of n2 do not match")
+	r.requireNoAlarm(t)
 	r.Nodes[1].Stop(t)
 	r.Nodes[1].Wipe(t)
 	r.Nodes[1].Start(t)
@@ -127,7 +139,7 @@ func (r *run) injectFaults(t *testing.T, length time.Duration) map[string]int {
 	faults := []struct {
 		name  string
 		cause func(t *testing.T, round int)
-	}{{"kill", r.kill}, {"full disk", r.fillDisk}, {"slow disk", r.slowDisk}, {"certificate", r.renewCertificate}}
+	}{{"kill", r.kill}, {"full disk", r.fillDisk}, {"slow disk", r.slowDisk}, {"certificate", r.renewCertificate}, {"move and restore", r.moveAndRestore}}
 	every := max(length/time.Duration(2*parts*len(faults)), faultEvery)
 	counts := map[string]int{}
 	for n := 0; n < len(faults) || time.Since(r.began) < length; n++ {
@@ -141,6 +153,7 @@ func (r *run) injectFaults(t *testing.T, length time.Duration) map[string]int {
 		}
 		r.load.awaitWrites(t, 0, 1, 2)
 		<-next
+		r.requireNoAlarm(t)
 	}
 	return counts
 }

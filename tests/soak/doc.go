@@ -6,7 +6,8 @@
 //
 // TestClusterStaysFlat puts a steady load of all primitives on three nodes with TLS. They begin as the program that
 // FLOTILLA_BEFORE names, which must be built with the tag "faults", and are upgraded after a fifteenth of the run. Then
-// kills, full disks, slow disks and renewed certificates follow in turn. Restarts hide leaks, so the nodes have roles:
+// kills, full disks, slow disks, renewed certificates, namespace moves and restores follow in turn. Upgraded nodes scrub
+// continuously, and any report of damage or a mismatch fails the test. Restarts hide leaks, so the nodes have roles:
 //
 //	n1  keeps the data directory that the previous version created; it is not restarted after the upgrade
 //	n2  joins again with an empty directory; it is not restarted after that

@@ -1,0 +1,62 @@
+package soak
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// scrubContinuously is in the environment of the upgraded nodes.
+const scrubContinuously = "FLOTILLA_SCRUB_INTERVAL=10s"
+
+// alarms matches the log lines that report damage or a mismatch, even an unconfirmed one.
+var alarms = regexp.MustCompile(`.*(damaged|row hash does not match|rows differ|set aside|another history|different histories).*`)
+
+// requireNoAlarm reads the nodes' logs since their last start, so it must be called before each restart.
+func (r *run) requireNoAlarm(t *testing.T) {
+	t.Helper()
+	for node, p := range r.Nodes {
+		require.Empty(t, alarms.FindAllString(p.Output(), 10), nodeName(node))
+	}
+}
+
+// requireScrubbed requires that the scheduled scrubs have run, and that one more finds nothing.
+func (r *run) requireScrubbed(t *testing.T) {
+	t.Helper()
+	for node := range victim {
+		m := metrics(t.Context(), r.Cluster, node)
+		require.Positive(t, m["flotilla_scrub_last_success_timestamp_seconds"], nodeName(node))
+		require.Positive(t, m["flotilla_scrub_last_match_timestamp_seconds"], nodeName(node))
+		t.Logf("%s has verified %.0f MiB and compared %.0f MiB", nodeName(node), m["flotilla_scrub_bytes_total"]/mib, m["flotilla_scrub_compared_bytes_total"]/mib)
+	}
+	r.operate(t, "shard", "check")
+	r.requireNoAlarm(t)
+}
+
+// moveAndRestore moves a namespace to the other shard and back. It then restores a backup of it, and deletes the copy.
+func (r *run) moveAndRestore(t *testing.T, round int) {
+	t.Helper()
+	name := r.Info.Tenant + "/" + []string{"work", r.Info.Namespace}[round%2]
+	var home int
+	_, err := fmt.Sscanf(r.operate(t, "placement", "explain", name), "shard %d should", &home)
+	require.NoError(t, err)
+	for _, shard := range []int{2 + 3 - home, home} {
+		r.operate(t, "placement", "move-namespace", name, strconv.Itoa(shard), "--wait", "--yes")
+	}
+	backups, restored := t.TempDir(), fmt.Sprint("restored-", r.elapsed().Seconds())
+	r.operate(t, "backup", "create", name, backups)
+	r.operate(t, "backup", "restore", backups, r.Info.Tenant+"/"+restored, "--from", name)
+	r.endure(t) // scrubs see the copy meanwhile
+	require.NoError(t, r.admin.DeleteNamespaces(t.Context(), restored))
+}
+
+func (r *run) operate(t *testing.T, args ...string) string {
+	t.Helper()
+	result := r.Operate(t, 0, append(args, "--ca-file", filepath.Join(r.certs, "ca.crt"))...)
+	require.Zero(t, result.Code, "%v: %s%s", args, result.Stdout, result.Stderr)
+	return result.Stdout
+}
