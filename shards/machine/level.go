@@ -156,6 +156,9 @@ func (m *Machine) raiseLevel(req *internalv1.RaiseLevel) (proto.Message, error) 
 	if level > Level {
 		return nil, fmt.Errorf("%w: the shard comes to feature level %d, this version knows %d: a newer version wrote it", ErrBadEntry, level, Level)
 	}
+	if before := m.shard.GetLevel(); before > 0 && before < LevelRowHashes && level >= LevelRowHashes {
+		m.forgetTimers(0) // see dropNamespaceSlice
+	}
 	m.shard.Level = max(m.shard.GetLevel(), level)
 	if m.shard.GetLevel() >= levelAccounting && m.shard.GetAccountedFromMs() == 0 {
 		m.shard.AccountedFromMs = max(m.Now(), 1) // 0 is never

@@ -176,6 +176,44 @@ func TestReturningNamespaceIsTheSameAfterARestart(t *testing.T) { // R4
 	require.Equal(t, running.hash(), restarted.hash())
 }
 
+func TestSkippedTimersOfADroppedNamespaceAreDeletedWithoutARestart(t *testing.T) { // R4
+	t.Parallel()
+	running, restarted := levelled(t), levelled(t)
+	expire := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{LeasesMax: 10, KeysMax: 10}}}
+	drop := &internalv1.Command{NamespaceId: moving, Epoch: 3, Operation: &internalv1.Command_DropNamespaceSlice{
+		DropNamespaceSlice: &internalv1.DropNamespaceSlice{RowsMax: 100},
+	}}
+	for _, s := range []*shard{running, restarted} {
+		m := &mover{t: t}
+		delayed := []*flotillav1.NewMessage{{Delay: durationpb.New(time.Second)}}
+		require.NoError(t, m.do(s, callOf(t, moving, &flotillav1.SendMessagesRequest{Queue: "q", Messages: delayed})).Err)
+		m.step(s, 1, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW})
+		m.step(s, 2, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_LEAVE})
+		m.now += 2000
+		require.NoError(t, m.do(s, expire).Err)
+		require.NoError(t, m.do(s, drop).Err)
+		if s == restarted {
+			s.load()
+		}
+		before := timerRows(t, s)
+		require.NoError(t, m.do(s, expire).Err)
+		require.Less(t, timerRows(t, s), before)
+	}
+	require.Equal(t, running.hash(), restarted.hash())
+}
+
+func timerRows(t *testing.T, s *shard) (count int) {
+	t.Helper()
+	view := s.rows.NewView()
+	it := view.Rows(machine.TableTimers, 0, nil, nil)
+	for it.Next() {
+		count++
+	}
+	require.NoError(t, it.Close())
+	require.NoError(t, view.Close())
+	return count
+}
+
 // TestNamespaceMoves writes to a namespace while it is copied: it ends up the same on the other shard, and
 // comes back.
 func TestNamespaceMoves(t *testing.T) {
