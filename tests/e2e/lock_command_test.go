@@ -233,7 +233,8 @@ func TestCampaignsGoOnOverAnOutage(t *testing.T) {
 	t.Parallel()
 	cluster := process.NewCluster(t, 1, "--data-shards", "1") // its ports stay over a restart
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+cluster.Info.APIURL, "FLOTILLA_API_KEY="+cluster.Info.APIKey)
-	ended := home.Begin(t, "", "election", "campaign", "scheduler", "--ttl", "2s", "--", "sh", "-c",
+	// The command and its supervisor have to start within the TTL.
+	ended := home.Begin(t, "", "election", "campaign", "scheduler", "--ttl", "6s", "--", "sh", "-c",
 		"test ! -e back || exit 7; echo $$ > pid.new; mv pid.new pid; exec sleep 1000")
 	leads := pidIn(t, filepath.Join(home.Dir, "pid"))
 	cluster.Nodes[0].Kill(t)

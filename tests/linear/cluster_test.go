@@ -44,7 +44,8 @@ func startCluster(t *testing.T, flags ...string) (*process.Cluster, *faultnet.Ne
 	c.WaitReplicated(t, 0, nodes, recoverMax)
 	for from := range nodes {
 		for to := range nodes {
-			require.Equal(t, from != to, network.Carried(from, to) > 0, "the link from %d to %d", from, to)
+			// A node may also call itself, when it repeats a slow join.
+			require.True(t, from == to || network.Carried(from, to) > 0, "the link from %d to %d", from, to)
 		}
 	}
 	t.Logf("the cluster is there after %s", time.Since(began).Round(time.Millisecond))

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// commandTimeout is when a command that does not end is killed.
-const commandTimeout = 60 * time.Second
+// commandTimeout is when a command that does not end is killed. It exceeds the timeouts that tests give to commands.
+const commandTimeout = 5 * time.Minute
 
 // coverageVariable names the directory to which a binary built with -cover writes its counters.
 const coverageVariable = "FLOTILLA_COVERAGE"

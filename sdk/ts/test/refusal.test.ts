@@ -4,7 +4,7 @@ import type { Client, Schema } from "@flotilla/client";
 import { Gate } from "./gate.js";
 import { client, node } from "./node.js";
 import { all, refused } from "./refused.js";
-import { shortTtlMs } from "./timing.js";
+import { eventually, shortTtlMs } from "./timing.js";
 
 /** Lasts is something that goes on: a change is made, and seen by what was there before. */
 interface Lasts {
@@ -69,7 +69,15 @@ const kinds: Readonly<Record<string, Lasts>> = {
   "a registration whose lease is lost": {
     method: "GrantLease",
     begin: async (far, name) => {
-      await far.registry.register({ service: name, address: "a", port: 1 }, { ttlMs: shortTtlMs });
+      await eventually(async () => {
+        try {
+          await far.registry.register({ service: name, address: "a", port: 1 }, { ttlMs: shortTtlMs });
+          return true;
+        } catch (error) {
+          await refused(Promise.reject(error), "LEASE_NOT_FOUND"); // the short lease expired before the instance was registered
+          return false;
+        }
+      });
       return () => seen(client.registry.watch(name), (instances) => instances.length === 1);
     },
   },
