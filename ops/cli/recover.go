@@ -230,6 +230,9 @@ of enough of them can be saved, do not go on: start them, and nothing is lost.
 func printDamaged(w io.Writer, r *recovery.Report) {
 	var damaged []string
 	for _, s := range r.Shards {
+		if s.RowsDiffer {
+			tellf(w, "\nThe rows of shard %d differed from those of other replicas, so this replica may be corrupt.\n", s.Shard)
+		}
 		if s.Damaged {
 			damaged = append(damaged, strconv.FormatUint(s.Shard, 10))
 		}

@@ -33,8 +33,9 @@ its replicas with the other voters. Nodes also do this daily, at a slower pace.
 
 A node with a damaged file rebuilds its store from the other nodes. A replica whose rows differ from
 an agreeing quorum is saved in set-aside/ and replaced. Without such a quorum, all replicas keep
-serving, and reads can return different values. Start any stopped nodes, and check again. If no
-quorum agrees even then, restore the shard's namespaces from a backup, and delete the originals.
+serving, and reads can return different values. Start any stopped nodes, add a third node if there
+are only two, and check again. If no quorum agrees even then, restore the shard's namespaces from a
+backup.
 
 The command fails if a node is damaged or could not be checked completely. Raft logs in the legacy
 format cannot be checked, and rows are compared only from feature level 10 on.`,

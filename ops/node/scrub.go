@@ -76,6 +76,9 @@ func (n *Node) scrub(ctx context.Context, req *internalv1.ScrubRequest) *interna
 		}
 		p := check(ctx, req.GetPass())
 		response = &internalv1.ScrubResponse{Pass: p.Pass, ReadBytes: uint64(p.ReadBytes), TotalBytes: uint64(p.TotalBytes), Done: p.Done}
+		if p.Done && p.Err == nil { // a rebuild must not copy rows that are in doubt
+			p.Err = n.host.RowsDiffer()
+		}
 		if p.Err != nil {
 			problem := strings.ReplaceAll(p.Err.Error(), "\n", "; ")
 			if errors.As(p.Err, new(*host.RowsDifferError)) {

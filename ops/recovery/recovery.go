@@ -345,7 +345,7 @@ func describe(id shards.ShardID, found host.Copy, placed *internalv1.PlacementRe
 			s.LastWrite = &found.Written
 		}
 	}
-	s.Damaged, s.NonVoting = found.Damaged, nonVoting
+	s.Damaged, s.NonVoting, s.RowsDiffer = found.Damaged, nonVoting, found.RowsDiffer
 	for _, node := range found.Others {
 		s.OtherVoters = append(s.OtherVoters, name(node))
 	}

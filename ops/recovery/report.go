@@ -63,6 +63,8 @@ type Copy struct {
 	Damaged bool `json:"damaged,omitempty"`
 	// NonVoting reports whether it was no voter. It counts for no quorum, but may have what a damaged voter has lost.
 	NonVoting bool `json:"non_voting,omitempty"`
+	// RowsDiffer reports whether a scrub has found that its rows differ from those of other replicas, so that it may be corrupt.
+	RowsDiffer bool `json:"rows_differ,omitempty"`
 }
 
 // isPartial reports whether only the committed entries of a copy can be kept. LastTerm is then a lower bound.
@@ -80,8 +82,10 @@ func (c *Copy) hasMore(than *Copy) bool {
 		return false
 	case c.LastTerm != than.LastTerm:
 		return c.LastTerm > than.LastTerm
-	default:
+	case c.LastIndex != than.LastIndex:
 		return c.LastIndex > than.LastIndex
+	default:
+		return than.RowsDiffer && !c.RowsDiffer
 	}
 }
 

@@ -27,6 +27,8 @@ type Copy struct {
 	// Revivable reports whether Outlive can continue from a replica that is damaged or does not vote, once OpenDamaged has opened
 	// it. That keeps only committed entries, so Index is that of the last one.
 	Revivable bool
+	// RowsDiffer reports whether a scrub has found that its rows differ from those of other replicas.
+	RowsDiffer bool
 	// Others are the nodes of the group's other voters, as far as this replica knows.
 	Others []string
 	// Term and Index are those of the last entry in the log, and Committed is up to where the
@@ -51,7 +53,11 @@ func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 	if err != nil {
 		return Copy{}, err
 	}
-	c := Copy{Shard: id, Replica: s.replicaID}
+	mismatch, err := s.rows.Mismatch()
+	if err != nil && !s.rows.NoteDamage(err) { // the caller reports damage
+		return Copy{}, err
+	}
+	c := Copy{Shard: id, Replica: s.replicaID, RowsDiffer: mismatch != nil}
 	if s.offline {
 		c.Damaged, c.Term = true, s.term.Load()
 		return h.committedPart(s, c), nil

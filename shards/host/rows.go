@@ -37,7 +37,7 @@ func (e *RowsDifferError) Error() string {
 	if e.Outvoted {
 		return fmt.Sprintf("the rows of shard %d differ from those of a quorum, so this replica is set aside and replaced", e.Shard)
 	}
-	return fmt.Sprintf("the rows of shard %d differ between replicas and no quorum agrees, so all replicas keep serving", e.Shard)
+	return fmt.Sprintf("the rows of shard %d differ between replicas and no quorum agrees so far, so all replicas keep serving", e.Shard)
 }
 
 // RowBytes estimates the disk space of the rows that CompareRows would read.

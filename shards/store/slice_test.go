@@ -35,6 +35,7 @@ func TestSlicesCoverAllRowsButResponses(t *testing.T) {
 	}
 	want := sliceHashes(t, s.Shard(1))
 	require.Len(t, want, 4)
+	require.Equal(t, "4eb17cac", want[0].String()[:8], "a new hash needs a feature level, or the first upgraded node is outvoted")
 	set(2, machine.TableRequests, "from another version")
 	for table := machine.TableRequests + 1; table <= machine.TableProposers; table++ {
 		set(2, table, "wrong")

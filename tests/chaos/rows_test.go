@@ -32,14 +32,18 @@ func plantRow(t *testing.T, node *process.Process, shard uint64, flags ...string
 // requireOnlySetAside waits until a node has saved and replaced its replica, and requires that no other node was blamed.
 func requireOnlySetAside(t *testing.T, c *process.Cluster, node int) {
 	t.Helper()
-	c.Nodes[node].WaitOutput(t, "a replica was set aside, because its rows differ")
+	hasSaved := func(p *process.Process) bool {
+		saved, _ := filepath.Glob(filepath.Join(p.DataDir, "set-aside", "*.replica"))
+		return len(saved) > 0
+	}
+	require.True(t, poll(replicatedMax, func() bool { return hasSaved(c.Nodes[node]) }), "no replica is set aside")
 	c.WaitReplicated(t, node, 3, replicatedMax)
 	operate(t, c, 0, "shard", "check")
 	for i, p := range c.Nodes {
-		saved, err := filepath.Glob(filepath.Join(p.DataDir, "set-aside", "*.replica"))
-		require.NoError(t, err)
-		require.Equal(t, i == node, len(saved) > 0)
-		require.Equal(t, i == node, strings.Contains(p.Output(), "rows differ"))
+		if i != node {
+			require.False(t, hasSaved(p))
+			require.NotContains(t, p.Output(), "rows differ")
+		}
 		requireStoredValues(t, clientOf(t, c, i).Namespace(c.Info.Namespace).KV, nil)
 	}
 }

@@ -95,8 +95,8 @@ var errReplaced = errors.New("a fast pass was requested")
 
 // Run runs passes until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) error {
-	retry := min(firstDelay, s.interval)
-	next := time.NewTimer(retry)
+	first := min(firstDelay, s.interval)
+	next, retry := time.NewTimer(first), first
 	defer next.Stop()
 	for {
 		fast := false
@@ -117,6 +117,9 @@ func (s *Scrubber) Run(ctx context.Context) error {
 				s.log.Warn("the scrub failed and will be repeated", "err", err)
 			}
 			next.Reset(retry)
+			retry = min(2*retry, max(first, s.interval/8)) // each attempt reads everything again
+		} else {
+			retry = first
 		}
 	}
 }
