@@ -18,7 +18,7 @@ import (
 // The engine panics on damage to its own files, so they are checked before it starts. It never reads snapshot.metadata,
 // DELETED.dragonboat or the files of snapshots that a replica took itself, and it creates missing directories.
 
-// removeDamagedFlags deletes the engine's small files that fail their checksums. The engine recreates the first two from its
+// removeDamagedFlags deletes the engine's small files that are corrupt or unreadable. The engine recreates the first two from its
 // configuration. The third only repeats the name of its directory.
 func removeDamagedFlags(dir string, log *slog.Logger) error {
 	for _, pattern := range []string{statusName, "NODEHOST.ID", "*/*/snapshot-part-*/*/snapshot-????????????????/dragonboat.snapshot.message"} {
@@ -29,7 +29,7 @@ func removeDamagedFlags(dir string, log *slog.Logger) error {
 		for _, name := range found {
 			path := filepath.Join(dir, name)
 			content, err := os.ReadFile(path)
-			if err != nil {
+			if err != nil && !raftlog.IsUnreadable(err) {
 				return err
 			}
 			if _, ok := cutStatusSum(content); ok {

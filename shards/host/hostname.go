@@ -13,6 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/internal/fsync"
+	"github.com/flotillakv/flotilla/shards/raftlog"
 )
 
 // The engine keeps its files in a directory that is named after the machine, notes that name in a file beside it, and
@@ -42,7 +43,7 @@ func cutStatusSum(content []byte) (encoded []byte, ok bool) {
 func adoptHostname(dir, name string) error {
 	path := filepath.Join(dir, statusName)
 	content, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !raftlog.IsUnreadable(err) {
 		return err
 	}
 	var status raftpb.RaftDataStatus

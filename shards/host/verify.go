@@ -151,7 +151,7 @@ func verifySnapshotFiles(dir string, replicas []shards.ReplicaSpec, state store.
 			if errors.Is(err, fs.ErrNotExist) && path == found[len(found)-1] { // the newest came from a leader
 				_, err = checkSnapshotFile(dir, path+"/*.gbsnap")
 			}
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err != nil && !errors.Is(err, fs.ErrNotExist) && !raftlog.IsUnreadable(err) {
 				return err
 			}
 			var snapshot raftpb.Snapshot

@@ -33,6 +33,11 @@ type file interface {
 	sync() error
 }
 
+// IsUnreadable reports whether a failed read means that the file is damaged, such as by a bad sector.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG)
+}
+
 // diskDirectory is a directory on disk. It stays open, so that a sync needs no file descriptor of its own.
 type diskDirectory struct {
 	handle vfs.File

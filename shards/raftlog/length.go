@@ -55,7 +55,7 @@ func parseLength(content []byte) (length position) {
 	return length
 }
 
-// readLength reads the length file, which must exist.
+// readLength reads the length file, which must exist. An unreadable file counts as missing.
 func readLength(dir directory) (position, error) {
 	f, _, err := dir.open(lengthName)
 	if err != nil {
@@ -63,7 +63,7 @@ func readLength(dir directory) (position, error) {
 	}
 	content := make([]byte, lengthSlots*blockBytes)
 	n, err := f.ReadAt(content, 0)
-	if errors.Is(err, io.EOF) {
+	if errors.Is(err, io.EOF) || IsUnreadable(err) {
 		err = nil
 	}
 	return parseLength(content[:n]), errors.Join(err, f.Close())

@@ -116,8 +116,8 @@ func (s *store) openSegments(names []string) (found []*segment, err error) {
 
 // replay applies the batches of a segment, which is the active one if it has any.
 func (s *store) replay(g *segment, found *scanned) error {
-	content := make([]byte, g.size.Load())
-	if err := g.read(content, 0); err != nil {
+	content, unreadable, err := g.readAll()
+	if err != nil {
 		return err
 	}
 	for {
@@ -138,6 +138,11 @@ func (s *store) replay(g *segment, found *scanned) error {
 		found.last = content[found.lastAt:min(s.tail, g.size.Load())]
 		if s.active == nil {
 			s.active, s.full = g, max(s.sizes.segment, checkpointShare*s.tail)
+		}
+	}
+	for _, at := range unreadable {
+		if at == s.tail || at > s.tail && startsBatch(content, s.tail, g.salt) { // it may hide a synced write
+			return &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("the disk cannot read it at byte %d", at)}
 		}
 	}
 	found.torn = s.active != nil && startsBatch(content, s.tail, g.salt)

@@ -16,6 +16,8 @@ type segment struct {
 	file
 	// size is that of the file, which may be more than was written in this use of it. Readers check it while the writer grows the file.
 	size atomic.Int64
+	// unreadable is set once the tidier has hit a bad sector. Only the tidier uses it.
+	unreadable bool
 }
 
 const segmentNameFormat = "%010d-%016x.log"
@@ -59,6 +61,24 @@ func (g *segment) read(buffer []byte, offset int64) error {
 		return fmt.Errorf("read %s: %w", g.name(), err)
 	}
 	return nil
+}
+
+// readAll returns the whole file with zeros in place of unreadable blocks, and the offsets of those blocks.
+func (g *segment) readAll() (content []byte, unreadable []int64, err error) {
+	content = make([]byte, g.size.Load())
+	if err := g.read(content, 0); !IsUnreadable(err) {
+		return content, nil, err
+	}
+	for at, size := int64(0), int64(len(content)); at < size; at += blockBytes {
+		block := content[at:min(at+blockBytes, size)]
+		if err := g.read(block, at); IsUnreadable(err) {
+			clear(block)
+			unreadable = append(unreadable, at)
+		} else if err != nil {
+			return nil, nil, err
+		}
+	}
+	return content, unreadable, nil
 }
 
 // write writes a batch at an offset, and returns where the next one belongs. If the file grows, it does by grow bytes at least.

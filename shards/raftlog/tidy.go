@@ -76,6 +76,7 @@ func (s *store) tidyOnce() error {
 		case needed == 0: // J3
 			delete(s.segments, number)
 			s.spares = append(s.spares, g)
+		case g.unreadable: // it stays until a scrub or a compaction drops its entries, and must not block other segments
 		case 2*needed < g.size.Load() && (sparse == nil || number < sparse.number):
 			sparse = g
 		}
@@ -142,6 +143,7 @@ func (s *store) moveFrom(g *segment) error {
 	entries := s.someOf(g)
 	for _, e := range entries {
 		if err := g.read(e.stored, int64(e.from.offset)); err != nil { // only the tidier gives it up
+			g.unreadable = IsUnreadable(err)
 			return err
 		}
 	}

@@ -1,0 +1,20 @@
+package host
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestUnreadableFlagIsRemoved(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	path := filepath.Join(dir, statusName)
+	require.NoError(t, os.Symlink("/proc/self/mem", path)) // reading address 0 fails with EIO
+	require.NoError(t, adoptHostname(dir, "name"))
+	require.NoError(t, removeDamagedFlags(dir, slog.New(slog.DiscardHandler)))
+	require.NoFileExists(t, path)
+}
