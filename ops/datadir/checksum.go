@@ -26,6 +26,9 @@ func withChecksum(text []byte) []byte {
 // readChecked returns a JSON file without its checksum. Its errors include fs.ErrNotExist and *DamagedError.
 func readChecked(path string) ([]byte, error) {
 	text, err := os.ReadFile(path)
+	if errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) {
+		return nil, &DamagedError{Path: path, Err: err}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +57,7 @@ func readOrCopy(dir, name string) (text []byte, fromCopy bool, err error) {
 	text, err = readChecked(path)
 	if copied, copyErr := readChecked(path + copySuffix); copyErr == nil {
 		lost := errors.Is(err, fs.ErrNotExist) && firstData(dir) != ""
-		// An identity from a released version never gets a checksum, because rewriting it would look like copying it: see starts.
+		// An identity from a released version has no checksum.
 		if lost || errors.As(err, new(*DamagedError)) || name == identityName && differInOneByte(text, copied) {
 			return copied, true, nil
 		}
@@ -70,30 +73,3 @@ func differInOneByte(a, b []byte) bool {
 	}
 	return false
 }
-
-// repairCopies makes each file and its copy agree.
-func (d *Dir) repairCopies() error {
-	for _, name := range copiedNames() {
-		path := filepath.Join(d.path, name)
-		text, fromCopy, err := readOrCopy(d.path, name)
-		copied, _ := readChecked(path + copySuffix)
-		switch {
-		case err != nil:
-			continue // the file's reader reports it
-		case fromCopy:
-			d.repaired = append(d.repaired, path)
-		case bytes.Equal(text, copied):
-			continue
-		default:
-			path += copySuffix
-		}
-		// A node must be able to start on a full disk, and wait for free space.
-		if err := WriteSecret(path, withChecksum(text)); err != nil && !errors.Is(err, syscall.ENOSPC) {
-			return fmt.Errorf("repair %s: %w", path, err)
-		}
-	}
-	return nil
-}
-
-// Repaired returns the damaged or missing files that Open has restored from their copies.
-func (d *Dir) Repaired() []string { return d.repaired }

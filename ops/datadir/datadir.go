@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -27,6 +29,8 @@ type Options struct {
 	Now time.Time
 	// Recover opens a directory also if its recovery was begun and is not finished.
 	Recover bool
+	// AllowMissingState opens a directory even if CheckState fails. The state directory stays missing.
+	AllowMissingState bool
 }
 
 // Layout is how the Raft logs are laid out on disk. It never changes during the
@@ -49,6 +53,10 @@ type Dir struct {
 	// recovering is the recovery that was begun; its cluster is "" if there is none.
 	recovering recoveryFile
 	repaired   []string
+
+	// directoryMu guards directory, which is what SaveDirectory last wrote, and its files.
+	directoryMu sync.Mutex
+	directory   *directoryFile
 }
 
 // Open takes the directory for this process, and makes it, with mode 0700, when
@@ -97,21 +105,37 @@ func (d *Dir) load(opts Options) (err error) {
 	if d.IsRecovering() && !opts.Recover {
 		return &RecoveringError{Path: d.path}
 	}
-	if err := d.repairCopies(); err != nil {
+	if err := d.removeStaleCopies(); err != nil {
 		return err
 	}
 	if err := errors.Join(d.replicas.open(d.path), d.starts.open(d.path)); err != nil {
 		return err
 	}
-	if _, err := os.Stat(d.State()); errors.Is(err, fs.ErrNotExist) && len(d.Replicas()) > 0 {
-		// The log before what the state held is gone, so replaying it cannot
-		// bring the state back.
-		return &DamagedError{Path: d.State(), Err: errors.New("the state is missing, though replicas ran here")}
+	repaired, err := d.Scrub()
+	if err != nil {
+		return err
 	}
-	for _, sub := range []string{d.State(), d.Raft()} {
+	// Missing or outdated copies are normal after an upgrade or a crash.
+	d.repaired = slices.DeleteFunc(repaired, func(path string) bool { return filepath.Ext(path) == copySuffix })
+	subs := []string{d.State(), d.Raft()}
+	if err := d.CheckState(); err != nil {
+		if !opts.AllowMissingState {
+			return err
+		}
+		subs = []string{d.Raft()}
+	}
+	for _, sub := range subs {
 		if err := makeDir(sub); err != nil {
 			return fmt.Errorf("make the data directory: %w", err)
 		}
+	}
+	return nil
+}
+
+// CheckState returns a *DamagedError if the state directory was deleted. A compacted log cannot bring the state back.
+func (d *Dir) CheckState() error {
+	if _, err := os.Stat(d.State()); errors.Is(err, fs.ErrNotExist) && len(d.Replicas()) > 0 {
+		return &DamagedError{Path: d.State(), Err: errors.New("the state is missing, though replicas ran here")}
 	}
 	return nil
 }
@@ -132,7 +156,7 @@ func (d *Dir) Identity() Identity { return d.identity }
 // Only Close may be called afterwards. The identity goes last: after a crash the directory
 // still opens, and can be discarded again.
 func (d *Dir) Discard() error {
-	for _, name := range []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, identityName} {
+	for _, name := range []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, birthsName, identityName} {
 		for _, file := range []string{name + copySuffix, name} {
 			if err := errors.Join(os.RemoveAll(filepath.Join(d.path, file)), fsync.Dir(d.path)); err != nil {
 				return fmt.Errorf("empty the data directory: %w", err)

@@ -29,7 +29,10 @@ func (d *Dir) SaveDirectory(directory *internalv1.Directory) error {
 	if err != nil {
 		return fmt.Errorf("save the directory of nodes: %w", err)
 	}
-	if err := writeJSON(d.path, directoryName, directoryFile{FormatVersion: directoryVersion, Directory: text}); err != nil {
+	d.directoryMu.Lock()
+	defer d.directoryMu.Unlock()
+	d.directory = &directoryFile{FormatVersion: directoryVersion, Directory: text}
+	if err := writeJSON(d.path, directoryName, d.directory); err != nil {
 		return fmt.Errorf("save the directory of nodes: %w", err)
 	}
 	return nil

@@ -17,11 +17,11 @@ import (
 // writeJSON replaces a file of the directory: after a crash it is there as it
 // was before or as a whole.
 func writeJSON(dir, name string, value any) error {
-	data, err := json.MarshalIndent(value, "", "  ")
+	data, err := formatJSON(value)
 	if err != nil {
 		return err
 	}
-	path, data := filepath.Join(dir, name), withChecksum(append(data, '\n'))
+	path, data := filepath.Join(dir, name), withChecksum(data)
 	if slices.Contains(copiedNames(), name) {
 		if err := WriteSecret(path+copySuffix, data); err != nil {
 			return err
@@ -30,6 +30,11 @@ func writeJSON(dir, name string, value any) error {
 	// The name is fixed and the directory is locked: what a crash leaves
 	// behind is overwritten by the next write.
 	return WriteSecret(path, data)
+}
+
+func formatJSON(value any) ([]byte, error) {
+	text, err := json.MarshalIndent(value, "", "  ")
+	return append(text, '\n'), err
 }
 
 // WriteSecret writes a file that only its owner can read. After a crash it is there

@@ -29,7 +29,7 @@ const (
 // process. But its files are younger than those that it is a copy of.
 type starts struct {
 	dir string
-	// birth is when the identity's file was made, which only a recovery writes again; "" if
+	// birth is when the identity's file was made, which only a recovery or a repair writes again; "" if
 	// that is not known.
 	birth string
 
@@ -51,9 +51,9 @@ type startsFile struct {
 }
 
 func (s *starts) open(dir string) error {
-	s.dir, s.birth = dir, birthOf(filepath.Join(dir, identityName))
+	s.dir = dir
 	found, err := readJSON(dir, startsName, "starts", &s.file) // there is none in a new one, or if only earlier versions have used it
-	s.synced = !found
+	s.birth, s.synced = s.identityBirth(), !found
 	if found && s.file.FormatVersion != startsVersion {
 		return &DamagedError{Path: filepath.Join(dir, startsName), Err: fmt.Errorf("it has format version %d, this version knows %d", s.file.FormatVersion, startsVersion)}
 	}

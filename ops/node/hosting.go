@@ -42,7 +42,7 @@ func (n *Node) startHost(ctx context.Context) (func() error, error) {
 		return nil, err
 	}
 	n.host, n.store = host, nil // a store that is replaced must not stay in memory
-	n.scrubber = scrub.New(host, n.cfg.ScrubInterval, n.metrics, n.cfg.Log)
+	n.scrubber = scrub.New(scrubbedFiles{host, n}, n.cfg.ScrubInterval, n.metrics, n.cfg.Log)
 	n.comparer = scrub.NewForRows(comparedRows{n}, n.cfg.ScrubInterval, n.metrics, n.cfg.Log)
 	n.noteDamaged()
 	n.metrics.MustRegister(n.damaged.gauge(), n.storeDamagedGauge())

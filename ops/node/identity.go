@@ -47,7 +47,7 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 		return nil, err
 	}
 	layout := datadir.Layout{LogStoreShards: n.cfg.Shards.LogStores, ExecShards: n.cfg.Shards.LogStores}
-	dir, err := datadir.Open(n.cfg.DataDir, datadir.Options{ClusterID: cluster, Layout: layout, Now: n.started})
+	dir, err := datadir.Open(n.cfg.DataDir, datadir.Options{ClusterID: cluster, Layout: layout, Now: n.started, AllowMissingState: true})
 	if err != nil {
 		return nil, err
 	}

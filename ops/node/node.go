@@ -182,6 +182,9 @@ func (n *Node) openStore(context.Context) (func() error, error) {
 	if !n.hosts() {
 		return nothing, nil
 	}
+	if err := n.dir.CheckState(); err != nil && n.isOnlyNode() { // otherwise it is rebuilt like a missing database
+		return nil, err
+	}
 	n.repair.rebuilding.Store(store.HasQuarantined(n.storeConfig()))
 	st, err := store.Open(n.storeConfig())
 	if damage, ok := errors.AsType[*store.DamagedError](err); ok && !n.isOnlyNode() {

@@ -123,6 +123,21 @@ func (n *Node) dataProblem() string {
 	return problem
 }
 
+// scrubbedFiles adds the small files of the data directory to the host's files.
+type scrubbedFiles struct {
+	scrub.Target
+	node *Node
+}
+
+// Scrub implements scrub.Target.
+func (f scrubbedFiles) Scrub(ctx context.Context, pace func(bytes int) error) error {
+	repaired, err := f.node.dir.Scrub()
+	for _, file := range repaired {
+		f.node.cfg.Log.Warn("a damaged or missing file was repaired: check the disk", "file", file)
+	}
+	return errors.Join(err, f.Target.Scrub(ctx, pace))
+}
+
 // comparedRows is the rows of a node's replicas.
 type comparedRows struct{ node *Node }
 

@@ -121,6 +121,15 @@ func TestDamagedStoreIsRebuilt(t *testing.T) {
 			defer node.Start(t)
 			return damageValue(t, node, storeFiles, "large")
 		},
+		"by a start without the state directory": func(t *testing.T, c *process.Cluster, node *process.Process) string {
+			t.Helper()
+			require.Zero(t, c.Operate(t, 0, "placement", "snapshot", fmt.Sprint(tenantShard)).Code)
+			node.Stop(t)
+			state := filepath.Join(node.DataDir, "state")
+			require.NoError(t, os.RemoveAll(state))
+			node.Start(t)
+			return state
+		},
 		"by a write": func(t *testing.T, c *process.Cluster, node *process.Process) string {
 			t.Helper()
 			node.Stop(t)
