@@ -27,15 +27,20 @@ func PassOver(cluster *internalv1.ClusterRecord, now time.Time) {
 }
 
 // SkipLost is for a recovery that may have lost writes. It returns the namespaces of each shard, and a floor above all revisions and
-// fencing tokens that they can have issued. Namespaces that are created later begin well above the floor.
+// fencing tokens that they can have issued. From LevelBeginnings on, namespaces that are created or restored later begin well above
+// the floor. Below that level, new namespaces begin at 1 and restores rely on the clock alone, so the floor has no margin for clock skew.
 func (c *Catalog) SkipLost(ctx context.Context) (floor uint64, namespaces map[shards.ShardID][]tenancy.NamespaceID, err error) {
 	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
 	if err != nil {
 		return 0, nil, err
 	}
 	now, namespaces := c.now(), make(map[shards.ShardID][]tenancy.NamespaceID)
+	moment := momentOf(now)
 	_, err = listAs(ctx, c, span{prefix: namespacesPrefix}, func(_ string, r record[*internalv1.NamespaceRecord]) error {
 		beginAbove(cluster.message, r.message, now)
+		if r.message.GetRestoredRevision() != 0 {
+			moment = max(moment, reachedAtMost(r.message, now))
+		}
 		shard := shards.ShardID(r.message.GetShardId())
 		namespaces[shard] = append(namespaces[shard], tenancy.NamespaceID(r.message.GetId()))
 		return nil
@@ -44,7 +49,7 @@ func (c *Catalog) SkipLost(ctx context.Context) (floor uint64, namespaces map[sh
 		return 0, nil, err
 	}
 	PassOver(cluster.message, now)
-	floor = max(cluster.message.GetNextNamespaceId(), momentOf(now)+numbersPassedOver) * machine.RevisionsPerMS
+	floor = max(cluster.message.GetNextNamespaceId(), moment) * machine.RevisionsPerMS
 	PassOver(cluster.message, now)
 	var t change
 	t.replace(clusterKey, cluster.revision, cluster.message)
@@ -70,11 +75,16 @@ func beginAbove(cluster *internalv1.ClusterRecord, gone *internalv1.NamespaceRec
 	if cluster.GetLevel() < machine.LevelBeginnings {
 		return
 	}
+	cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now), reachedAtMost(gone, now)+clockSlackMS)
+}
+
+// reachedAtMost returns a moment that is above the revisions of a namespace.
+func reachedAtMost(ns *internalv1.NamespaceRecord, now time.Time) uint64 {
 	// No namespace has a thousand writes in a millisecond.
-	began := max(gone.GetId(), gone.GetRestoredRevision()/machine.RevisionsPerMS+1)
+	began := max(ns.GetId(), ns.GetRestoredRevision()/machine.RevisionsPerMS+1)
 	began = min(began, momentOf(now)+aheadMaxMS) // else one backup that was tampered with would move all
-	lived := momentOf(now) - min(gone.GetCreateTimeMs(), momentOf(now))
-	cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now), began+lived+clockSlackMS)
+	lived := momentOf(now) - min(ns.GetCreateTimeMs(), momentOf(now))
+	return began + lived
 }
 
 // nextNumber gives out the number of a namespace. Once these are moments it is the present one, and not that at which

@@ -119,3 +119,19 @@ func TestNamespacesThatWereDeletedBeforeAnUpgrade(t *testing.T) {
 	require.NoError(t, err)
 	require.Greater(t, b.stateOf("live").GetRevision(), uint64(1_000_000_000_000_000))
 }
+
+func TestRestoreBeginsAboveRecoveryFloor(t *testing.T) {
+	t.Parallel()
+	for _, level := range []uint32{machine.LevelBeginnings - 1, machine.Level} {
+		b := newBeginningBench(t, level)
+		floor, _, err := b.SkipLost(t.Context())
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, floor, uint64(b.now.UnixMilli())*machine.RevisionsPerMS)
+		b.remake("live")
+		route, err := b.Route(t.Context(), "acme", "live")
+		require.NoError(t, err)
+		restored, err := machine.RestoredState(route.Namespace, &internalv1.NamespaceState{Revision: 1}, nil, b.now, b.now.Add(time.Second), 0)
+		require.NoError(t, err)
+		require.Greater(t, restored.GetRevision(), floor)
+	}
+}
