@@ -99,7 +99,7 @@ func skipInBatch(m *machine.Machine, batch *store.Batch, ids []tenancy.Namespace
 func (r *Recovery) skipObstacles() (obstacles []string) {
 	damage := r.store.Damage()
 	for _, s := range r.report.Shards {
-		if damage == nil || s.Kept != r.report.NodeID {
+		if damage == nil || s.Kept != r.report.NodeID || s.Empty {
 			continue
 		}
 		if _, err := r.store.Shard(s.Shard).Namespaces(); err != nil {

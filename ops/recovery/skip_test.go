@@ -1,6 +1,8 @@
 package recovery
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -32,4 +34,28 @@ func TestSkipCanBeRepeated(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, mvcc.State{Revision: 2e12, RestoredRevision: 2e12, BackupRevision: 1}, state)
 	}
+}
+
+func TestSkipIgnoresDamageInEmptiedShards(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	st, err := store.Open(store.Config{Dir: dir})
+	require.NoError(t, err)
+	defer func() { _ = st.Close() }() // it is damaged
+	require.NoError(t, skipInShard(t.Context(), st.Shard(2), []tenancy.NamespaceID{10}, 1e12))
+	tables, err := filepath.Glob(filepath.Join(dir, "db/*.sst"))
+	require.NoError(t, err)
+	for _, table := range tables {
+		content, err := os.ReadFile(table)
+		require.NoError(t, err)
+		content[0] ^= 1
+		require.NoError(t, os.WriteFile(table, content, 0o600))
+	}
+	_, err = st.Shard(2).Namespaces()
+	require.Error(t, err)
+
+	r := &Recovery{store: st, report: Report{NodeID: "n", Shards: []Shard{{Shard: 2, Kept: "n"}}}}
+	require.Len(t, r.skipObstacles(), 1)
+	r.report.Shards[0].Empty = true
+	require.Empty(t, r.skipObstacles())
 }
