@@ -52,14 +52,14 @@ others to the first one by --with: each shard goes on from the copy that has mos
 Then run it on the others with --after and the file that the first one has written.
 
 All other nodes are given up, and kept out until they are started with empty data
-directories. It may be stopped at any moment, and goes on when it is run again.
+directories. If interrupted, it continues when you run it again.
 
 It also recovers a node whose Raft log is damaged, if no quorum of other nodes is left
 to replace its replicas. The node keeps its stored state and the log up to the damage.
 
-Revisions and fencing tokens jump forward as after a restore, so none is issued twice.
-This relies on the node's clock. Existing watches fail with REVISION_COMPACTED. Leases
-and locks whose release was lost are valid again until they expire.
+Revisions and fencing tokens jump forward, based on the node's clock, so none repeats.
+Existing watches fail with REVISION_COMPACTED. Forks to a time before the recovery are
+rejected. Leases and locks whose release was lost are valid until they expire.
 
 With --export, the command recovers nothing and leaves the data directory unchanged.
 It exports the replicas that the node has set aside because they hold committed writes
@@ -213,7 +213,7 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 		fmt.Fprint(w, "\nA recovery of this directory was begun, and is gone on with.\n")
 	default:
 	}
-	fmt.Fprint(w, "\nRevisions and fencing tokens will jump forward, and existing watches will fail\nwith REVISION_COMPACTED.\n")
+	fmt.Fprint(w, "\nRevisions and fencing tokens will jump forward, and existing watches will fail\nwith REVISION_COMPACTED. Forks to a time before the recovery will be rejected.\n")
 	if len(lost) == 0 {
 		return nil
 	}
