@@ -118,7 +118,7 @@ func (d *Disk) Close() {
 
 func (d *Disk) forget() {
 	for _, node := range d.inodes {
-		node.handle.Close()
+		_ = node.handle.Close()
 	}
 	d.inodes = nil
 }

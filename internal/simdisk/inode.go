@@ -80,7 +80,7 @@ func (d *Disk) lookup(path string) (*inode, error) {
 func (d *Disk) bind(node *inode, path string) (err error) {
 	if node.handle != nil {
 		maps.DeleteFunc(d.inodes, func(_ uint64, other *inode) bool { return other == node })
-		node.handle.Close()
+		_ = node.handle.Close()
 	}
 	if node.handle, err = os.Open(path); err != nil {
 		return err

@@ -52,17 +52,17 @@ const copySuffix = ".copy"
 func copiedNames() []string { return []string{identityName, replicasName, startsName, directoryName} }
 
 // readOrCopy is readChecked, but falls back to the file's copy.
-func readOrCopy(dir, name string) (text []byte, fromCopy bool, err error) {
+func readOrCopy(dir, name string) (text []byte, err error) {
 	path := filepath.Join(dir, name)
 	text, err = readChecked(path)
 	if copied, copyErr := readChecked(path + copySuffix); copyErr == nil {
 		lost := errors.Is(err, fs.ErrNotExist) && firstData(dir) != ""
 		// An identity from a released version has no checksum.
 		if lost || errors.As(err, new(*DamagedError)) || name == identityName && differInOneByte(text, copied) {
-			return copied, true, nil
+			return copied, nil
 		}
 	}
-	return text, false, err
+	return text, err
 }
 
 func differInOneByte(a, b []byte) bool {

@@ -42,7 +42,7 @@ func (d *Dir) SaveDirectory(directory *internalv1.Directory) error {
 // file, or one that this version cannot read: the others tell it anew.
 func (d *Dir) LoadDirectory() (*internalv1.Directory, error) {
 	directory := &internalv1.Directory{}
-	data, _, err := readOrCopy(d.path, directoryName)
+	data, err := readOrCopy(d.path, directoryName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return directory, nil
 	}

@@ -82,7 +82,7 @@ func writeSynced(path string, data []byte) error {
 // readJSON reads a file of the directory, if it is there. Its errors say what that file has.
 func readJSON(dir, name, what string, value any) (found bool, err error) {
 	path := filepath.Join(dir, name)
-	data, _, err := readOrCopy(dir, name)
+	data, err := readOrCopy(dir, name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return false, nil

@@ -35,7 +35,7 @@ type Identity struct {
 // Recorded reads the identity of a directory without taking it, and whether it
 // has one: it has none before its first Open. Its errors are those of Open.
 func Recorded(path string) (identity Identity, ok bool, err error) {
-	data, _, err := readOrCopy(path, identityName)
+	data, err := readOrCopy(path, identityName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Identity{}, false, nil
 	}

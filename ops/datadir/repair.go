@@ -41,11 +41,11 @@ func (d *Dir) Scrub() (repaired []string, err error) {
 // repair makes a file and its copy agree. If both are lost, it restores them from memory.
 func (d *Dir) repair(name string) (repaired []string, err error) {
 	path := filepath.Join(d.path, name)
-	text, _, err := readOrCopy(d.path, name)
+	text, err := readOrCopy(d.path, name)
 	if err != nil {
 		value := d.inMemory(name)
 		if value == nil {
-			return nil, nil //nolint:nilerr // it was never written, or LoadDirectory reports it
+			return nil, nil // it was never written, or LoadDirectory reports it
 		}
 		if text, err = formatJSON(value); err != nil {
 			return nil, err
