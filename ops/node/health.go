@@ -92,6 +92,9 @@ func (n *Node) settled() error {
 	if n.host == nil {
 		return nil
 	}
+	if err := n.host.Stalled(); err != nil {
+		return err
+	}
 	if n.past.waits() {
 		return errors.New("replicas wait for other nodes: see the log")
 	}

@@ -68,6 +68,10 @@ func (n *Node) scrub(ctx context.Context, req *internalv1.ScrubRequest) *interna
 	if n.host == nil {
 		return response
 	}
+	if err := n.host.Stalled(); err != nil {
+		response.Error = err.Error()
+		return response
+	}
 	st := n.host.Store()
 	if st.Damage() == nil {
 		check := n.scrubber.Check

@@ -224,7 +224,8 @@ func (r *Recovery) look() error {
 	name := func(node string) string { return cmp.Or(nodes[node].GetName(), node) }
 	for _, shard := range slices.Sorted(maps.Keys(directory.GetPlacements())) {
 		placed := directory.GetPlacements()[shard]
-		if placed.GetRemoved() || isUnborn(placed, id.NodeID) {
+		// A lost log may have taken with it the record that a shard has started.
+		if placed.GetRemoved() || isUnborn(placed, id.NodeID) && !copies[shards.ShardID(shard)].Damaged {
 			continue
 		}
 		r.report.Shards = append(r.report.Shards, describe(shards.ShardID(shard), copies[shards.ShardID(shard)], placed, id.NodeID, name))

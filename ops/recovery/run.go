@@ -132,7 +132,10 @@ func (r *Recovery) outlive(ctx context.Context) error {
 // dropEmptied drops the damaged replicas of shards that start again empty. Their first replica may get the same id.
 func (r *Recovery) dropEmptied(ctx context.Context) error {
 	for _, replica := range r.dir.Replicas() {
-		if s := r.report.shard(uint64(replica.Shard)); s != nil && (s.Damaged || r.isRebuilding(replica)) && s.Replica == 0 && s.Kept == r.report.NodeID {
+		s := r.report.shard(uint64(replica.Shard))
+		status, _ := r.host.ShardStatus(replica.Shard)
+		forgotten := s == nil && status.Applied == 0 && !r.host.HasLog(replica.Shard, replica.Replica) // the shard's creation was lost too
+		if forgotten || s != nil && (s.Damaged || r.isRebuilding(replica)) && s.Replica == 0 && s.Kept == r.report.NodeID {
 			if err := r.host.DropReplica(ctx, replica.Shard, replica.Replica); err != nil {
 				return err
 			}

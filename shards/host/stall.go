@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/flotillakv/flotilla/shards"
@@ -49,6 +50,16 @@ func (h *Host) watchForStalls(ctx context.Context) {
 			h.setStalled(s, s.pending.checks >= stallChecks && s.heardLeader.Load())
 		}
 	}
+}
+
+// Stalled returns an error while the log of any replica is stalled.
+func (h *Host) Stalled() error {
+	for _, s := range h.running() {
+		if s.reader.stalled.Load() {
+			return fmt.Errorf("the disk is stalled: a write to the Raft log of shard %d does not finish", s.id)
+		}
+	}
+	return nil
 }
 
 func (h *Host) setStalled(s *shard, stalled bool) {

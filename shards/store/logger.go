@@ -60,7 +60,7 @@ func (s *Store) eventListener(compactions *scheduler) *pebble.EventListener {
 				compactions.backOff()
 				return
 			}
-			s.log.Error("background work of the storage engine", slog.Any("err", err))
+			s.log.Error("background work of the storage engine", slog.String("err", err.Error())) // the error itself prints a stack trace
 		},
 		DiskSlow: func(info pebble.DiskSlowInfo) {
 			s.log.Warn("slow disk", slog.String("text", info.String()))

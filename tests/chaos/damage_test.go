@@ -359,3 +359,18 @@ func filesIn(t *testing.T, dataDir string) map[string]int64 {
 	}
 	return sizes
 }
+
+// TestLogIsLostBeforeTheFirstFlush leaves a catalog that does not know that its data shard has started.
+func TestLogIsLostBeforeTheFirstFlush(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t, "--data-shards", "1")
+		node.Kill(t)
+		require.NoError(t, os.RemoveAll(filepath.Join(node.DataDir, "raft")))
+		result := node.Home.Run(t, "recover", "--data-dir", node.DataDir, "--yes", "--empty", "2")
+		require.Zero(t, result.Code, result.Stderr)
+		require.Contains(t, result.Stdout+result.Stderr, "damaged or missing: 1, 2")
+		node.Start(t)
+		_, err := node.Client(t).Namespace(node.Info.Namespace).KV.Put(t.Context(), "a", nil, nil)
+		require.NoError(t, err)
+	})
+}

@@ -182,6 +182,9 @@ func (c *faultyCluster) stall() {
 		<-time.After(c.between(time.Second, ttl/3))
 	} else {
 		<-time.After(c.between(ttl+time.Second, 3*ttl/2))
+		if page := opsPage(c.Cluster, node, "/readyz"); !strings.Contains(page, "the disk is stalled") {
+			c.t.Errorf("/readyz of n%d does not report the stall: %s", node+1, page)
+		}
 		other := c.Client(c.t, (node+1)%len(c.Nodes)).Namespace(c.Info.Namespace)
 		for i, lease := range leases { // a write proves that another node leads
 			if _, err := other.KV.Put(c.t.Context(), "leased", nil, &flotilla.PutOptions{Lease: lease.ID()}); err != nil || lease.Err() != nil {
