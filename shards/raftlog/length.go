@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/waitlock"
 )
 
 // The length file records how much of the log has been synced (J5). It has two slots of one block each, and the greater
@@ -75,7 +76,7 @@ type lengthFile struct {
 	file              file
 	dirty, quit, done chan struct{}
 
-	mu     sync.Mutex // guards the following fields
+	mu     waitlock.Mutex // guards the following fields
 	slot   int64
 	buffer []byte
 	failed error

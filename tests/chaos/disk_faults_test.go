@@ -157,10 +157,10 @@ func stallUntil[T any](release <-chan T, op simdisk.Op) {
 	}
 }
 
-// stall blocks the writes or syncs of a leader. If there are other voters, one must take over, and no lease may expire.
+// stall blocks the writes or syncs of a leader's log. If there are other voters, one must take over, and no lease may expire.
 func (c *faultyCluster) stall() {
 	const ttl = 6 * time.Second
-	// The engine holds a mutex while it creates a replica, and waiting for that would stop the fake clock.
+	// The engine holds a mutex while it creates a replica or flushes the store, and waiting for that would stop the fake clock.
 	require.Zero(c.t, c.Operate(c.t, 0, "placement", "pause").Code)
 	node, kind := c.WaitLeader(c.t, tenantShard, healMax), pick(c.random, simdisk.Sync, simdisk.Sync, simdisk.Write)
 	var leases []*flotilla.Lease
@@ -173,7 +173,7 @@ func (c *faultyCluster) stall() {
 	c.logf("each %s of n%d stalls", kind, node+1)
 	resumed := make(chan struct{})
 	c.disk(node).Inject(func(op simdisk.Op) error {
-		if op.Kind == kind && (strings.HasPrefix(op.Path, "raft/") || strings.HasPrefix(op.Path, "state/")) {
+		if op.Kind == kind && strings.Contains(op.Path, "/log-0/") {
 			stallUntil(resumed, op)
 		}
 		return nil
