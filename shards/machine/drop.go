@@ -36,7 +36,10 @@ func (m *Machine) dropNamespaceSlice(b Batch, c *internalv1.Command, req *intern
 	if ns.drop == nil {
 		rest := ns.isElsewhere() || ns.asleep
 		if rest && m.ShardLevel() >= LevelRowHashes {
-			m.forgetTimers(0) // its due timers were skipped, and only a replica that restarts would find and delete them (R4)
+			// Its due timers were skipped, and only a replica that restarts would find and delete them (R4).
+			if err := m.findTimers(b); err != nil {
+				return nil, err
+			}
 		}
 		m.setMove(ns, nil)
 		if err := m.beginDrop(b, ns, &internalv1.NamespaceDrop{Moved: req.GetMoved(), LeasesRest: rest}); err != nil {

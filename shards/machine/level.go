@@ -151,13 +151,15 @@ func LevelOf(command []byte) uint32 {
 }
 
 // raiseLevel has the machine do from now on what a level brought.
-func (m *Machine) raiseLevel(req *internalv1.RaiseLevel) (proto.Message, error) {
+func (m *Machine) raiseLevel(rows Rows, req *internalv1.RaiseLevel) (proto.Message, error) {
 	level := req.GetLevel()
 	if level > Level {
 		return nil, fmt.Errorf("%w: the shard comes to feature level %d, this version knows %d: a newer version wrote it", ErrBadEntry, level, Level)
 	}
 	if before := m.shard.GetLevel(); before > 0 && before < LevelRowHashes && level >= LevelRowHashes {
-		m.forgetTimers(0) // see dropNamespaceSlice
+		if err := m.findTimers(rows); err != nil { // see dropNamespaceSlice
+			return nil, err
+		}
 	}
 	m.shard.Level = max(m.shard.GetLevel(), level)
 	if m.shard.GetLevel() >= levelAccounting && m.shard.GetAccountedFromMs() == 0 {

@@ -97,10 +97,8 @@ func (m *Machine) Load(rows Rows) (applied uint64, err error) {
 	if err := m.leases.load(rows, func(ns tenancy.NamespaceID) (int64, bool, error) { return m.leaseClock(rows, ns) }); err != nil {
 		return 0, err
 	}
-	for i := range m.timers {
-		if _, err := m.takeTimers(rows, &m.timers[i], 0); err != nil {
-			return 0, err
-		}
+	if err := m.findTimers(rows); err != nil {
+		return 0, err
 	}
 	return m.shard.GetAppliedIndex(), nil
 }
@@ -243,7 +241,7 @@ func (m *Machine) dispatch(b Batch, c *internalv1.Command) (proto.Message, error
 	case *internalv1.Command_Call:
 		return mutate(m, b, c, op.Call, kindCall, fenced(c, runCall))
 	case *internalv1.Command_RaiseLevel:
-		return m.raiseLevel(op.RaiseLevel)
+		return m.raiseLevel(b, op.RaiseLevel)
 	case *internalv1.Command_MoveNamespace:
 		return m.moveNamespace(b, c, op.MoveNamespace)
 	case *internalv1.Command_SetMark:

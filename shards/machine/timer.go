@@ -77,6 +77,17 @@ func (m *Machine) forgetTimers(from uint64) {
 	m.timers = [2]timerLine{{0, from}, {calendar, from}}
 }
 
+// findTimers looks up the first timer of each line, including timers that were skipped.
+func (m *Machine) findTimers(rows Rows) error {
+	m.forgetTimers(0)
+	for i := range m.timers {
+		if _, err := m.takeTimers(rows, &m.timers[i], 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // reached is how far the time of a line has come.
 func (m *Machine) reached(line *timerLine) uint64 {
 	if line.flag == calendar {
