@@ -108,12 +108,10 @@ func writeWithoutThird(t *testing.T) (c *process.Cluster, keys []string) {
 	c.WaitCaughtUp(t, tenantShard, outageMax)
 	c.Nodes[2].Stop(t)
 	keys = writeKeys(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV)
-	if process.Slow() {
-		// A commit index is synced with the next entry. Without one, a power failure leaves the last key uncommitted, and an export omits it.
-		_, err := c.Client(t, 0).Namespace(c.Info.Namespace).Leases.Grant(t.Context(), time.Hour, nil)
-		require.NoError(t, err)
-		<-time.After(lengthLagMax) // the limit is what is tested; a killed process has no lag
-	}
+	// A commit index is synced with the next entry. Without one, a power failure leaves the last key uncommitted, and an export omits it.
+	_, err := c.Client(t, 0).Namespace(c.Info.Namespace).Leases.Grant(t.Context(), time.Hour, nil)
+	require.NoError(t, err)
+	<-time.After(lengthLagMax) // the limit is what is tested
 	process.PowerOff(t, c.Nodes[0], c.Nodes[1])
 	return c, keys
 }

@@ -63,8 +63,9 @@ func (d *Disk) Sync(file *os.File) error {
 	return d.disk.Sync(file)
 }
 
-// Reboot drops everything that was not synced, and returns Root.
+// Reboot drops everything that was not synced, and returns Root. No sync fails afterwards.
 func (d *Disk) Reboot() string {
+	d.disk.Inject(nil)
 	require.NoError(d.tb, d.disk.LosePower(nil))
 	require.NoError(d.tb, d.disk.Boot(nil))
 	return d.Root
