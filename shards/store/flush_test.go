@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/stretchr/testify/require"
 )
 
@@ -123,4 +124,15 @@ func TestFatalErrorEndsAllFlushes(t *testing.T) {
 		require.Equal(t, []error{fatal}, *f.call())
 		f.close()
 	})
+}
+
+// A failed flush ends the process, but Pebble also cancels one when another shard is replaced at the same time.
+func TestCancelledFlushHasNotFailed(t *testing.T) {
+	t.Parallel()
+	s := &Store{flusher: newFlusher()}
+	s.flusher.running = &flushRound{done: make(chan struct{})}
+	listener := s.eventListener(nil)
+	listener.FlushEnd(pebble.FlushInfo{Err: pebble.ErrCancelledCompaction})
+	listener.BackgroundError(pebble.ErrCancelledCompaction)
+	require.False(t, s.flusher.running.ended)
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 
@@ -55,6 +56,9 @@ func (s *Store) eventListener(compactions *scheduler) *pebble.EventListener {
 		BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) { s.rewriting.Store(&info.Input) },
 		BlobFileRewriteEnd:   func(info pebble.BlobFileRewriteInfo) { s.NoteDamage(info.Err) }, // it is not reported as a background error
 		BackgroundError: func(err error) {
+			if errors.Is(err, pebble.ErrCancelledCompaction) {
+				return // a shard was replaced or removed meanwhile, and Pebble repeats the flush or compaction
+			}
 			s.flusher.backgroundError(err)
 			if s.NoteDamage(err) {
 				compactions.backOff()
