@@ -19,7 +19,9 @@ let browser: Browser;
 /** setUp has the tests of a file share a cluster, which `fill` prepares. */
 export function setUp(options: ClusterOptions = {}, fill?: () => Promise<void>): void {
   before(async () => {
-    [cluster, browser] = await Promise.all([Cluster.start(options), launch()]);
+    // One at a time: if either fails, the other must be known to `after`, or it would keep the process alive.
+    cluster = await Cluster.start(options);
+    browser = await launch();
     await fill?.();
   });
   after(() => Promise.all([browser?.close(), cluster?.stop()]));
