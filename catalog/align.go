@@ -12,7 +12,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -70,7 +69,7 @@ func (c *Catalog) AlignRestore(
 func (c *Catalog) renewLeases(ctx context.Context, at Route) error {
 	for after, more := int64(0), true; more; {
 		list, err := answerAs[*flotillav1.ListLeasesResponse](
-			c.host.Query(ctx, at.Shard, at.Namespace, shards.Linearizable, &flotillav1.ListLeasesRequest{AfterId: after}))
+			c.query(ctx, at.Shard, at.Namespace, &flotillav1.ListLeasesRequest{AfterId: after}))
 		if err != nil {
 			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
 		}
@@ -78,8 +77,7 @@ func (c *Catalog) renewLeases(ctx context.Context, at Route) error {
 			return nil
 		}
 		more, after = list.GetMore(), list.GetIds()[len(list.GetIds())-1]
-		if _, err := c.host.Propose(ctx, at.Shard, tenancy.SystemTenant, &internalv1.Command{
-			NamespaceId: uint64(at.Namespace), Epoch: at.Epoch,
+		if _, err := c.proposeAt(ctx, at, &internalv1.Command{
 			Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: list.GetIds()}},
 		}); err != nil {
 			return fmt.Errorf("renew the leases of namespace %d: %w", at.Namespace, err)
@@ -144,7 +142,7 @@ func until(kvs []*flotillav1.KeyValue, end []byte) []*flotillav1.KeyValue {
 }
 
 func (c *Catalog) keysFrom(ctx context.Context, at Route, revision uint64, from []byte) (*flotillav1.RangeResponse, error) {
-	page, err := answerAs[*flotillav1.RangeResponse](c.host.Query(ctx, at.Shard, at.Namespace, shards.Linearizable, &flotillav1.RangeRequest{
+	page, err := answerAs[*flotillav1.RangeResponse](c.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
 		Keys: &flotillav1.KeyRange{Start: from}, Revision: revision, Limit: alignedKeysMax,
 	}))
 	if err != nil {
@@ -175,16 +173,16 @@ func (a *aligning) align(ctx context.Context, old, kv *flotillav1.KeyValue) erro
 			kv = nil
 		}
 	}
-	op := &flotillav1.TxnOperation{}
+	var op *flotillav1.TxnOperation
 	switch {
 	case kv == nil && old == nil:
 		return nil
 	case kv == nil:
-		op.Operation = &flotillav1.TxnOperation_Delete{Delete: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: old.GetKey()}}}
+		op = deleteOp(old.GetKey())
 	case !a.rewrite && old != nil && bytes.Equal(old.GetValue(), kv.GetValue()) && old.GetLease() == kv.GetLease():
 		return nil
 	default:
-		op.Operation = &flotillav1.TxnOperation_Put{Put: &flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Lease: kv.GetLease()}}
+		op = putOp(&flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Lease: kv.GetLease()})
 	}
 	a.writes = append(a.writes, op)
 	a.bytes += proto.Size(op)
@@ -198,7 +196,7 @@ func (a *aligning) hasLease(ctx context.Context, id int64) (bool, error) {
 	if there, known := a.leases[id]; known {
 		return there, nil
 	}
-	_, err := a.host.Query(ctx, a.at.Shard, a.at.Namespace, shards.Linearizable, &flotillav1.GetLeaseRequest{Id: id})
+	_, err := a.query(ctx, a.at.Shard, a.at.Namespace, &flotillav1.GetLeaseRequest{Id: id})
 	if err != nil && !errors.Is(err, mvcc.ErrLeaseNotFound) {
 		return false, fmt.Errorf("look for a lease of namespace %d: %w", a.at.Namespace, err)
 	}
@@ -210,8 +208,8 @@ func (a *aligning) commit(ctx context.Context) error {
 	if len(a.writes) == 0 {
 		return nil
 	}
-	_, err := a.host.Propose(ctx, a.at.Shard, tenancy.SystemTenant, &internalv1.Command{
-		NamespaceId: uint64(a.at.Namespace), Epoch: a.at.Epoch, HistorySeconds: a.historySeconds,
+	_, err := a.proposeAt(ctx, a.at, &internalv1.Command{
+		HistorySeconds: a.historySeconds,
 		// With the id the host may send it again when it does not learn what became of it.
 		Operation: &internalv1.Command_Txn{Txn: &flotillav1.TxnRequest{RequestId: rand.Text(), Success: a.writes}},
 	})

@@ -74,8 +74,7 @@ func putAPIKey(t *change, key *APIKey) {
 	if len(key.Permissions) > 0 {
 		record.Permissions = key.Permissions.Proto()
 	}
-	t.expect(apiKeyKey(key.ID), 0)
-	t.put(apiKeyKey(key.ID), record)
+	t.replace(apiKeyKey(key.ID), 0, record)
 	t.put(tenantAPIKeyKey(key.Tenant, key.ID), nil)
 }
 
@@ -89,19 +88,18 @@ func (c *Catalog) CreateAPIKey(ctx context.Context, key APIKey) (APIKey, error) 
 		if err != nil {
 			return err
 		}
-		c.audit(ctx, &t, of, key.ID, "API key created: "+describeKey(&key))
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, of, key.ID, "API key created: "+describeKey(&key))
 	})
 	return key, err
 }
 
 // addAPIKey adds a key to a change, with its tenant's record. It returns the tenant.
 func (c *Catalog) addAPIKey(ctx context.Context, t *change, key *APIKey) (of tenancy.TenantRef, err error) {
-	owner, err := readExisting(ctx, c, tenantKey(key.Tenant), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound)
+	owner, err := c.requireTenant(ctx, key.Tenant)
 	if err != nil {
 		return of, err
 	}
-	existing, err := read(ctx, c, apiKeyKey(key.ID), &internalv1.APIKeyRecord{})
+	existing, err := c.readAPIKey(ctx, key.ID)
 	if err != nil {
 		return of, err
 	}
@@ -191,8 +189,7 @@ func (c *Catalog) revokeAPIKey(ctx context.Context, tenant tenancy.TenantID, id 
 	t.replace(tenantKey(tenant), owned.owner.revision, owned.owner.message)
 	t.expect(apiKeyKey(id), owned.revision)
 	c.removeAPIKey(&t, tenant, id)
-	c.audit(ctx, &t, refOf(tenant, owned.owner.message), id, "API key revoked")
-	return c.commit(ctx, &t)
+	return c.commitAudited(ctx, &t, refOf(tenant, owned.owner.message), id, "API key revoked")
 }
 
 // ownedKey is a key and its tenant as they are.
@@ -204,11 +201,11 @@ type ownedKey struct {
 }
 
 func (c *Catalog) ownedKey(ctx context.Context, tenant tenancy.TenantID, id string) (*ownedKey, error) {
-	owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
+	owner, err := c.readTenant(ctx, tenant)
 	if err != nil {
 		return nil, err
 	}
-	r, err := read(ctx, c, apiKeyKey(id), &internalv1.APIKeyRecord{})
+	r, err := c.readAPIKey(ctx, id)
 	if err != nil {
 		return nil, err
 	}

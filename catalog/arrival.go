@@ -14,9 +14,9 @@ import (
 // name belongs to an empty one whose record says where it is, just as after it has left.
 
 var (
-	errTicketUsed = wrongStage("the other cluster may have served the namespace since the move began",
+	errTicketUsed = stateError("the other cluster may have served the namespace since the move began",
 		"finish the move by running it again without --undo, and then move the namespace back")
-	errNameGone = wrongStage("the namespace was deleted in the other cluster, which may have served it before that",
+	errNameGone = stateError("the namespace was deleted in the other cluster, which may have served it before that",
 		"add --force to go on with what the old cluster has")
 )
 
@@ -28,7 +28,7 @@ func (c *Catalog) Expect(ctx context.Context, tenant tenancy.TenantID, name stri
 	c.placing.Lock()
 	defer c.placing.Unlock()
 	err = retryConflicts(ctx, func() error {
-		if _, err := c.levelled(ctx, machine.LevelDepartures); err != nil {
+		if err := c.RequireLevel(ctx, machine.LevelDepartures); err != nil {
 			return err
 		}
 		owner, present, err := c.restoredAs(ctx, tenant, name, limits)
@@ -38,7 +38,7 @@ func (c *Catalog) Expect(ctx context.Context, tenant tenancy.TenantID, name stri
 		away := present.message.GetElsewhere()
 		switch ticket = away.GetTicket(); {
 		case present.exists() && away == nil:
-			return wrongStage(fmt.Sprintf("the other cluster already has a namespace %s/%s", tenant, name), "if that is not the same one, delete it first")
+			return stateError(fmt.Sprintf("the other cluster already has a namespace %s/%s", tenant, name), "if that is not the same one, delete it first")
 		case away.GetDepartureTicket() != "":
 			return errUnfinished
 		case ticket != "" && away.GetClusterId() == from:
@@ -58,8 +58,7 @@ func (c *Catalog) Expect(ctx context.Context, tenant tenancy.TenantID, name stri
 		ticket = rand.Text()
 		away.Ticket, present.message.Elsewhere = ticket, away
 		t.replace(namespaceKey(tenant, name), present.revision, present.message)
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, "is expected from the cluster "+from)
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, "is expected from the cluster "+from)
 	})
 	return ticket, err
 }
@@ -70,17 +69,9 @@ func (c *Catalog) reserve(ctx context.Context, t *change) (*internalv1.Namespace
 	if err != nil {
 		return nil, err
 	}
-	if len(placer.shards) == 0 {
-		return nil, ErrNoShard
-	}
-	shard := emptiest(placer.shards)
-	shard.chosen, placer.changed = true, true
-	shard.message.Namespaces++
-	r := &internalv1.NamespaceRecord{
-		Id: nextNumber(placer.cluster.message, c.now()), ShardId: uint64(shard.id), Epoch: 1, CreateTimeMs: uint64(c.now().UnixMilli()),
-	}
+	r, err := placer.allocate(c.now())
 	placer.finish(t)
-	return r, nil
+	return r, err
 }
 
 // Arrive uses a ticket up, and serves a restore that has all parts of the namespace. It returns the revision, and may be called again.

@@ -62,9 +62,22 @@ func (c *Catalog) audit(ctx context.Context, t *change, tenant tenancy.TenantRef
 // Note writes an entry of its own to the audit log, for an act that has changed something
 // elsewhere. Who gets an error may have to do it again.
 func (c *Catalog) Note(ctx context.Context, tenant tenancy.TenantRef, subject, detail string) error {
-	var t change
-	c.audit(ctx, &t, tenant, subject, detail)
-	return c.commit(ctx, &t)
+	return c.commitAudited(ctx, &change{}, tenant, subject, detail)
+}
+
+// commitAudited commits a change together with its audit log entry.
+func (c *Catalog) commitAudited(ctx context.Context, t *change, tenant tenancy.TenantRef, subject, detail string) error {
+	c.audit(ctx, t, tenant, subject, detail)
+	return c.commit(ctx, t)
+}
+
+// commitForTenant is like commitAudited, but looks up the tenant's number first.
+func (c *Catalog) commitForTenant(ctx context.Context, t *change, tenant tenancy.TenantID, subject, detail string) error {
+	owner, err := c.readTenant(ctx, tenant)
+	if err != nil {
+		return err
+	}
+	return c.commitAudited(ctx, t, refOf(tenant, owner.message), subject, detail)
 }
 
 // AuditFilter says which acts to list.

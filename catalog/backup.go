@@ -45,16 +45,10 @@ func ParseBackup(text string) (b Backup, err error) {
 }
 
 var (
-	errBackupOver = &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What:   "there is no such backup: it has ended, or was given up as nobody went on with it for a minute",
-		Advice: "begin another one",
-	}
-	errRestoreOver = &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What:   "there is no such restore: it has ended, or was given up as nobody went on with it for a minute",
-		Advice: "begin again",
-	}
+	errBackupOver = stateError("there is no such backup: it has ended, or was given up as nobody went on with it for a minute",
+		"begin another one")
+	errRestoreOver = stateError("there is no such restore: it has ended, or was given up as nobody went on with it for a minute",
+		"begin again")
 )
 
 // occupied refuses what a namespace cannot do while something else is done with it.
@@ -63,7 +57,7 @@ func occupied(cannot string, present *internalv1.NamespaceMoveRecord) error {
 	switch {
 	case present.GetDeparture() >= departureCopying:
 		why = "it is moving to another cluster"
-	case present.GetToShardId() == 0 && present.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING:
+	case present.GetToShardId() == 0 && present.GetState() == moveCopying:
 		why, advice = "it is being backed up by "+present.GetBy(), "wait for that, or end it with `flotilla placement cancel-move`"
 	case present.GetToShardId() == 0:
 		why = "a backup of it is being ended"
@@ -80,15 +74,15 @@ func occupied(cannot string, present *internalv1.NamespaceMoveRecord) error {
 // error is tenancy.ErrNamespaceNotFound, or why it cannot.
 func (c *Catalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name, requestID string) (b Backup, err error) {
 	err = retryConflicts(ctx, func() error {
-		if _, err := c.levelled(ctx, machine.LevelMoves); err != nil {
+		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
 		}
 		r, err := c.served(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
-		b = Backup{namespace: tenancy.NamespaceID(r.message.GetId()), epoch: r.message.GetEpoch(), since: uint64(c.now().UnixMilli())}
-		present, err := read(ctx, c, moveKey(b.namespace), &internalv1.NamespaceMoveRecord{})
+		b = Backup{namespace: tenancy.NamespaceID(r.message.GetId()), epoch: r.message.GetEpoch(), since: c.nowMS()}
+		present, err := c.readMove(ctx, b.namespace)
 		if err != nil {
 			return err
 		}
@@ -99,26 +93,21 @@ func (c *Catalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name
 		if present.exists() {
 			return occupied("the namespace cannot be backed up", present.message)
 		}
-		owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
-		if err != nil {
-			return err
-		}
 		var t change
 		t.expect(namespaceKey(tenant, name), r.revision)
 		t.replace(moveKey(b.namespace), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: r.message.GetShardId(), Epoch: b.epoch,
-			State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING, SinceMs: b.since,
+			State: moveCopying, SinceMs: b.since,
 			UntilMs: b.since + uint64(backupIdle.Milliseconds()), By: ActorOf(ctx), Reason: "it is backed up", RequestId: requestID,
 		})
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, "backed up")
-		return c.commit(ctx, &t)
+		return c.commitForTenant(ctx, &t, tenant, name, "backed up")
 	})
 	return b, err
 }
 
 // levelled reads the cluster's record, if the cluster has come to a feature level.
 func (c *Catalog) levelled(ctx context.Context, level uint32) (*internalv1.ClusterRecord, error) {
-	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+	cluster, err := c.readCluster(ctx)
 	if err == nil && cluster.message.GetLevel() < level {
 		err = &shards.LevelError{Needs: level, Has: cluster.message.GetLevel()}
 	}
@@ -133,11 +122,11 @@ func (c *Catalog) RequireLevel(ctx context.Context, level uint32) error {
 
 // backup finds the record of a backup that is being made.
 func (c *Catalog) backup(ctx context.Context, b Backup) (*Move, error) {
-	r, err := read(ctx, c, moveKey(b.namespace), &internalv1.NamespaceMoveRecord{})
+	r, err := c.readMove(ctx, b.namespace)
 	if err != nil {
 		return nil, err
 	}
-	copying := r.message.GetToShardId() == 0 && r.message.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING
+	copying := r.message.GetToShardId() == 0 && r.message.GetState() == moveCopying
 	if !copying || r.message.GetDeparture() >= departureCopying || r.message.GetEpoch() != b.epoch || r.message.GetSinceMs() != b.since {
 		return nil, errBackupOver
 	}
@@ -169,7 +158,7 @@ func (c *Catalog) ReadBackup(
 			export.Since, export.SinceBackup = since.GetState().GetRevision(), since.GetId()
 		}
 	}
-	now := uint64(c.now().UnixMilli()) // what it has is newer
+	now := c.nowMS() // what it has is newer
 	part, err := c.Export(ctx, at, export)
 	if _, over := errors.AsType[*machine.WrongEpochError](err); over {
 		return nil, nil, errBackupOver
@@ -219,13 +208,12 @@ func (c *Catalog) settle(ctx context.Context, m *Move, at Route, kinds ...intern
 		return err
 	}
 	return retryConflicts(ctx, func() error {
-		present, err := read(ctx, c, moveKey(m.Namespace), &internalv1.NamespaceMoveRecord{})
+		present, err := c.readMove(ctx, m.Namespace)
 		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
 			return err
 		}
 		var t change
-		t.expect(moveKey(m.Namespace), present.revision)
-		t.remove(moveKey(m.Namespace))
+		t.removeAt(moveKey(m.Namespace), present.revision)
 		return c.commit(ctx, &t)
 	})
 }

@@ -30,7 +30,7 @@ func PassOver(cluster *internalv1.ClusterRecord, now time.Time) {
 // fencing tokens that they can have issued. From LevelBeginnings on, namespaces that are created or restored later begin well above
 // the floor. Below that level, new namespaces begin at 1 and restores rely on the clock alone, so the floor has no margin for clock skew.
 func (c *Catalog) SkipLost(ctx context.Context) (floor uint64, namespaces map[shards.ShardID][]tenancy.NamespaceID, err error) {
-	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -51,9 +51,7 @@ func (c *Catalog) SkipLost(ctx context.Context) (floor uint64, namespaces map[sh
 	PassOver(cluster.message, now)
 	floor = max(cluster.message.GetNextNamespaceId(), moment) * machine.RevisionsPerMS
 	PassOver(cluster.message, now)
-	var t change
-	t.replace(clusterKey, cluster.revision, cluster.message)
-	return floor, namespaces, c.commit(ctx, &t)
+	return floor, namespaces, c.commitOne(ctx, clusterKey, cluster.revision, cluster.message)
 }
 
 // RaiseLevel raises the feature level of a cluster. Of what was deleted before LevelBeginnings nothing is known.

@@ -49,7 +49,7 @@ func (c *Catalog) EnsureCluster(ctx context.Context, b Bootstrap) error {
 }
 
 func (c *Catalog) ensureCluster(ctx context.Context, b Bootstrap) error {
-	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+	cluster, err := c.readCluster(ctx)
 	if err != nil || cluster.message.GetClusterId() != "" {
 		return err
 	}

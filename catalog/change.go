@@ -72,9 +72,7 @@ func (t *change) outdate(name string) {
 
 func (t *change) write(request *flotillav1.PutRequest) {
 	t.keys = append(t.keys, string(request.GetKey()))
-	t.request.Success = append(t.request.Success, &flotillav1.TxnOperation{
-		Operation: &flotillav1.TxnOperation_Put{Put: request},
-	})
+	t.request.Success = append(t.request.Success, putOp(request))
 }
 
 // replace writes a record if it is still as it was read.
@@ -87,11 +85,29 @@ func (t *change) replace(key string, revision uint64, message proto.Message) {
 func (t *change) remove(key string) {
 	t.outdate(changedName(key, nil))
 	t.keys = append(t.keys, key)
-	t.request.Success = append(t.request.Success, &flotillav1.TxnOperation{
-		Operation: &flotillav1.TxnOperation_Delete{Delete: &flotillav1.DeleteRequest{
-			Target: &flotillav1.DeleteRequest_Key{Key: []byte(key)},
-		}},
-	})
+	t.request.Success = append(t.request.Success, deleteOp([]byte(key)))
+}
+
+// removeAt deletes a record on the condition that it still has the given revision.
+func (t *change) removeAt(key string, revision uint64) {
+	t.expect(key, revision)
+	t.remove(key)
+}
+
+func putOp(request *flotillav1.PutRequest) *flotillav1.TxnOperation {
+	return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: request}}
+}
+
+func deleteOp(key []byte) *flotillav1.TxnOperation {
+	request := &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key}}
+	return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: request}}
+}
+
+// commitOne writes a single record, or returns ErrConflict if it no longer has the given revision.
+func (c *Catalog) commitOne(ctx context.Context, key string, revision uint64, message proto.Message) error {
+	var t change
+	t.replace(key, revision, message)
+	return c.commit(ctx, &t)
 }
 
 // commit applies the transaction, or returns ErrConflict with nothing changed.
@@ -155,9 +171,7 @@ func changeOne[R any, M pointer[R]](ctx context.Context, c *Catalog, key string,
 		if changed, err := how(r); err != nil || !changed {
 			return err
 		}
-		var t change
-		t.replace(key, r.revision, r.message)
-		return c.commit(ctx, &t)
+		return c.commitOne(ctx, key, r.revision, r.message)
 	})
 }
 

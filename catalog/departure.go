@@ -58,19 +58,14 @@ func (e *ElsewhereError) Told() refusal.Error {
 	}
 }
 
-// wrongStage refuses a step of a move between clusters.
-func wrongStage(what, advice string) error {
-	return &refusal.Error{Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: what, Advice: advice}
-}
-
 var (
-	errDepartureOver = wrongStage("the move was given up, or undone", "run `flotilla namespace move` again")
-	errUnfinished    = wrongStage("a move of the namespace to another cluster is not finished", "run `flotilla namespace move` again, or with --undo")
+	errDepartureOver = stateError("the move was given up, or undone", "run `flotilla namespace move` again")
+	errUnfinished    = stateError("a move of the namespace to another cluster is not finished", "run `flotilla namespace move` again, or with --undo")
 )
 
 // served reads the record of a namespace that this cluster serves.
 func (c *Catalog) served(ctx context.Context, tenant tenancy.TenantID, name string) (record[*internalv1.NamespaceRecord], error) {
-	r, err := readExisting(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}, tenancy.ErrNamespaceNotFound)
+	r, err := c.requireNamespace(ctx, tenant, name)
 	if err == nil {
 		err = checkHere(r.message)
 	}
@@ -98,7 +93,7 @@ func (c *Catalog) checkAllHandedOver(ctx context.Context, tenant tenancy.TenantI
 	moves, err := c.Moves(ctx)
 	for _, m := range moves {
 		if m.Record.GetTenant() == string(tenant) && m.Record.GetDeparture() == departureCommitted {
-			return wrongStage(fmt.Sprintf("the move of %s to another cluster is not finished", m.Name()), "run `flotilla namespace move` again, or with --undo")
+			return stateError(fmt.Sprintf("the move of %s to another cluster is not finished", m.Name()), "run `flotilla namespace move` again, or with --undo")
 		}
 	}
 	return err
@@ -106,7 +101,7 @@ func (c *Catalog) checkAllHandedOver(ctx context.Context, tenant tenancy.TenantI
 
 // NamespaceRecord reads what the catalog has of a namespace, or returns tenancy.ErrNamespaceNotFound.
 func (c *Catalog) NamespaceRecord(ctx context.Context, tenant tenancy.TenantID, name string) (*internalv1.NamespaceRecord, error) {
-	r, err := readExisting(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}, tenancy.ErrNamespaceNotFound)
+	r, err := c.requireNamespace(ctx, tenant, name)
 	return r.message, err
 }
 
@@ -120,9 +115,9 @@ type departing struct {
 
 func (c *Catalog) departing(ctx context.Context, tenant tenancy.TenantID, name string) (d departing, err error) {
 	d.tenant, d.name = tenant, name
-	d.namespace, err = readExisting(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}, tenancy.ErrNamespaceNotFound)
+	d.namespace, err = c.requireNamespace(ctx, tenant, name)
 	if err == nil {
-		d.move, err = read(ctx, c, moveKey(d.id()), &internalv1.NamespaceMoveRecord{})
+		d.move, err = c.readMove(ctx, d.id())
 	}
 	return d, err
 }
@@ -131,7 +126,7 @@ func (d *departing) id() tenancy.NamespaceID { return tenancy.NamespaceID(d.name
 
 // stage is how far the move is; unspecified if there is none, or it was given up.
 func (d *departing) stage() internalv1.DepartureStage {
-	if d.move.message.GetState() != internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING {
+	if d.move.message.GetState() != moveCopying {
 		return internalv1.DepartureStage_DEPARTURE_STAGE_UNSPECIFIED
 	}
 	return d.move.message.GetDeparture()
@@ -157,17 +152,14 @@ func (c *Catalog) departure(ctx context.Context, tenant tenancy.TenantID, name s
 }
 
 // writeDeparture commits a change with both records, and with an entry of the audit log unless the detail is empty.
-func (c *Catalog) writeDeparture(ctx context.Context, t *change, d *departing, detail string) error {
-	if detail != "" {
-		owner, err := read(ctx, c, tenantKey(d.tenant), &internalv1.TenantRecord{})
-		if err != nil {
-			return err
-		}
-		c.audit(ctx, t, refOf(d.tenant, owner.message), d.name, detail)
-	}
+func (c *Catalog) writeDeparture(ctx context.Context, d *departing, detail string) error {
+	var t change
 	t.replace(namespaceKey(d.tenant, d.name), d.namespace.revision, d.namespace.message)
 	t.replace(moveKey(d.id()), d.move.revision, d.move.message)
-	return c.commit(ctx, t)
+	if detail == "" {
+		return c.commit(ctx, &t)
+	}
+	return c.commitForTenant(ctx, &t, d.tenant, d.name, detail)
 }
 
 // BeginDeparture begins to move a namespace to another cluster, which needs the feature level that it returns. It gives up an
@@ -196,10 +188,10 @@ func (c *Catalog) BeginDeparture(ctx context.Context, tenant tenancy.TenantID, n
 		}
 		d.move.message = &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: d.namespace.message.GetShardId(), Epoch: d.namespace.message.GetEpoch(),
-			State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING, SinceMs: uint64(c.now().UnixMilli()),
+			State: moveCopying, SinceMs: c.nowMS(),
 			UntilMs: c.restoreUntil(), By: ActorOf(ctx), Reason: "it moves to another cluster", Departure: departureCopying,
 		}
-		return c.writeDeparture(ctx, &change{}, &d, "is copied to another cluster")
+		return c.writeDeparture(ctx, &d, "is copied to another cluster")
 	})
 	if err == nil && d.stage() == departureCopying {
 		_, err = c.TakeMoveStep(ctx, d.at(0), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW})
@@ -228,7 +220,7 @@ func (c *Catalog) ReadDeparture(
 		return part, err
 	}
 	move.UntilMs, move.KeysDone, move.Keys = until, part.GetKeysDone(), part.GetKeys()
-	if err := c.writeDeparture(ctx, &change{}, &d, ""); !errors.Is(err, ErrConflict) { // then the next part tries again
+	if err := c.writeDeparture(ctx, &d, ""); !errors.Is(err, ErrConflict) { // then the next part tries again
 		return part, err
 	}
 	return part, nil
@@ -243,7 +235,7 @@ func (c *Catalog) PauseDeparture(ctx context.Context, tenant tenancy.TenantID, n
 		}
 		if d.stage() == departureCopying {
 			d.move.message.Departure, d.move.message.UntilMs = departurePaused, uint64(c.now().Add(pauseTime).UnixMilli())
-			if err := c.writeDeparture(ctx, &change{}, &d, ""); err != nil {
+			if err := c.writeDeparture(ctx, &d, ""); err != nil {
 				return err
 			}
 		}
@@ -267,7 +259,7 @@ func (c *Catalog) CommitDeparture(ctx context.Context, tenant tenancy.TenantID, 
 		case err != nil:
 			return err
 		case d.stage() == departureCopying:
-			return wrongStage("the namespace is not paused", "nothing was changed")
+			return stateError("the namespace is not paused", "nothing was changed")
 		case d.stage() == departureCommitted && d.namespace.message.GetElsewhere().GetDepartureTicket() != to.GetDepartureTicket():
 			return errUnfinished
 		case d.stage() == departureCommitted:
@@ -278,7 +270,7 @@ func (c *Catalog) CommitDeparture(ctx context.Context, tenant tenancy.TenantID, 
 		}
 		d.namespace.message.Elsewhere = to
 		d.move.message.Departure, d.move.message.UntilMs = departureCommitted, math.MaxInt64
-		return c.writeDeparture(ctx, &change{}, &d, "moves to "+to.GetAddress())
+		return c.writeDeparture(ctx, &d, "moves to "+to.GetAddress())
 	})
 }
 
@@ -296,11 +288,11 @@ func (c *Catalog) EndDeparture(ctx context.Context, tenant tenancy.TenantID, nam
 		case away == nil, away.GetDepartureTicket() != ticket:
 			return errDepartureOver
 		}
-		owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
+		owner, err := c.readTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
-		cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+		cluster, err := c.readCluster(ctx)
 		if err != nil {
 			return err
 		}
@@ -312,12 +304,11 @@ func (c *Catalog) EndDeparture(ctx context.Context, tenant tenancy.TenantID, nam
 		away.DepartureTicket = ""
 		t.replace(namespaceKey(tenant, name), d.namespace.revision, &internalv1.NamespaceRecord{
 			Id: nextNumber(cluster.message, c.now()), ShardId: d.namespace.message.GetShardId(), Epoch: 1,
-			CreateTimeMs: uint64(c.now().UnixMilli()), Elsewhere: away,
+			CreateTimeMs: c.nowMS(), Elsewhere: away,
 			ArrivalTicket: d.namespace.message.GetArrivalTicket(), // the cluster that it came from may have yet to end its move
 		})
 		t.replace(clusterKey, cluster.revision, cluster.message)
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, fmt.Sprintf("has moved to %s, its data here is removed", away.GetAddress()))
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, fmt.Sprintf("has moved to %s, its data here is removed", away.GetAddress()))
 	})
 }
 
@@ -349,8 +340,8 @@ func (c *Catalog) UndoDeparture(ctx context.Context, tenant tenancy.TenantID, na
 // stay gives a move up. The mover takes the shard's steps if this stops before them.
 func (c *Catalog) stay(ctx context.Context, d *departing) error {
 	d.namespace.message.Elsewhere, d.namespace.message.Epoch = nil, d.move.message.GetEpoch()+givenUp
-	d.move.message.State = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_GIVEN_UP
-	if err := c.writeDeparture(ctx, &change{}, d, "stays in this cluster"); err != nil {
+	d.move.message.State = moveAborted
+	if err := c.writeDeparture(ctx, d, "stays in this cluster"); err != nil {
 		return err
 	}
 	m := &Move{Namespace: d.id(), Record: d.move.message}

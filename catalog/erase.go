@@ -21,7 +21,7 @@ var errNotDue = errors.New("the tenant is not to be removed now")
 // DueTenants lists tenants that were deleted and whose grace period is over, at most
 // limit of them.
 func (c *Catalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error) {
-	now := uint64(c.now().UnixMilli())
+	now := c.nowMS()
 	names, err := c.names(ctx, span{prefix: duePrefix, before: fmt.Sprintf("%016x", now+1), limit: limit})
 	var list []tenancy.TenantID
 	for _, name := range names {
@@ -98,7 +98,7 @@ func (c *Catalog) readErasures(ctx context.Context, tenants []tenancy.TenantID) 
 		return nil, err
 	}
 	for i, owner := range owners {
-		if due := owner.message.GetPurgeTimeMs(); due != 0 && due <= uint64(c.now().UnixMilli()) { // else it was resumed at the last moment
+		if due := owner.message.GetPurgeTimeMs(); due != 0 && due <= c.nowMS() { // else it was resumed at the last moment
 			list = append(list, &erasure{of: refOf(tenants[i], owner.message), owner: owner})
 		}
 	}
@@ -140,8 +140,7 @@ func (c *Catalog) erase(ctx context.Context, t *change, e *erasure) (last bool) 
 	}
 	t.remove(issuersKey(tenant))
 	leadTo(t, tenant, r.GetEtcdUser(), nil)
-	t.expect(tenantKey(tenant), e.owner.revision)
-	t.remove(tenantKey(tenant))
+	t.removeAt(tenantKey(tenant), e.owner.revision)
 	t.remove(tenantNumberKey(e.of.Number))
 	t.remove(dueKey(r.GetPurgeTimeMs(), tenant))
 	c.keepRemoved(t, e.of, r)

@@ -57,3 +57,8 @@ func (*RoleError) Told() refusal.Error {
 }
 
 func (*RoleError) Unwrap() error { return tenancy.ErrPermissionDenied }
+
+// stateError rejects a request with the reason WRONG_STATE.
+func stateError(what, advice string) *refusal.Error {
+	return &refusal.Error{Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: what, Advice: advice}
+}

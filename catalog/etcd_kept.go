@@ -9,7 +9,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -76,7 +75,7 @@ func (o *etcdOwner) isKept() bool { return o.waits() && len(o.user.GetFormerRole
 
 // tenant reads a tenant by its id.
 func (e *etcdChange) tenant(ctx context.Context, id tenancy.TenantID) (*etcdOwner, error) {
-	r, err := read(ctx, e.catalog, tenantKey(id), &internalv1.TenantRecord{})
+	r, err := e.catalog.readTenant(ctx, id)
 	return &etcdOwner{id: id, record: r, user: proto.CloneOf(r.message.GetEtcdUser())}, err
 }
 
@@ -144,12 +143,12 @@ func (e *etcdChange) isNeeded(ctx context.Context, o *etcdOwner) (bool, error) {
 
 // hasKeys reports whether this cluster stores a key with a prefix in a namespace.
 func (c *Catalog) hasKeys(ctx context.Context, tenant tenancy.TenantID, namespace string, prefix []byte) (bool, error) {
-	r, err := read(ctx, c, namespaceKey(tenant, namespace), &internalv1.NamespaceRecord{})
+	r, err := c.readNamespace(ctx, tenant, namespace)
 	if err != nil || !r.exists() {
 		return false, err
 	}
 	at, keys := routeOf(r.message), tenancy.KeysWith(prefix)
-	page, err := answerAs[*flotillav1.RangeResponse](c.host.Query(ctx, at.Shard, at.Namespace, shards.Linearizable, &flotillav1.RangeRequest{
+	page, err := answerAs[*flotillav1.RangeResponse](c.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
 		Keys: &flotillav1.KeyRange{Start: keys.Start, End: keys.End}, KeysOnly: true, Limit: 1,
 	}))
 	if err != nil {

@@ -11,15 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/proto"
-
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
-	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // A user of etcd's Auth API is a tenant with one API key, whose permissions are those of the user's roles. The
@@ -49,9 +44,7 @@ var (
 
 // etcdRefusal refuses what etcd would do, and tenants cannot.
 func etcdRefusal(advice, format string, args ...any) error {
-	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, What: fmt.Sprintf(format, args...), Advice: advice,
-	}
+	return stateError(fmt.Sprintf(format, args...), advice)
 }
 
 // EtcdPassword is what is stored of a password. The zero value means no password.
@@ -221,7 +214,7 @@ func (c *Catalog) changeEtcd(ctx context.Context, edit func(*etcdChange) error) 
 		if err := edit(e); err != nil || len(e.keys) == 0 {
 			return err
 		}
-		if _, err := c.levelled(ctx, machine.LevelEtcdUsers); err != nil {
+		if err := c.RequireLevel(ctx, machine.LevelEtcdUsers); err != nil {
 			return err
 		}
 		return c.commit(ctx, &e.change)
@@ -249,14 +242,14 @@ func (e *etcdChange) ownerOf(ctx context.Context, key string, name *internalv1.E
 	if id == "" {
 		return nil, nil //nolint:nilnil // a free name is not an error
 	}
-	r, err := read(ctx, e.catalog, tenantKey(id), &internalv1.TenantRecord{})
+	owner, err := e.tenant(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if !slices.Contains(etcdKeysOf(r.message.GetEtcdUser()), key) {
+	if !slices.Contains(etcdKeysOf(owner.user), key) {
 		return nil, ErrConflict // it changed between the two reads (U1)
 	}
-	return &etcdOwner{id: id, record: r, user: proto.CloneOf(r.message.GetEtcdUser())}, nil
+	return owner, nil
 }
 
 // user reads the tenant of a user, or returns ErrEtcdUserNotFound.
@@ -319,7 +312,7 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 	}
 	key := APIKey{Tenant: o.id, CreateTime: e.catalog.now(), Description: etcdDescription(o.user.GetName()), Permissions: permissions}
 	if id := before.GetKeyId(); id != "" {
-		r, err := read(ctx, e.catalog, apiKeyKey(id), &internalv1.APIKeyRecord{})
+		r, err := e.catalog.readAPIKey(ctx, id)
 		if err != nil {
 			return err
 		}
@@ -405,13 +398,13 @@ func (e *etcdChange) createTenant(ctx context.Context, name string, namespaces [
 func (e *etcdChange) freeTenant(ctx context.Context, name string) (tenancy.TenantID, error) {
 	id := tenancy.TenantID(name)
 	if tenancy.ValidateTenant(id) == nil {
-		r, err := read(ctx, e.catalog, tenantKey(id), &internalv1.TenantRecord{})
+		r, err := e.catalog.readTenant(ctx, id)
 		if err != nil || !r.exists() {
 			return id, err
 		}
 	}
 	id = hashedTenant(name)
-	r, err := read(ctx, e.catalog, tenantKey(id), &internalv1.TenantRecord{})
+	r, err := e.catalog.readTenant(ctx, id)
 	if err == nil && r.exists() {
 		// The user's own tenant may have been created since its name was read.
 		if was, readErr := read(ctx, e.catalog, etcdUsersPrefix+name, &internalv1.EtcdNameRecord{}); readErr == nil && was.exists() {
@@ -443,7 +436,7 @@ func hashedTenant(name string) tenancy.TenantID {
 // deleteTenant adds to the change that a tenant is due to be removed now.
 func (e *etcdChange) deleteTenant(o *etcdOwner) {
 	if o.message.GetState() != TenantDeleting {
-		o.message.State, o.message.PurgeTimeMs = TenantDeleting, uint64(e.catalog.now().UnixMilli())
+		o.message.State, o.message.PurgeTimeMs = TenantDeleting, e.catalog.nowMS()
 		e.put(dueKey(o.message.GetPurgeTimeMs(), o.id), nil)
 	}
 }
@@ -475,7 +468,7 @@ func (c *Catalog) restoreEtcdUser(ctx context.Context, t *change, restore Tenant
 		return err
 	}
 	if id := is.GetEtcdUser().GetKeyId(); id != "" && id != user.GetKeyId() {
-		r, err := read(ctx, c, apiKeyKey(id), &internalv1.APIKeyRecord{})
+		r, err := c.readAPIKey(ctx, id)
 		if err != nil {
 			return err
 		}

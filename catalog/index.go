@@ -49,7 +49,7 @@ func (c *Catalog) Index(ctx context.Context) (more bool, err error) {
 	c.placing.Lock()
 	defer c.placing.Unlock()
 	err = retryConflicts(ctx, func() error {
-		cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+		cluster, err := c.readCluster(ctx)
 		switch is := cluster.message; {
 		case err != nil, is.GetLevel() < machine.LevelPacks:
 			return err

@@ -101,7 +101,7 @@ func (c *Catalog) DeleteIssuer(ctx context.Context, tenant tenancy.TenantID, nam
 // function leaves them as they are nothing is written, and nothing noted.
 func (c *Catalog) alterIssuers(ctx context.Context, tenant tenancy.TenantID, name, detail string, how func(*internalv1.IssuersRecord) error) error {
 	return retryConflicts(ctx, func() error {
-		owner, err := readExisting(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound)
+		owner, err := c.requireTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
@@ -119,7 +119,6 @@ func (c *Catalog) alterIssuers(ctx context.Context, tenant tenancy.TenantID, nam
 		var t change
 		t.expect(tenantKey(tenant), owner.revision) // it is not being removed
 		t.replace(issuersKey(tenant), r.revision, r.message)
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, detail)
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, detail)
 	})
 }

@@ -44,9 +44,7 @@ func (c *Catalog) ForgetKeyUses(ctx context.Context) (more bool, err error) {
 	due := span{prefix: endedKeysPrefix, before: fmt.Sprintf("%016x", c.now().Add(-keyUseNoteMax).UnixMilli()), limit: usesForgottenMax}
 	more, err = c.list(ctx, due, func(name string, _ *flotillav1.KeyValue) error {
 		_, id, _ := strings.Cut(name, "-")
-		uses.Success = append(uses.Success, &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{
-			Delete: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: keyUseKey(id)}},
-		}})
+		uses.Success = append(uses.Success, deleteOp(keyUseKey(id)))
 		ended.remove(endedKeysPrefix + name)
 		return nil
 	})
@@ -73,9 +71,7 @@ func (c *Catalog) NoteKeyUses(ctx context.Context, ids []string, at time.Time) e
 		} else if err != nil {
 			return err
 		}
-		txn.Success = append(txn.Success, &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{
-			Put: &flotillav1.PutRequest{Key: keyUseKey(id), Value: value},
-		}})
+		txn.Success = append(txn.Success, putOp(&flotillav1.PutRequest{Key: keyUseKey(id), Value: value}))
 	}
 	if len(txn.GetSuccess()) == 0 {
 		return nil

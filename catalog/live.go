@@ -78,7 +78,7 @@ func (c *Catalog) ShowLive(ctx context.Context, node, boot string, lease int64) 
 		case r.message.GetBootId() != boot:
 			return &ClonedError{NodeID: node, BootID: r.message.GetBootId()}
 		}
-		live, err := query[*flotillav1.GetResponse](ctx, c, &flotillav1.GetRequest{Key: []byte(liveKey(node))})
+		live, err := c.get(ctx, liveKey(node))
 		if err != nil {
 			return fmt.Errorf("read a sign of life from the catalog: %w", err)
 		}

@@ -110,8 +110,7 @@ func (c *Catalog) SetMark(ctx context.Context, since *internalv1.ClusterMark) (m
 		mark.Mark.Number, goesOn = r.message.GetNumber(), cluster.GetNamespacesIndexed() && remembers(r.message, since.GetMark())
 		var t change
 		t.replace(marksKey, r.revision, r.message)
-		c.audit(ctx, &t, tenancy.TenantRef{}, "cluster", "all tenants are backed up, with their API keys and namespaces")
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", "all tenants are backed up, with their API keys and namespaces")
 	})
 	if err != nil {
 		return nil, false, err
@@ -142,7 +141,7 @@ func (c *Catalog) markShards(ctx context.Context, mark, since *internalv1.Cluste
 			limited, cancel := context.WithTimeout(ctx, markTime)
 			defer cancel()
 			earlier := since.GetShards()[uint64(s.id)]
-			set, err := answerAs[*internalv1.SetMarkResponse](c.host.Propose(limited, s.id, tenancy.SystemTenant, &internalv1.Command{
+			set, err := answerAs[*internalv1.SetMarkResponse](c.proposeAt(limited, Route{Shard: s.id}, &internalv1.Command{
 				Operation: &internalv1.Command_SetMark{SetMark: &internalv1.SetMark{Mark: mark.GetMark(), Since: earlier}},
 			}))
 			mu.Lock()
@@ -202,7 +201,7 @@ func (c *Catalog) Changed(ctx context.Context, since, mark *internalv1.ClusterMa
 
 // changedOn lists a page of what has changed on a shard.
 func (c *Catalog) changedOn(ctx context.Context, shard uint64, req *internalv1.ChangedRequest) (names []string, next *internalv1.ChangedPlace, err error) {
-	page, err := answerAs[*internalv1.ChangedResponse](c.host.Query(ctx, shards.ShardID(shard), 0, shards.Linearizable, req))
+	page, err := answerAs[*internalv1.ChangedResponse](c.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
 		return nil, nil, fmt.Errorf("list what has changed on shard %d: %w", shard, err)
 	}

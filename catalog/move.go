@@ -27,6 +27,12 @@ const moveTime = time.Hour
 // givenUp is by how much the epoch of a namespace is greater once its move was given up.
 const givenUp = 3
 
+const (
+	moveCopying = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING
+	moveDone    = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED
+	moveAborted = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_GIVEN_UP
+)
+
 // Move is a namespace that moves.
 type Move struct {
 	Namespace tenancy.NamespaceID
@@ -38,19 +44,16 @@ func (m *Move) Name() string { return m.Record.GetTenant() + "/" + m.Record.GetN
 
 // cannotMove says why a namespace does not move.
 func cannotMove(why string) error {
-	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: "the namespace cannot be moved: " + why, Advice: "nothing was changed",
-	}
+	return stateError("the namespace cannot be moved: "+why, "nothing was changed")
 }
 
 // BeginMove has a namespace move to another shard. It returns tenancy.ErrNamespaceNotFound, or why it cannot.
 func (c *Catalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name string, to shards.ShardID, reason string) error {
 	return retryConflicts(ctx, func() error {
-		if _, err := c.levelled(ctx, machine.LevelMoves); err != nil {
+		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
 		}
-		r, err := readExisting(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}, tenancy.ErrNamespaceNotFound)
+		r, err := c.requireNamespace(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
@@ -59,7 +62,7 @@ func (c *Catalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name s
 			return err
 		}
 		id := tenancy.NamespaceID(r.message.GetId())
-		present, err := read(ctx, c, moveKey(id), &internalv1.NamespaceMoveRecord{})
+		present, err := c.readMove(ctx, id)
 		switch {
 		case err != nil:
 			return err
@@ -77,30 +80,25 @@ func (c *Catalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name s
 		t.expect(shardKey(to), target.revision)
 		t.replace(moveKey(id), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: r.message.GetShardId(), ToShardId: uint64(to), Epoch: r.message.GetEpoch(),
-			State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING, SinceMs: uint64(c.now().UnixMilli()),
+			State: moveCopying, SinceMs: c.nowMS(),
 			UntilMs: uint64(c.now().Add(moveTime).UnixMilli()), By: ActorOf(ctx), Reason: reason,
 		})
-		owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
-		if err != nil {
-			return err
-		}
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, fmt.Sprintf("moves from shard %d to shard %d", r.message.GetShardId(), to))
-		return c.commit(ctx, &t)
+		return c.commitForTenant(ctx, &t, tenant, name, fmt.Sprintf("moves from shard %d to shard %d", r.message.GetShardId(), to))
 	})
 }
 
 // CancelMove has a namespace stay where it is that is moving.
 func (c *Catalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, name string) error {
-	r, err := readExisting(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}, tenancy.ErrNamespaceNotFound)
+	r, err := c.requireNamespace(ctx, tenant, name)
 	if err != nil {
 		return err
 	}
 	id := tenancy.NamespaceID(r.message.GetId())
-	move, err := read(ctx, c, moveKey(id), &internalv1.NamespaceMoveRecord{})
+	move, err := c.readMove(ctx, id)
 	if err != nil {
 		return err
 	}
-	owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
+	owner, err := c.readTenant(ctx, tenant)
 	if err != nil {
 		return err
 	}
@@ -109,10 +107,7 @@ func (c *Catalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, name 
 		err = c.GiveMoveUp(ctx, &Move{Namespace: id, Record: move.message}, "canceled by "+ActorOf(ctx))
 	}
 	if errors.Is(err, ErrMoveOver) {
-		return &refusal.Error{
-			Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-			What: "the namespace is not moving, or has moved already", Advice: "nothing was changed",
-		}
+		return stateError("the namespace is not moving, or has moved already", "nothing was changed")
 	}
 	if err != nil {
 		return err
@@ -177,7 +172,7 @@ func (c *Catalog) Moves(ctx context.Context) ([]Move, error) {
 func (c *Catalog) KeepMove(ctx context.Context, m *Move) error {
 	return changeOne(ctx, c, moveKey(m.Namespace), func(r record[*internalv1.NamespaceMoveRecord]) (bool, error) {
 		present := r.message
-		if present.GetState() != internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING || present.GetEpoch() != m.Record.GetEpoch() ||
+		if present.GetState() != moveCopying || present.GetEpoch() != m.Record.GetEpoch() ||
 			present.GetDeparture() >= departureCopying {
 			return false, ErrMoveOver
 		}
@@ -191,7 +186,7 @@ func (c *Catalog) PrepareMove(ctx context.Context, m *Move) (finish func(context
 	arrive := func(r *internalv1.NamespaceRecord) {
 		r.ShardId, r.Epoch = m.Record.GetToShardId(), m.Record.GetEpoch()+1
 	}
-	first, err := c.decideMove(ctx, m, internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED, arrive)
+	first, err := c.decideMove(ctx, m, moveDone, arrive)
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +194,7 @@ func (c *Catalog) PrepareMove(ctx context.Context, m *Move) (finish func(context
 		return retryConflicts(ctx, func() error {
 			decide := first
 			if first = nil; decide == nil { // something has changed since
-				if decide, err = c.decideMove(ctx, m, internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED, arrive); err != nil {
+				if decide, err = c.decideMove(ctx, m, moveDone, arrive); err != nil {
 					return err
 				}
 			}
@@ -212,7 +207,7 @@ func (c *Catalog) PrepareMove(ctx context.Context, m *Move) (finish func(context
 func (c *Catalog) GiveMoveUp(ctx context.Context, m *Move, reason string) error {
 	m.Record.Reason = reason
 	return retryConflicts(ctx, func() error {
-		decide, err := c.decideMove(ctx, m, internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_GIVEN_UP, func(r *internalv1.NamespaceRecord) {
+		decide, err := c.decideMove(ctx, m, moveAborted, func(r *internalv1.NamespaceRecord) {
 			r.Epoch = m.Record.GetEpoch() + givenUp
 		})
 		if err != nil {
@@ -226,7 +221,7 @@ func (c *Catalog) GiveMoveUp(ctx context.Context, m *Move, reason string) error 
 func (c *Catalog) decideMove(
 	ctx context.Context, m *Move, state internalv1.NamespaceMoveState, edit func(*internalv1.NamespaceRecord),
 ) (decide func(context.Context) error, err error) {
-	present, err := read(ctx, c, moveKey(m.Namespace), &internalv1.NamespaceMoveRecord{})
+	present, err := c.readMove(ctx, m.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -234,7 +229,7 @@ func (c *Catalog) decideMove(
 		m.Record = present.message
 		return func(context.Context) error { return nil }, nil
 	}
-	if present.message.GetState() != internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING || present.message.GetEpoch() != m.Record.GetEpoch() {
+	if present.message.GetState() != moveCopying || present.message.GetEpoch() != m.Record.GetEpoch() {
 		return nil, ErrMoveOver
 	}
 	if present.message.GetDeparture() == departureCommitted { // D1
@@ -293,28 +288,24 @@ const moveStepsMax = 200
 // EndMove forgets a move of which nothing is left to do, and notes what came of it.
 func (c *Catalog) EndMove(ctx context.Context, m *Move, text string) error {
 	return retryConflicts(ctx, func() error {
-		present, err := read(ctx, c, moveKey(m.Namespace), &internalv1.NamespaceMoveRecord{})
+		present, err := c.readMove(ctx, m.Namespace)
 		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
 			return err
 		}
-		place, err := c.nextMoveStep(ctx)
-		if err != nil {
+		var t change
+		t.removeAt(moveKey(m.Namespace), present.revision)
+		if err := c.logMoveStep(ctx, &t, "move", m.Record.GetFromShardId(), text); err != nil {
 			return err
 		}
-		var t change
-		t.expect(moveKey(m.Namespace), present.revision)
-		t.remove(moveKey(m.Namespace))
-		t.put(moveStepKey(place), &internalv1.PlacementStepRecord{
-			TimeMs: uint64(c.now().UnixMilli()), Kind: "move", Shard: m.Record.GetFromShardId(), Text: text,
-		})
 		return c.commit(ctx, &t)
 	})
 }
 
-// nextMoveStep is the place after that of the newest move.
-func (c *Catalog) nextMoveStep(ctx context.Context) (place int, err error) {
+// logMoveStep adds an entry to the placement history, in the slot after that of the newest move.
+func (c *Catalog) logMoveStep(ctx context.Context, t *change, kind string, shard uint64, text string) error {
+	var place int
 	var newest uint64
-	_, err = listAs(ctx, c, span{prefix: stepsPrefix + moveStepMark}, func(name string, r record[*internalv1.PlacementStepRecord]) (err error) {
+	_, err := listAs(ctx, c, span{prefix: stepsPrefix + moveStepMark}, func(name string, r record[*internalv1.PlacementStepRecord]) (err error) {
 		if r.message.GetTimeMs() >= newest {
 			newest = r.message.GetTimeMs()
 			place, err = strconv.Atoi(name)
@@ -322,13 +313,14 @@ func (c *Catalog) nextMoveStep(ctx context.Context) (place int, err error) {
 		}
 		return err
 	})
-	return place, err
+	t.put(moveStepKey(place), &internalv1.PlacementStepRecord{TimeMs: c.nowMS(), Kind: kind, Shard: shard, Text: text})
+	return err
 }
 
 // endMove ends the move of a namespace that is deleted, if there is one: what both shards have of it is to be
 // removed.
 func (c *Catalog) endMove(ctx context.Context, t *change, id tenancy.NamespaceID, purge *internalv1.PurgeRecord) error {
-	move, err := read(ctx, c, moveKey(id), &internalv1.NamespaceMoveRecord{})
+	move, err := c.readMove(ctx, id)
 	if err == nil {
 		t.endMove(id, move, purge)
 	}
@@ -351,8 +343,8 @@ func (t *change) endMove(id tenancy.NamespaceID, move record[*internalv1.Namespa
 
 // TakeMoveStep has a shard take a step of a move, under an epoch.
 func (c *Catalog) TakeMoveStep(ctx context.Context, at Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
-	answer, err := answerAs[*internalv1.MoveNamespaceResponse](c.host.Propose(ctx, at.Shard, tenancy.SystemTenant, &internalv1.Command{
-		NamespaceId: uint64(at.Namespace), Epoch: at.Epoch, Operation: &internalv1.Command_MoveNamespace{MoveNamespace: step},
+	answer, err := answerAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
+		Operation: &internalv1.Command_MoveNamespace{MoveNamespace: step},
 	}))
 	if err != nil {
 		return nil, fmt.Errorf("%s namespace %d on shard %d: %w", verbOf(step.GetStep()), at.Namespace, at.Shard, err)
@@ -375,7 +367,7 @@ func verbOf(step internalv1.MoveStep) string {
 
 // Export reads the next part of a namespace that moves.
 func (c *Catalog) Export(ctx context.Context, at Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
-	part, err := answerAs[*internalv1.ExportNamespaceResponse](c.host.Query(ctx, at.Shard, at.Namespace, shards.Linearizable, req))
+	part, err := answerAs[*internalv1.ExportNamespaceResponse](c.query(ctx, at.Shard, at.Namespace, req))
 	if err != nil {
 		return nil, fmt.Errorf("export namespace %d of shard %d: %w", at.Namespace, at.Shard, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/singleflight"
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -105,15 +106,20 @@ func cachedRoute(r *internalv1.NamespaceRecord) any {
 // loadMax is how long a route may take to load that many may wait for.
 const loadMax = 10 * time.Second
 
+// shared runs work once for all concurrent callers with the same key. Canceling ctx does not stop the work.
+func (c *Catalog) shared(ctx context.Context, key string, work func(context.Context) (any, error)) <-chan singleflight.Result {
+	return c.loads.DoChan(key, func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadMax)
+		defer cancel()
+		return work(ctx)
+	})
+}
+
 // loadOnce loads a route for all who miss it at a time: many do when a busy namespace moves. The generation keeps
 // those who come after a change from what was read before it.
 func (c *Catalog) loadOnce(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
 	generation := strconv.FormatUint(c.cache.get(key).generation, 36)
-	loaded := c.loads.DoChan(generation+" "+key, func() (any, error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadMax)
-		defer cancel()
-		return load(ctx, shards.Linearizable)
-	})
+	loaded := c.shared(ctx, generation+" "+key, func(ctx context.Context) (any, error) { return load(ctx, shards.Linearizable) })
 	select {
 	case got := <-loaded:
 		return got.Val, got.Err
@@ -188,7 +194,7 @@ func (c *Catalog) CreateNamespaces(ctx context.Context, tenant tenancy.TenantID,
 
 // placeNamespaces makes one attempt, which a concurrent change may spoil.
 func (c *Catalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits, now time.Time) error {
-	owner, err := readExisting(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound)
+	owner, err := c.requireTenant(ctx, tenant)
 	if err != nil {
 		return err
 	}
@@ -205,7 +211,7 @@ func (c *Catalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, 
 	var t change
 	seen := make(map[string]bool, len(names))
 	for _, name := range names {
-		existing, err := read(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{})
+		existing, err := c.readNamespace(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
@@ -256,7 +262,7 @@ func (c *Catalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 		return err
 	}
 	for part := range slices.Chunk(all, NamespacesCreatedMax) {
-		cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+		cluster, err := c.readCluster(ctx)
 		if err != nil {
 			return err
 		}
@@ -276,7 +282,7 @@ func (c *Catalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 				away.DepartureTicket = "" // nothing is left here to hand over
 			}
 			t.replace(namespacesPrefix+l.name, l.revision, &internalv1.NamespaceRecord{
-				Id: nextNumber(cluster.message, c.now()), ShardId: uint64(shard), Epoch: 1, CreateTimeMs: uint64(c.now().UnixMilli()),
+				Id: nextNumber(cluster.message, c.now()), ShardId: uint64(shard), Epoch: 1, CreateTimeMs: c.nowMS(),
 				Elsewhere: l.message.GetElsewhere(),
 			})
 		}

@@ -54,7 +54,7 @@ func (c *Catalog) NumberTenants(ctx context.Context) (more bool, err error) {
 		return false, nil
 	}
 	err = retryConflicts(ctx, func() error {
-		cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+		cluster, err := c.readCluster(ctx)
 		if err != nil || cluster.message.GetLevel() < machine.LevelTenantNumbers {
 			return err
 		}
@@ -139,7 +139,7 @@ func (c *Catalog) searchUsage(ctx context.Context, cluster record[*internalv1.Cl
 		if err != nil {
 			return false, err
 		}
-		found.NamedUsageEndHour, found.RemoveTimeMs = end, min((last+1)*hourMS-1, uint64(c.now().UnixMilli()))
+		found.NamedUsageEndHour, found.RemoveTimeMs = end, min((last+1)*hourMS-1, c.nowMS())
 		cluster.message.LastTenantNumber++
 		putRemoved(&t, tenancy.TenantNumber(cluster.message.GetLastTenantNumber()), found)
 	}
@@ -171,7 +171,7 @@ func (c *Catalog) removedNames(ctx context.Context) (map[string]uint64, error) {
 // 0 if there is none.
 func (c *Catalog) namedUsageEnd(ctx context.Context, name string, known map[string]uint64) (uint64, error) {
 	end := known[name]
-	r, err := read(ctx, c, tenantKey(tenancy.TenantID(name)), &internalv1.TenantRecord{})
+	r, err := c.readTenant(ctx, tenancy.TenantID(name))
 	if hour := r.message.GetNamedUsageHour(); hour != 0 && (end == 0 || hour < end) {
 		end = hour
 	}

@@ -7,7 +7,6 @@ import (
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -82,10 +81,8 @@ func (c *Catalog) CreateOperator(ctx context.Context, o Operator) (Operator, err
 		}
 		var t change
 		t.replace(operatorsKey, revision, nil)
-		t.expect(operatorKey(o.Name), 0)
-		t.put(operatorKey(o.Name), record)
-		c.audit(ctx, &t, tenancy.TenantRef{}, o.Name, detail)
-		return c.commit(ctx, &t)
+		t.replace(operatorKey(o.Name), 0, record)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, o.Name, detail)
 	})
 	return o, err
 }
@@ -99,7 +96,7 @@ func (c *Catalog) ListOperators(ctx context.Context) ([]*Operator, error) {
 // operators lists the operators by name. A change of them that is made dependent on
 // the revision conflicts with every other, so that the last owner stays.
 func (c *Catalog) operators(ctx context.Context) (list []*Operator, revision uint64, err error) {
-	lock, err := query[*flotillav1.GetResponse](ctx, c, &flotillav1.GetRequest{Key: []byte(operatorsKey)})
+	lock, err := c.get(ctx, operatorsKey)
 	if err != nil {
 		return nil, 0, fmt.Errorf("read operators from the catalog: %w", err)
 	}
@@ -136,8 +133,7 @@ func (c *Catalog) DeleteOperator(ctx context.Context, name string) error {
 		var t change
 		t.replace(operatorsKey, revision, nil)
 		t.remove(operatorKey(name))
-		c.audit(ctx, &t, tenancy.TenantRef{}, name, "operator deleted")
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, name, "operator deleted")
 	})
 }
 

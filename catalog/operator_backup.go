@@ -32,7 +32,7 @@ func (c *Catalog) ExportOperators(ctx context.Context) (*internalv1.OperatorsBac
 func (c *Catalog) RestoreOperators(ctx context.Context, backup *internalv1.OperatorsBackupState) (restored, taken []string, err error) {
 	err = retryConflicts(ctx, func() error {
 		restored, taken = nil, nil
-		if _, err := c.levelled(ctx, backup.GetLevel()); err != nil {
+		if err := c.RequireLevel(ctx, backup.GetLevel()); err != nil {
 			return err
 		}
 		list, revision, err := c.operators(ctx)
@@ -66,8 +66,7 @@ func (c *Catalog) RestoreOperators(ctx context.Context, backup *internalv1.Opera
 			return &tenancy.QuotaError{Limit: "operators", Value: operatorsMax}
 		}
 		t.replace(operatorsKey, revision, nil)
-		c.audit(ctx, &t, tenancy.TenantRef{}, "operators", "restored: "+strings.Join(made, ", "))
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "operators", "restored: "+strings.Join(made, ", "))
 	})
 	return restored, taken, err
 }

@@ -9,12 +9,9 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 const (
@@ -26,10 +23,7 @@ const (
 	packedKeys = 5000
 )
 
-var errMarkUnknown = &refusal.Error{
-	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-	What: "the cluster has not set this mark, or has forgotten it", Advice: "begin another backup",
-}
+var errMarkUnknown = stateError("the cluster has not set this mark, or has forgotten it", "begin another backup")
 
 // A Selection is some tenants, or TENANT/NAMESPACE: those that it names, or else up to Limit after a name.
 type Selection struct {
@@ -122,7 +116,7 @@ func (c *Catalog) PackNamespaces(ctx context.Context, mark *internalv1.ClusterMa
 	if err != nil {
 		return nil, err
 	}
-	list, now := make([]PackedNamespace, 0, len(names)), uint64(c.now().UnixMilli())
+	list, now := make([]PackedNamespace, 0, len(names)), c.nowMS()
 	for i, r := range records {
 		one, shard := PackedNamespace{Name: names[i]}, r.message.GetShardId()
 		if r.exists() {
@@ -205,7 +199,7 @@ func (c *Catalog) exportSmall(ctx context.Context, shard uint64, records []recor
 			req.NamespaceIds, req.Epochs = append(req.NamespaceIds, r.message.GetId()), append(req.Epochs, r.message.GetEpoch())
 		}
 	}
-	answer, err := answerAs[*internalv1.ExportSmallResponse](c.host.Query(ctx, shards.ShardID(shard), 0, shards.Linearizable, req))
+	answer, err := answerAs[*internalv1.ExportSmallResponse](c.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
 		return nil, fmt.Errorf("export namespaces of shard %d: %w", shard, err)
 	}

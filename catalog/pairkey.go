@@ -35,8 +35,7 @@ func (c *Catalog) MakePairKey(ctx context.Context) (auth.PairKey, error) {
 		}
 		var t change
 		t.replace(pairKeyKey, 0, record)
-		c.audit(ctx, &t, tenancy.TenantRef{}, pairKeyKey, "key of pairs made")
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, pairKeyKey, "key of pairs made")
 	})
 	if err != nil {
 		return auth.PairKey{}, err

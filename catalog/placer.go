@@ -20,7 +20,7 @@ type placer struct {
 
 // newPlacer needs placing to be held.
 func (c *Catalog) newPlacer(ctx context.Context) (*placer, error) {
-	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -30,19 +30,24 @@ func (c *Catalog) newPlacer(ctx context.Context) (*placer, error) {
 
 // place adds a namespace that must not exist to a change, or returns ErrNoShard.
 func (p *placer) place(t *change, tenant tenancy.TenantID, name string, now time.Time) error {
+	r, err := p.allocate(now)
+	if err == nil {
+		t.replace(namespaceKey(tenant, name), 0, r)
+	}
+	return err
+}
+
+// allocate chooses the shard and the number of a new namespace, or returns ErrNoShard.
+func (p *placer) allocate(now time.Time) (*internalv1.NamespaceRecord, error) {
 	if len(p.shards) == 0 {
-		return ErrNoShard
+		return nil, ErrNoShard
 	}
 	shard := emptiest(p.shards)
-	shard.chosen = true
+	shard.chosen, p.changed = true, true
 	shard.message.Namespaces++
-	t.expect(namespaceKey(tenant, name), 0)
-	t.put(namespaceKey(tenant, name), &internalv1.NamespaceRecord{
-		Id: nextNumber(p.cluster.message, now), ShardId: uint64(shard.id), Epoch: 1,
-		CreateTimeMs: uint64(now.UnixMilli()),
-	})
-	p.changed = true
-	return nil
+	return &internalv1.NamespaceRecord{
+		Id: nextNumber(p.cluster.message, now), ShardId: uint64(shard.id), Epoch: firstEpoch, CreateTimeMs: uint64(now.UnixMilli()),
+	}, nil
 }
 
 // number gives a new tenant its number.

@@ -40,7 +40,7 @@ func (c *Catalog) DeleteNamespaces(ctx context.Context, tenant tenancy.TenantID,
 	c.placing.Lock()
 	defer c.placing.Unlock()
 	return retryConflicts(ctx, func() error {
-		owner, err := readExisting(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound)
+		owner, err := c.requireTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func (c *Catalog) unlist(ctx context.Context, t *change, list []ownedNamespace) 
 	if len(list) == 0 {
 		return nil
 	}
-	cluster, err := read(ctx, c, clusterKey, &internalv1.ClusterRecord{})
+	cluster, err := c.readCluster(ctx)
 	if err != nil {
 		return err
 	}
@@ -100,8 +100,7 @@ func (c *Catalog) unlist(ctx context.Context, t *change, list []ownedNamespace) 
 	}
 	for i, n := range list {
 		beginAbove(cluster.message, n.message, c.now())
-		t.expect(namespaceKey(n.tenant.ID, n.name), n.revision)
-		t.remove(namespaceKey(n.tenant.ID, n.name))
+		t.removeAt(namespaceKey(n.tenant.ID, n.name), n.revision)
 		purge := purgeOf(n.tenant, n.message, cluster.message.GetLevel())
 		t.endMove(n.id(), moves[i], purge)
 		t.put(purgeKey(n.id()), purge)
@@ -175,8 +174,8 @@ func (c *Catalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (more 
 
 // dropSlice removes a slice of what a shard has of a namespace, and reports whether there is more.
 func (c *Catalog) dropSlice(ctx context.Context, p Route, slice *internalv1.DropNamespaceSlice) (more bool, err error) {
-	done, err := answerAs[*internalv1.DropNamespaceSliceResponse](c.host.Propose(ctx, p.Shard, tenancy.SystemTenant, &internalv1.Command{
-		NamespaceId: uint64(p.Namespace), Epoch: p.Epoch, Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: slice},
+	done, err := answerAs[*internalv1.DropNamespaceSliceResponse](c.proposeAt(ctx, p, &internalv1.Command{
+		Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: slice},
 	}))
 	if err != nil {
 		return false, fmt.Errorf("remove the data of namespace %d: %w", p.Namespace, err)

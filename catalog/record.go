@@ -143,11 +143,6 @@ func (c *Catalog) names(ctx context.Context, s span) (list []string, err error) 
 	return list, err
 }
 
-// query reads the system namespace, current as of the call.
-func query[A proto.Message](ctx context.Context, c *Catalog, request proto.Message) (A, error) {
-	return queryIn[A](ctx, c, tenancy.SystemNamespace, request)
-}
-
 // queryIn reads a namespace of the platform, current as of the call.
 func queryIn[A proto.Message](ctx context.Context, c *Catalog, ns tenancy.NamespaceID, request proto.Message) (A, error) {
 	return queryAs[A](ctx, c, shards.Linearizable, ns, request)
@@ -173,3 +168,10 @@ func decode[M proto.Message](kind string, value []byte, into M) (M, error) {
 	}
 	return into, nil
 }
+
+// get reads a key of the system namespace without decoding its value.
+func (c *Catalog) get(ctx context.Context, key string) (*flotillav1.GetResponse, error) {
+	return queryIn[*flotillav1.GetResponse](ctx, c, tenancy.SystemNamespace, &flotillav1.GetRequest{Key: []byte(key)})
+}
+
+func (c *Catalog) nowMS() uint64 { return uint64(c.now().UnixMilli()) }

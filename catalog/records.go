@@ -31,7 +31,7 @@ type Records struct {
 // Records reads the records of nodes and shards, current as of the call.
 func (c *Catalog) Records(ctx context.Context) (*Records, error) {
 	r := &Records{Directory: emptyDirectory(), Live: make(map[string]string), revisions: make(map[string]uint64)}
-	cluster, err := query[*flotillav1.GetResponse](ctx, c, &flotillav1.GetRequest{Key: []byte(clusterKey)})
+	cluster, err := c.get(ctx, clusterKey)
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster from the catalog: %w", err)
 	}
@@ -74,8 +74,7 @@ func (t *Change) PutNode(id string, node *internalv1.NodeRecord) { t.put(nodeKey
 
 // ForgetNode removes the record of a node.
 func (t *Change) ForgetNode(id string) {
-	t.txn.expect(nodeKey(id), t.read.revisions[nodeKey(id)])
-	t.txn.remove(nodeKey(id))
+	t.txn.removeAt(nodeKey(id), t.read.revisions[nodeKey(id)])
 }
 
 // PutPlacement writes the placement of a shard.

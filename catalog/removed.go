@@ -50,7 +50,7 @@ func (c *Catalog) keepRemoved(t *change, of tenancy.TenantRef, r *internalv1.Ten
 	if of.Number != 0 {
 		putRemoved(t, of.Number, &internalv1.RemovedTenantRecord{
 			Name: string(of.ID), Description: r.GetDescription(), Plan: r.GetPlan(),
-			CreateTimeMs: r.GetCreateTimeMs(), RemoveTimeMs: uint64(c.now().UnixMilli()), NamedUsageHour: namedUsageHour(r),
+			CreateTimeMs: r.GetCreateTimeMs(), RemoveTimeMs: c.nowMS(), NamedUsageHour: namedUsageHour(r),
 		})
 	}
 }

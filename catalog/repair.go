@@ -14,23 +14,23 @@ var ErrRepairing = errors.New("another node is rebuilding its store")
 // The lock expires with the node's liveness lease.
 func (c *Catalog) BeginRepair(ctx context.Context, node string) error {
 	return retryConflicts(ctx, func() error {
-		held, err := c.plainKey(ctx, repairKey)
+		held, err := c.get(ctx, repairKey)
 		switch {
-		case err != nil || string(held.GetValue()) == node:
+		case err != nil || string(held.GetKv().GetValue()) == node:
 			return err
-		case held != nil:
+		case held.GetKv() != nil:
 			return ErrRepairing
 		}
-		live, err := c.plainKey(ctx, liveKey(node))
+		live, err := c.get(ctx, liveKey(node))
 		if err != nil {
 			return err
 		}
-		if live == nil {
+		if live.GetKv() == nil {
 			return errors.New("the node has no liveness lease yet")
 		}
 		var t change
 		t.expect(repairKey, 0)
-		t.write(&flotillav1.PutRequest{Key: []byte(repairKey), Value: []byte(node), Lease: live.GetLease()})
+		t.write(&flotillav1.PutRequest{Key: []byte(repairKey), Value: []byte(node), Lease: live.GetKv().GetLease()})
 		return c.commit(ctx, &t)
 	})
 }
@@ -38,19 +38,12 @@ func (c *Catalog) BeginRepair(ctx context.Context, node string) error {
 // EndRepair releases the lock of BeginRepair, if the node has it.
 func (c *Catalog) EndRepair(ctx context.Context, node string) error {
 	return retryConflicts(ctx, func() error {
-		held, err := c.plainKey(ctx, repairKey)
-		if err != nil || string(held.GetValue()) != node {
+		held, err := c.get(ctx, repairKey)
+		if err != nil || string(held.GetKv().GetValue()) != node {
 			return err
 		}
 		var t change
-		t.expect(repairKey, held.GetModRevision())
-		t.remove(repairKey)
+		t.removeAt(repairKey, held.GetKv().GetModRevision())
 		return c.commit(ctx, &t)
 	})
-}
-
-// plainKey reads a key whose value is not a record. It returns nil if the key does not exist.
-func (c *Catalog) plainKey(ctx context.Context, key string) (*flotillav1.KeyValue, error) {
-	found, err := query[*flotillav1.GetResponse](ctx, c, &flotillav1.GetRequest{Key: []byte(key)})
-	return found.GetKv(), err
 }

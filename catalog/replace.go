@@ -118,7 +118,7 @@ func (c *Catalog) keepLeases(ctx context.Context, from, to Route, limits tenancy
 	var leases [2]*internalv1.LeaseTTLsResponse
 	for i, at := range []Route{to, from} {
 		var err error
-		leases[i], err = answerAs[*internalv1.LeaseTTLsResponse](c.host.Query(ctx, at.Shard, at.Namespace, shards.Linearizable, &internalv1.LeaseTTLsRequest{}))
+		leases[i], err = answerAs[*internalv1.LeaseTTLsResponse](c.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
 		if err != nil {
 			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
 		}
@@ -151,4 +151,9 @@ func (c *Catalog) keepLeases(ctx context.Context, from, to Route, limits tenancy
 func (c *Catalog) proposeAt(ctx context.Context, at Route, command *internalv1.Command) (proto.Message, error) {
 	command.NamespaceId, command.Epoch = uint64(at.Namespace), at.Epoch
 	return c.host.Propose(ctx, at.Shard, tenancy.SystemTenant, command) //nolint:wrapcheck // callers say what it was for
+}
+
+// query performs a linearizable read. ns is 0 for a request that concerns the whole shard.
+func (c *Catalog) query(ctx context.Context, shard shards.ShardID, ns tenancy.NamespaceID, request proto.Message) (proto.Message, error) {
+	return c.host.Query(ctx, shard, ns, shards.Linearizable, request)
 }

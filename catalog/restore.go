@@ -69,7 +69,7 @@ func (c *Catalog) beginRestore(
 	c.placing.Lock()
 	defer c.placing.Unlock()
 	err = retryConflicts(ctx, func() error {
-		if _, err := c.levelled(ctx, max(backup.GetLevel(), machine.LevelMoves)); err != nil {
+		if err := c.RequireLevel(ctx, max(backup.GetLevel(), machine.LevelMoves)); err != nil {
 			return err
 		}
 		owner, present, err := c.restoredAs(ctx, tenant, name, limits)
@@ -104,7 +104,7 @@ func (c *Catalog) beginRestore(
 		t.replace(purgeKey(id), 0, &internalv1.PurgeRecord{
 			ShardId: uint64(emptiest(placer.shards).id), Epoch: firstEpoch + 1,
 			Tenant: string(tenant), TenantNumber: owner.message.GetNumber(), RestoreUntilMs: c.restoreUntil(),
-			RestedBuckets: machine.Rested(time.UnixMilli(int64(cmp.Or(backup.GetTimeMs(), uint64(c.now().UnixMilli())))), c.now()),
+			RestedBuckets: machine.Rested(time.UnixMilli(int64(cmp.Or(backup.GetTimeMs(), c.nowMS()))), c.now()),
 		})
 		return c.commit(ctx, &t)
 	})
@@ -139,13 +139,13 @@ func (c *Catalog) restoredState(id tenancy.NamespaceID, backup, base *internalv1
 func (c *Catalog) restoredAs(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
 	owner record[*internalv1.TenantRecord], present record[*internalv1.NamespaceRecord], err error,
 ) {
-	if owner, err = readExisting(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound); err != nil {
+	if owner, err = c.requireTenant(ctx, tenant); err != nil {
 		return owner, present, err
 	}
 	if owner.message.GetState() == TenantDeleting {
 		return owner, present, wrongState(tenant, owner.message)
 	}
-	if present, err = read(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}); err == nil && !present.exists() && !restoring(owner.message) { // it had them before
+	if present, err = c.readNamespace(ctx, tenant, name); err == nil && !present.exists() && !restoring(owner.message) { // it had them before
 		err = limits.CheckNamespaces(owner.message.GetNamespaces(), 1)
 	}
 	return owner, present, err
@@ -161,7 +161,7 @@ func (c *Catalog) checkEmpty(ctx context.Context, tenant tenancy.TenantID, name 
 	if err != nil {
 		return err
 	}
-	leases, err := answerAs[*flotillav1.ListLeasesResponse](c.host.Query(ctx, shard, id, shards.Linearizable, &flotillav1.ListLeasesRequest{Limit: 1}))
+	leases, err := answerAs[*flotillav1.ListLeasesResponse](c.query(ctx, shard, id, &flotillav1.ListLeasesRequest{Limit: 1}))
 	if err != nil {
 		return fmt.Errorf("look whether namespace %d is empty: %w", id, err)
 	}
@@ -172,7 +172,7 @@ func (c *Catalog) checkEmpty(ctx context.Context, tenant tenancy.TenantID, name 
 }
 
 func (c *Catalog) stateOf(ctx context.Context, shard shards.ShardID, id tenancy.NamespaceID) (*internalv1.NamespaceState, error) {
-	state, err := answerAs[*internalv1.NamespaceState](c.host.Query(ctx, shard, id, shards.Linearizable, &internalv1.NamespaceStateRequest{}))
+	state, err := answerAs[*internalv1.NamespaceState](c.query(ctx, shard, id, &internalv1.NamespaceStateRequest{}))
 	if err != nil {
 		return nil, fmt.Errorf("read the counters of namespace %d: %w", id, err)
 	}
@@ -227,10 +227,8 @@ func (c *Catalog) goOnRestoring(ctx context.Context, id tenancy.NamespaceID, r r
 	if r.message.GetRestoreUntilMs()+uint64(backupIdle.Milliseconds())/4 >= until {
 		return nil
 	}
-	var t change
 	r.message.RestoreUntilMs = until
-	t.replace(purgeKey(id), r.revision, r.message)
-	return c.commit(ctx, &t)
+	return c.commitOne(ctx, purgeKey(id), r.revision, r.message)
 }
 
 func restoredAt(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Route {
@@ -277,7 +275,7 @@ func (c *Catalog) CompleteRestore(ctx context.Context, id tenancy.NamespaceID, w
 func (c *Catalog) EndRestore(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, what Restored,
 ) (revision uint64, err error) {
-	present, err := read(ctx, c, namespaceKey(tenant, name), &internalv1.NamespaceRecord{})
+	present, err := c.readNamespace(ctx, tenant, name)
 	if err != nil {
 		return 0, err
 	}
@@ -365,23 +363,21 @@ func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, n
 		if present.exists() {
 			moved[shards.ShardID(present.message.GetShardId())]--
 		}
-		t.expect(purgeKey(at.Namespace), r.revision)
-		t.remove(purgeKey(at.Namespace))
+		t.removeAt(purgeKey(at.Namespace), r.revision)
 		t.replace(tenantKey(tenant), owner.revision, owner.message)
 		t.replace(namespaceKey(tenant, name), present.revision, &internalv1.NamespaceRecord{
-			Id: uint64(at.Namespace), ShardId: uint64(at.Shard), Epoch: at.Epoch, CreateTimeMs: uint64(c.now().UnixMilli()),
+			Id: uint64(at.Namespace), ShardId: uint64(at.Shard), Epoch: at.Epoch, CreateTimeMs: c.nowMS(),
 			Restored: true, RestoredRevision: how.highest, ArrivalTicket: cmp.Or(how.ticket, present.message.GetArrivalTicket()),
 			Rewind: how.rewind,
 		})
 		t.replace(moveKey(at.Namespace), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, ToShardId: uint64(at.Shard), Epoch: at.Epoch - 1,
-			State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED, SinceMs: uint64(c.now().UnixMilli()), By: ActorOf(ctx),
+			State: moveDone, SinceMs: c.nowMS(), By: ActorOf(ctx),
 		})
 		if err := c.countNamespaces(ctx, &t, moved); err != nil {
 			return err
 		}
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, how.audit)
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, how.audit)
 	})
 }
 
@@ -395,7 +391,7 @@ func (c *Catalog) vacate(
 		return err
 	}
 	id := tenancy.NamespaceID(present.message.GetId())
-	m, err := read(ctx, c, moveKey(id), &internalv1.NamespaceMoveRecord{})
+	m, err := c.readMove(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -410,7 +406,7 @@ func (c *Catalog) vacate(
 		}
 		m.message = &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: present.message.GetShardId(), Epoch: present.message.GetEpoch(),
-			State: internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING, SinceMs: uint64(c.now().UnixMilli()),
+			State: moveCopying, SinceMs: c.nowMS(),
 			UntilMs: uint64(c.now().Add(pause).UnixMilli()), By: ActorOf(ctx), Reason: reason,
 		}
 		var begin change
@@ -419,11 +415,11 @@ func (c *Catalog) vacate(
 		if err := c.commit(ctx, &begin); err != nil {
 			return err
 		}
-		if m, err = read(ctx, c, moveKey(id), &internalv1.NamespaceMoveRecord{}); err != nil {
+		if m, err = c.readMove(ctx, id); err != nil {
 			return err
 		}
 	}
-	if m.message.GetReason() != reason || m.message.GetState() != internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING {
+	if m.message.GetReason() != reason || m.message.GetState() != moveCopying {
 		return occupied("the namespace cannot be restored", m.message)
 	}
 	at := Route{Namespace: id, Shard: shards.ShardID(present.message.GetShardId()), Epoch: m.message.GetEpoch()}
@@ -439,7 +435,7 @@ func (c *Catalog) vacate(
 	var refused error
 	switch state := left.GetState(); {
 	case how.replaces && state.GetRevision() >= how.highest:
-		refused = wrongStage("the namespace has come to a higher revision than its restore", "nothing was changed, check the clocks of the nodes")
+		refused = stateError("the namespace has come to a higher revision than its restore", "nothing was changed, check the clocks of the nodes")
 	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // since the first look
 		refused = inUse(tenant, name)
 	case how.replaces:
@@ -451,8 +447,7 @@ func (c *Catalog) vacate(
 		}
 		return refused
 	}
-	t.expect(moveKey(id), m.revision)
-	t.remove(moveKey(id))
+	t.removeAt(moveKey(id), m.revision)
 	level := uint32(machine.LevelMoves)
 	if how.replaces {
 		level = machine.LevelRewinds
@@ -466,7 +461,7 @@ func (c *Catalog) vacate(
 // giveRestoreUp has the data of a namespace be removed that was being restored, if nobody has gone on with that.
 func (c *Catalog) giveRestoreUp(ctx context.Context, id tenancy.NamespaceID) error {
 	return changeOne(ctx, c, purgeKey(id), func(r record[*internalv1.PurgeRecord]) (given bool, err error) {
-		if !r.exists() || r.message.GetRestoreUntilMs() > uint64(c.now().UnixMilli()) {
+		if !r.exists() || r.message.GetRestoreUntilMs() > c.nowMS() {
 			return false, ErrRestoring
 		}
 		given, r.message.RestoreUntilMs = r.message.GetRestoreUntilMs() != 0, 0

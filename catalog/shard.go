@@ -6,13 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
-	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // shardsMax bounds the data shards of a cluster: each costs every node that has
@@ -23,20 +19,11 @@ var (
 	// ErrNoShard says that the cluster has no shard that a namespace could live on.
 	ErrNoShard = fmt.Errorf("none serves namespaces: %w", shards.ErrShardNotFound)
 	// ErrNoNode says that no node could have a replica.
-	ErrNoNode = &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: "no node that hosts replicas is active and alive", Advice: "start one, or end its drain",
-	}
+	ErrNoNode = stateError("no node that hosts replicas is active and alive", "start one, or end its drain")
 	// ErrLastShard refuses to take the last shard away.
-	ErrLastShard = &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: "it is the last shard for namespaces", Advice: "add another one first (`flotilla shard add`)",
-	}
+	ErrLastShard = stateError("it is the last shard for namespaces", "add another one first (`flotilla shard add`)")
 	// ErrTooManyShards refuses to add shards beyond 1,024.
-	ErrTooManyShards = &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: "a cluster has at most 1024 shards for namespaces", Advice: "add fewer",
-	}
+	ErrTooManyShards = stateError("a cluster has at most 1024 shards for namespaces", "add fewer")
 )
 
 // shardRecord pairs a data shard with its record.
@@ -146,8 +133,7 @@ func (c *Catalog) addShards(ctx context.Context, records *Records, count int) (a
 		t.replace(placementKey(next), 0, lonePlacement(least.node, internalv1.ReplicaState_REPLICA_STATE_FIRST))
 		added = append(added, next)
 	}
-	c.audit(ctx, &t, tenancy.TenantRef{}, "shards", fmt.Sprintf("added: %d", added))
-	return added, c.commit(ctx, &t)
+	return added, c.commitAudited(ctx, &t, tenancy.TenantRef{}, "shards", fmt.Sprintf("added: %d", added))
 }
 
 // share is what a node that may get replicas has of them.

@@ -27,15 +27,12 @@ var ErrShardNotFound = &refusal.Error{
 }
 
 // errSystemShard refuses to take the catalog's shard away.
-var errSystemShard = &refusal.Error{
-	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-	What: "it is the shard that the cluster keeps its own records on", Advice: "choose one for namespaces: `flotilla shard list` shows them",
-}
+var errSystemShard = stateError("it is the shard that the cluster keeps its own records on", "choose one for namespaces: `flotilla shard list` shows them")
 
 // RemoveShard has a shard taken away, or, if it stays, keeps one that is on its way. It returns ErrShardNotFound or
 // ErrLastShard.
 func (c *Catalog) RemoveShard(ctx context.Context, id shards.ShardID, stays bool) error {
-	if _, err := c.levelled(ctx, machine.LevelMoves); err != nil {
+	if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 		return err
 	}
 	if id == shards.SystemShard {
@@ -61,7 +58,7 @@ func (c *Catalog) RemoveShard(ctx context.Context, id shards.ShardID, stays bool
 					return ErrLastShard
 				}
 				detail = "taken away"
-				s.message.Removal = &internalv1.ShardRemoval{SinceMs: uint64(c.now().UnixMilli()), By: ActorOf(ctx), Namespaces: s.message.GetNamespaces()}
+				s.message.Removal = &internalv1.ShardRemoval{SinceMs: c.nowMS(), By: ActorOf(ctx), Namespaces: s.message.GetNamespaces()}
 			}
 			t.replace(shardKey(id), s.revision, s.message)
 			// The others must not go at the same time.
@@ -70,8 +67,7 @@ func (c *Catalog) RemoveShard(ctx context.Context, id shards.ShardID, stays bool
 					t.expect(shardKey(other.id), other.revision)
 				}
 			}
-			c.audit(ctx, &t, tenancy.TenantRef{}, fmt.Sprintf("shard %d", id), detail)
-			return c.commit(ctx, &t)
+			return c.commitAudited(ctx, &t, tenancy.TenantRef{}, fmt.Sprintf("shard %d", id), detail)
 		}
 		return ErrShardNotFound
 	})
@@ -179,15 +175,10 @@ func (c *Catalog) DropShard(ctx context.Context, id shards.ShardID) (done bool, 
 		placed.Replicas, placed.Move, placed.Removed = nil, nil, true // each node drops its own
 		t := records.Change()
 		t.PutPlacement(id, placed)
-		t.txn.expect(shardKey(id), r.revision)
-		t.txn.remove(shardKey(id))
-		place, err := c.nextMoveStep(ctx)
-		if err != nil {
+		t.txn.removeAt(shardKey(id), r.revision)
+		if err := c.logMoveStep(ctx, &t.txn, "remove", uint64(id), fmt.Sprintf("took shard %d away", id)); err != nil {
 			return err
 		}
-		t.txn.put(moveStepKey(place), &internalv1.PlacementStepRecord{
-			TimeMs: uint64(c.now().UnixMilli()), Kind: "remove", Shard: uint64(id), Text: fmt.Sprintf("took shard %d away", id),
-		})
 		done = true
 		return c.Commit(ctx, t)
 	})

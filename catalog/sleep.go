@@ -30,22 +30,17 @@ const (
 // Sleep puts a namespace to sleep until its next request. It returns tenancy.ErrNamespaceNotFound or an *ElsewhereError.
 func (c *Catalog) Sleep(ctx context.Context, tenant tenancy.TenantID, name string) error {
 	err := retryConflicts(ctx, func() error {
-		if _, err := c.levelled(ctx, machine.LevelSleep); err != nil {
+		if err := c.RequireLevel(ctx, machine.LevelSleep); err != nil {
 			return err
 		}
 		r, err := c.served(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
-		owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
-		if err != nil {
-			return err
-		}
 		r.message.Asleep, r.message.Sleeps = true, r.message.GetSleeps()+1
 		var t change
 		t.replace(namespaceKey(tenant, name), r.revision, r.message)
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, "put to sleep")
-		return c.commit(ctx, &t)
+		return c.commitForTenant(ctx, &t, tenant, name, "put to sleep")
 	})
 	if err == nil {
 		_, err = c.takeSleepStep(ctx, tenant, name, internalv1.MoveStep_MOVE_STEP_SLEEP)
@@ -58,18 +53,12 @@ func (c *Catalog) Wake(ctx context.Context, tenant tenancy.TenantID, name string
 	if _, err := c.wakeNow(ctx, tenant, name); err != nil {
 		return err
 	}
-	owner, err := read(ctx, c, tenantKey(tenant), &internalv1.TenantRecord{})
-	if err != nil {
-		return err
-	}
-	return c.Note(ctx, refOf(tenant, owner.message), name, "woken")
+	return c.commitForTenant(ctx, &change{}, tenant, name, "woken")
 }
 
 // wake wakes a namespace once for all requests that find it asleep at a time, and returns its route.
 func (c *Catalog) wake(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
-	woken := c.loads.DoChan("wake "+namespaceKey(tenant, name), func() (any, error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadMax)
-		defer cancel()
+	woken := c.shared(ctx, "wake "+namespaceKey(tenant, name), func(ctx context.Context) (any, error) {
 		leave, err := c.wakes.enter(ctx, tenant)
 		if err != nil {
 			return nil, err
@@ -93,9 +82,7 @@ func (c *Catalog) wakeNow(ctx context.Context, tenant tenancy.TenantID, name str
 			return err
 		}
 		r.message.Asleep = false
-		var t change
-		t.replace(namespaceKey(tenant, name), r.revision, r.message)
-		return c.commit(ctx, &t)
+		return c.commitOne(ctx, namespaceKey(tenant, name), r.revision, r.message)
 	})
 	return route, err
 }
@@ -110,8 +97,8 @@ func (c *Catalog) takeSleepStep(
 			return r, err
 		}
 		at := routeOf(r.message)
-		answer, err := answerAs[*internalv1.MoveNamespaceResponse](c.host.Propose(ctx, at.Shard, tenancy.SystemTenant, &internalv1.Command{
-			NamespaceId: uint64(at.Namespace), Epoch: at.Epoch, Level: machine.LevelSleep,
+		answer, err := answerAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
+			Level:     machine.LevelSleep,
 			Operation: &internalv1.Command_MoveNamespace{MoveNamespace: &internalv1.MoveNamespace{Step: step, Sleep: r.message.GetSleeps()}},
 		}))
 		if err == nil && !answer.GetNotYet() {

@@ -110,7 +110,7 @@ func (c *Catalog) ListTenants(ctx context.Context, after tenancy.TenantID, limit
 func (c *Catalog) alter(ctx context.Context, id tenancy.TenantID, how func(*internalv1.TenantRecord, *change) (detail string, err error)) (*Tenant, error) {
 	var after *Tenant
 	err := retryConflicts(ctx, func() error {
-		r, err := readExisting(ctx, c, tenantKey(id), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound)
+		r, err := c.requireTenant(ctx, id)
 		if err != nil {
 			return err
 		}
@@ -125,8 +125,7 @@ func (c *Catalog) alter(ctx context.Context, id tenancy.TenantID, how func(*inte
 			return err
 		}
 		t.replace(tenantKey(id), r.revision, r.message)
-		c.audit(ctx, &t, refOf(id, r.message), string(id), detail)
-		return c.commit(ctx, &t)
+		return c.commitAudited(ctx, &t, refOf(id, r.message), string(id), detail)
 	})
 	return after, err
 }
@@ -204,7 +203,7 @@ func (c *Catalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) (*Tena
 func (c *Catalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
 		if due := r.GetPurgeTimeMs(); due != 0 {
-			if uint64(c.now().UnixMilli()) >= due {
+			if c.nowMS() >= due {
 				return "", &tenancy.WrongStateError{What: fmt.Sprintf("the tenant %q", id), State: "being removed: its grace period is over"}
 			}
 			t.remove(dueKey(due, id))

@@ -27,7 +27,7 @@ func (c *Catalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (state 
 	if err != nil {
 		return nil, nil, err
 	}
-	owner, err := readExisting(ctx, c, tenantKey(id), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound)
+	owner, err := c.requireTenant(ctx, id)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -68,7 +68,7 @@ func settingsOf(r *internalv1.TenantRecord) *internalv1.TenantRecord {
 // tenantState is the backup of a tenant without its credentials.
 func (c *Catalog) tenantState(cluster *internalv1.ClusterRecord, name string, r *internalv1.TenantRecord) *internalv1.TenantBackupState {
 	return &internalv1.TenantBackupState{
-		Tenant: name, TimeMs: uint64(c.now().UnixMilli()), ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), Record: settingsOf(r),
+		Tenant: name, TimeMs: c.nowMS(), ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), Record: settingsOf(r),
 	}
 }
 

@@ -85,13 +85,6 @@ func (n *NewTenant) plan() string { return cmp.Or(n.Plan, tenancy.PlanDefault) }
 // createPart creates some of the tenants in one transaction. Those that exist are
 // looked for only if the transaction met something: mostly there are none.
 func (c *Catalog) createPart(ctx context.Context, list []NewTenant, part []int, results []CreatedTenant) {
-	fail := func(err error) {
-		for _, i := range part {
-			if results[i].Tenant == nil && results[i].Err == nil {
-				results[i].Err = err
-			}
-		}
-	}
 	err := retryConflicts(ctx, func() error {
 		err := c.createOnce(ctx, list, part, results)
 		if !errors.Is(err, ErrConflict) {
@@ -99,7 +92,7 @@ func (c *Catalog) createPart(ctx context.Context, list []NewTenant, part []int, 
 		}
 		var fresh []int
 		for _, i := range part {
-			r, readErr := read(ctx, c, tenantKey(list[i].ID), &internalv1.TenantRecord{})
+			r, readErr := c.readTenant(ctx, list[i].ID)
 			switch {
 			case readErr != nil:
 				return readErr
@@ -114,8 +107,10 @@ func (c *Catalog) createPart(ctx context.Context, list []NewTenant, part []int, 
 		}
 		return err
 	})
-	if err != nil {
-		fail(err)
+	for _, i := range part {
+		if results[i].Tenant == nil && results[i].Err == nil {
+			results[i].Err = err
+		}
 	}
 }
 

@@ -19,28 +19,19 @@ import (
 const keysOfChangeMax = 400
 
 // errTenantRestoreOver says that a tenant is not being restored, or from another backup.
-var errTenantRestoreOver = &refusal.Error{
-	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-	What:   "the tenant is not being restored from this backup: somebody has resumed, deleted or restored it meanwhile",
-	Advice: "look at it with `flotilla tenant get`, and restore it again if it is not as it should be",
-}
+var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: somebody has resumed, deleted or restored it meanwhile",
+	"look at it with `flotilla tenant get`, and restore it again if it is not as it should be")
 
 // errTenantLeaves refuses to restore a tenant whose data is to be removed.
 func errTenantLeaves(id tenancy.TenantID) error {
-	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What:   fmt.Sprintf("the tenant %s is there already, and is being deleted", id),
-		Advice: "get it back with `flotilla tenant resume`, restore it under another name, or wait until it is gone",
-	}
+	return stateError(fmt.Sprintf("the tenant %s is there already, and is being deleted", id),
+		"get it back with `flotilla tenant resume`, restore it under another name, or wait until it is gone")
 }
 
 // errTenantIncomplete refuses to back a tenant up whose namespaces may be missing.
 func errTenantIncomplete(id tenancy.TenantID) error {
-	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What:   fmt.Sprintf("the tenant %s is being restored, and may lack namespaces", id),
-		Advice: "run the restore again until it is done, or let the tenant in as it is with `flotilla tenant resume`",
-	}
+	return stateError(fmt.Sprintf("the tenant %s is being restored, and may lack namespaces", id),
+		"run the restore again until it is done, or let the tenant in as it is with `flotilla tenant resume`")
 }
 
 // errKeyTaken refuses to let an API key work again whose id somebody else has.
@@ -92,10 +83,10 @@ func (c *Catalog) BeginTenantRestore(ctx context.Context, t TenantRestore, dryRu
 	}
 	err = retryConflicts(ctx, func() error {
 		found = TenantFound{}
-		if _, err := c.levelled(ctx, t.Backup.GetLevel()); err != nil {
+		if err := c.RequireLevel(ctx, t.Backup.GetLevel()); err != nil {
 			return err
 		}
-		present, err := read(ctx, c, tenantKey(t.ID), &internalv1.TenantRecord{})
+		present, err := c.readTenant(ctx, t.ID)
 		if err != nil {
 			return err
 		}
@@ -152,7 +143,7 @@ func (c *Catalog) beginTenantRestore(ctx context.Context, t TenantRestore, prese
 	}
 	is, was := present.message, t.Backup.GetRecord()
 	if !present.exists() {
-		is.CreateTimeMs = uint64(c.now().UnixMilli())
+		is.CreateTimeMs = c.nowMS()
 		placer.number(is)
 	}
 	is.Plan, is.Limits, is.Weight, is.Description, is.Origins = was.GetPlan(), was.GetLimits(), was.GetWeight(), was.GetDescription(), was.GetOrigins()
@@ -165,8 +156,7 @@ func (c *Catalog) beginTenantRestore(ctx context.Context, t TenantRestore, prese
 	change.put(issuersKey(t.ID), t.Backup.GetIssuers())
 	placer.finish(&change)
 	made := time.UnixMilli(int64(t.Backup.GetTimeMs())).UTC().Format(time.RFC3339)
-	c.audit(ctx, &change, refOf(t.ID, is), string(t.ID), fmt.Sprintf("being restored from a backup of %s of %s", t.Backup.GetTenant(), made))
-	return c.commit(ctx, &change)
+	return c.commitAudited(ctx, &change, refOf(t.ID, is), string(t.ID), fmt.Sprintf("being restored from a backup of %s of %s", t.Backup.GetTenant(), made))
 }
 
 // restoredNamespaces lists the namespaces of a tenant that were restored since its own restore began.
@@ -183,7 +173,7 @@ func (c *Catalog) restoredNamespaces(ctx context.Context, id tenancy.TenantID, s
 // missingAPIKeys are the keys that the tenant is to get and does not have. It returns an error if somebody else has one.
 func (c *Catalog) missingAPIKeys(ctx context.Context, t TenantRestore) (missing []*internalv1.APIKeyBackup, err error) {
 	for _, key := range t.Keys {
-		present, err := read(ctx, c, apiKeyKey(key.GetId()), &internalv1.APIKeyRecord{})
+		present, err := c.readAPIKey(ctx, key.GetId())
 		if err != nil {
 			return nil, err
 		}
@@ -211,7 +201,7 @@ func (c *Catalog) EndTenantRestore(ctx context.Context, t TenantRestore) (err er
 
 // endTenantRestore brings some of the API keys, and lets the tenant in with the last ones.
 func (c *Catalog) endTenantRestore(ctx context.Context, t TenantRestore) (more bool, err error) {
-	owner, err := read(ctx, c, tenantKey(t.ID), &internalv1.TenantRecord{})
+	owner, err := c.readTenant(ctx, t.ID)
 	if err != nil {
 		return false, err
 	}

@@ -60,11 +60,7 @@ type Terms struct {
 func (c *Catalog) TermsOf(ctx context.Context, namespaces []tenancy.NamespaceID) []Terms {
 	found, all := c.owners.of(namespaces)
 	if !all {
-		searched := c.loads.DoChan("owners", func() (any, error) {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadMax)
-			defer cancel()
-			return nil, c.findOwners(ctx)
-		})
+		searched := c.shared(ctx, "owners", func(ctx context.Context) (any, error) { return nil, c.findOwners(ctx) })
 		select {
 		case <-searched:
 		case <-ctx.Done():

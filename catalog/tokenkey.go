@@ -86,14 +86,13 @@ func (c *Catalog) renewTokenKey(ctx context.Context, list []*TokenKey) (*TokenKe
 	if err != nil {
 		return nil, err
 	}
-	record := &internalv1.TokenKeyRecord{Seed: seed, CreateTimeMs: uint64(c.now().UnixMilli())}
+	record := &internalv1.TokenKeyRecord{Seed: seed, CreateTimeMs: c.nowMS()}
 	var t change
 	t.replace(tokenKeyKey(id), 0, record)
 	for _, old := range list[min(1, len(list)):] {
 		t.remove(tokenKeyKey(old.ID))
 	}
-	c.audit(ctx, &t, tenancy.TenantRef{}, id, "key of tokens made")
-	if err := c.commit(ctx, &t); err != nil {
+	if err := c.commitAudited(ctx, &t, tenancy.TenantRef{}, id, "key of tokens made"); err != nil {
 		return nil, err
 	}
 	return tokenKeyOf(id, record)

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -204,7 +203,7 @@ func (c *Catalog) look(ctx context.Context) {
 	asking, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
 	asked, known := c.trust.moment(), c.directory.known()
-	response, err := query[*flotillav1.GetResponse](asking, c, &flotillav1.GetRequest{Key: []byte(clusterKey)})
+	response, err := c.get(asking, clusterKey)
 	switch {
 	case err == nil:
 		if c.trust.answered(asked, response.GetRevision()) {

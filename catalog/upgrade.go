@@ -51,7 +51,7 @@ func (c *Catalog) holdUpgradeIf(ctx context.Context, reason string, wanted func(
 		if placed = cluster.GetUpgradeHold() == nil && wanted(cluster); !placed {
 			return "", "", nil
 		}
-		cluster.UpgradeHold = &internalv1.UpgradeHold{SinceMs: uint64(c.now().UnixMilli()), By: ActorOf(ctx), Reason: reason}
+		cluster.UpgradeHold = &internalv1.UpgradeHold{SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: reason}
 		t.putLevels(cluster)
 		detail = fmt.Sprintf("held at feature level %d", cluster.GetLevel())
 		if reason != "" {

@@ -97,9 +97,7 @@ func (c *Catalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 		if err != nil {
 			return fmt.Errorf("encode a tenant's usage: %w", err)
 		}
-		txn.Success = append(txn.Success, &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{
-			Put: &flotillav1.PutRequest{Key: []byte(usageHourKey(row.Tenant, row.Hour) + row.Boot), Value: value},
-		}})
+		txn.Success = append(txn.Success, putOp(&flotillav1.PutRequest{Key: []byte(usageHourKey(row.Tenant, row.Hour) + row.Boot), Value: value}))
 		if row.First && row.Hour > usageHours {
 			txn.Success = append(txn.Success, c.removeOldUsage(row.Tenant, row.Hour-usageHours)...)
 		}

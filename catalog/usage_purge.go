@@ -11,7 +11,6 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -35,7 +34,7 @@ func deletedOf(name string) tenancy.NamespaceID {
 func (c *Catalog) keepStoredUsage(ctx context.Context, p Purge) error {
 	now := uint64(max(c.now().UnixMilli(), 0))
 	last := now / hourMS
-	stored, err := answerAs[*internalv1.StoredUsageResponse](c.host.Query(ctx, p.Shard, p.Namespace, shards.Linearizable, &internalv1.StoredUsageRequest{
+	stored, err := answerAs[*internalv1.StoredUsageResponse](c.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
 		StartHour: last - min(last, usageHours), EndHour: last + 1, NowMs: now, Runs: true,
 	}))
 	if _, dropped := errors.AsType[*machine.WrongEpochError](err); dropped {

@@ -46,7 +46,7 @@ type totals struct {
 }
 
 func (c *Catalog) beginTotals(ctx context.Context, first, last uint64) (*totals, error) {
-	before, err := query[*flotillav1.GetResponse](ctx, c, &flotillav1.GetRequest{Key: []byte(clusterKey)})
+	before, err := c.get(ctx, clusterKey)
 	if err != nil {
 		return nil, fmt.Errorf("read the catalog's revision: %w", err)
 	}
@@ -226,11 +226,11 @@ func (t *totalling) namespaces(ctx context.Context) (map[shards.ShardID][]totall
 
 // addStored adds what some namespaces of a shard have stored.
 func (t *totalling) addStored(ctx context.Context, shard shards.ShardID, list []totalled) error {
-	req := &internalv1.StoredTotalsRequest{StartHour: t.first, EndHour: t.last + 1, NowMs: uint64(t.now().UnixMilli())}
+	req := &internalv1.StoredTotalsRequest{StartHour: t.first, EndHour: t.last + 1, NowMs: t.nowMS()}
 	for _, one := range list {
 		req.NamespaceIds = append(req.NamespaceIds, uint64(one.id))
 	}
-	stored, err := answerAs[*internalv1.StoredTotalsResponse](t.host.Query(ctx, shard, 0, shards.Linearizable, req))
+	stored, err := answerAs[*internalv1.StoredTotalsResponse](t.query(ctx, shard, 0, req))
 	if err != nil {
 		return fmt.Errorf("read what the namespaces of shard %d have stored: %w", shard, err)
 	}
