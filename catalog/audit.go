@@ -3,7 +3,6 @@ package catalog
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"strconv"
 	"strings"
@@ -15,6 +14,11 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
+
+// auditCatalog reads the audit log. The store writes the entries, as part of each change.
+type auditCatalog struct {
+	*store
+}
 
 // Act is an administrative call: who makes it, from where, and what it is.
 type Act struct {
@@ -44,40 +48,6 @@ func WithAct(ctx context.Context, act Act) context.Context {
 func ActorOf(ctx context.Context) string {
 	act, _ := ctx.Value(actKey{}).(Act)
 	return cmp.Or(act.Actor, ActorPlatform)
-}
-
-// auditDetailBytesMax bounds what one entry tells, in bytes: entries stay for ever.
-const auditDetailBytesMax = 1 << 10
-
-// audit adds the entry of the audit log to the transaction that makes the change, so neither
-// is ever written without the other. The detail must not contain secrets.
-func (c *Catalog) audit(ctx context.Context, t *change, tenant tenancy.TenantRef, subject, detail string) {
-	act, _ := ctx.Value(actKey{}).(Act)
-	t.put(auditKey(c.now(), rand.Text()), &internalv1.AuditRecord{Entry: &adminv1.AuditEntry{
-		Actor: ActorOf(ctx), Address: act.Address, Act: act.Procedure, RequestId: act.RequestID,
-		Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number), Subject: subject, Detail: shortened(detail, auditDetailBytesMax),
-	}})
-}
-
-// Note writes an entry of its own to the audit log, for an act that has changed something
-// elsewhere. Who gets an error may have to do it again.
-func (c *Catalog) Note(ctx context.Context, tenant tenancy.TenantRef, subject, detail string) error {
-	return c.commitAudited(ctx, &change{}, tenant, subject, detail)
-}
-
-// commitAudited commits a change together with its audit log entry.
-func (c *Catalog) commitAudited(ctx context.Context, t *change, tenant tenancy.TenantRef, subject, detail string) error {
-	c.audit(ctx, t, tenant, subject, detail)
-	return c.commit(ctx, t)
-}
-
-// commitForTenant is like commitAudited, but looks up the tenant's number first.
-func (c *Catalog) commitForTenant(ctx context.Context, t *change, tenant tenancy.TenantID, subject, detail string) error {
-	owner, err := c.readTenant(ctx, tenant)
-	if err != nil {
-		return err
-	}
-	return c.commitAudited(ctx, t, refOf(tenant, owner.message), subject, detail)
 }
 
 // AuditFilter says which acts to list.
@@ -110,14 +80,14 @@ const auditVisitedMax = 10_000
 // ListAudit lists acts, the newest first. next is the id to go on before, "" at the
 // end: with a filter, a page may have fewer entries than the limit, even none,
 // before the end.
-func (c *Catalog) ListAudit(ctx context.Context, f AuditFilter) (list []*adminv1.AuditEntry, next string, err error) {
+func (c *auditCatalog) ListAudit(ctx context.Context, f AuditFilter) (list []*adminv1.AuditEntry, next string, err error) {
 	part := span{prefix: auditPrefix, before: f.Before, newestFirst: true, limit: uint64(f.Limit)}
 	if !f.Since.IsZero() {
 		part.after = fmt.Sprintf("%016x", max(f.Since.UnixMilli(), 1)-1) + "~" // after all of the millisecond before
 	}
 	for visited := 0; ; {
 		var last string
-		more, err := listAs(ctx, c, part, func(id string, r record[*internalv1.AuditRecord]) error {
+		more, err := listAs(ctx, c.store, part, func(id string, r record[*internalv1.AuditRecord]) error {
 			last = id
 			visited++
 			if entry := r.message.GetEntry(); f.passes(entry) {

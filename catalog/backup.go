@@ -6,15 +6,19 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
-	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
+
+// backupCatalog reads namespaces and tenants for backups.
+type backupCatalog struct {
+	*store
+	client     *shardClient
+	moves      *moveCatalog
+	namespaces *namespaceCatalog
+}
 
 // A namespace that is backed up is followed by its shard as one that moves is, and has the same record, with no
 // shard to go to. So it does not move meanwhile. Whoever makes the backup reads it part by part, on whichever node;
@@ -51,28 +55,9 @@ var (
 		"begin again")
 )
 
-// occupied refuses what a namespace cannot do while something else is done with it.
-func occupied(cannot string, present *internalv1.NamespaceMoveRecord) error {
-	why, advice := fmt.Sprintf("it is moving to shard %d", present.GetToShardId()), "try again when `flotilla placement operations` does not show it any more"
-	switch {
-	case present.GetDeparture() >= departureCopying:
-		why = "it is moving to another cluster"
-	case present.GetToShardId() == 0 && present.GetState() == moveCopying:
-		why, advice = "it is being backed up by "+present.GetBy(), "wait for that, or end it with `flotilla placement cancel-move`"
-	case present.GetToShardId() == 0:
-		why = "a backup of it is being ended"
-	case present.GetFromShardId() == 0:
-		why = "it was restored a moment ago"
-	}
-	return &refusal.Error{
-		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
-		What: cannot + ": " + why, Advice: "nothing was changed, " + advice, Facts: refusal.Facts{"occupied": why},
-	}
-}
-
 // BeginBackup begins to back a namespace up; asked again with the same id of the request it returns the same backup. Its
 // error is tenancy.ErrNamespaceNotFound, or why it cannot.
-func (c *Catalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name, requestID string) (b Backup, err error) {
+func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name, requestID string) (b Backup, err error) {
 	err = retryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
@@ -105,23 +90,8 @@ func (c *Catalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name
 	return b, err
 }
 
-// levelled reads the cluster's record, if the cluster has come to a feature level.
-func (c *Catalog) levelled(ctx context.Context, level uint32) (*internalv1.ClusterRecord, error) {
-	cluster, err := c.readCluster(ctx)
-	if err == nil && cluster.message.GetLevel() < level {
-		err = &shards.LevelError{Needs: level, Has: cluster.message.GetLevel()}
-	}
-	return cluster.message, err
-}
-
-// RequireLevel returns a *shards.LevelError unless the cluster has come to a feature level.
-func (c *Catalog) RequireLevel(ctx context.Context, level uint32) error {
-	_, err := c.levelled(ctx, level)
-	return err
-}
-
 // backup finds the record of a backup that is being made.
-func (c *Catalog) backup(ctx context.Context, b Backup) (*Move, error) {
+func (c *backupCatalog) backup(ctx context.Context, b Backup) (*Move, error) {
 	r, err := c.readMove(ctx, b.namespace)
 	if err != nil {
 		return nil, err
@@ -135,7 +105,7 @@ func (c *Catalog) backup(ctx context.Context, b Backup) (*Move, error) {
 
 // ReadBackup reads the part of a backup that begins at a place; nil is the first one. The last part has a state too.
 // The first one says whether the backup goes on with an earlier one.
-func (c *Catalog) ReadBackup(
+func (c *backupCatalog) ReadBackup(
 	ctx context.Context, b Backup, from []byte, since *internalv1.BackupState, bytesMax uint32,
 ) (*internalv1.ExportNamespaceResponse, *internalv1.BackupState, error) {
 	m, err := c.backup(ctx, b)
@@ -144,7 +114,7 @@ func (c *Catalog) ReadBackup(
 	}
 	at := Route{Namespace: b.namespace, Shard: shards.ShardID(m.Record.GetFromShardId()), Epoch: b.epoch}
 	if len(from) == 0 {
-		if _, err := c.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true}); err != nil {
+		if _, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true}); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -159,7 +129,7 @@ func (c *Catalog) ReadBackup(
 		}
 	}
 	now := c.nowMS() // what it has is newer
-	part, err := c.Export(ctx, at, export)
+	part, err := c.client.Export(ctx, at, export)
 	if _, over := errors.AsType[*machine.WrongEpochError](err); over {
 		return nil, nil, errBackupOver
 	}
@@ -168,7 +138,7 @@ func (c *Catalog) ReadBackup(
 	}
 	if until := now + uint64(backupIdle.Milliseconds()); m.Record.GetUntilMs()+uint64(backupIdle.Milliseconds())/4 < until {
 		m.Record.UntilMs, m.Record.KeysDone, m.Record.Keys = until, part.GetKeysDone(), part.GetKeys()
-		if err := c.KeepMove(ctx, m); err != nil && !errors.Is(err, ErrMoveOver) { // then the next part is refused
+		if err := c.moves.KeepMove(ctx, m); err != nil && !errors.Is(err, ErrMoveOver) { // then the next part is refused
 			return nil, nil, err
 		}
 	}
@@ -183,10 +153,10 @@ func (c *Catalog) ReadBackup(
 }
 
 // EndBackup ends a backup that is being made, of which all was read or not. One that has ended is left as it is.
-func (c *Catalog) EndBackup(ctx context.Context, b Backup) error {
+func (c *backupCatalog) EndBackup(ctx context.Context, b Backup) error {
 	m, err := c.backup(ctx, b)
 	if err == nil {
-		err = c.GiveMoveUp(ctx, m, "")
+		err = c.moves.GiveMoveUp(ctx, m, "")
 	}
 	if errors.Is(err, errBackupOver) || errors.Is(err, ErrMoveOver) {
 		return nil
@@ -195,25 +165,10 @@ func (c *Catalog) EndBackup(ctx context.Context, b Backup) error {
 		return err
 	}
 	// At once: the shard would not know the new epoch until the mover comes, and refuse reads under it.
-	if _, err := c.TakeMoveStep(ctx, stayAt(m), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY, Backup: b.since}); err != nil {
+	if _, err := c.client.TakeMoveStep(ctx, stayAt(m), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY, Backup: b.since}); err != nil {
 		return err
 	}
-	return c.settle(ctx, m, stayAt(m), internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
+	return c.moves.settle(ctx, m, stayAt(m), internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
 }
 
-// settle takes the last steps of a move, so that the namespace is free for the next thing when its caller comes with
-// one. What takes longer is left to the mover.
-func (c *Catalog) settle(ctx context.Context, m *Move, at Route, kinds ...internalv1.MoveStep) error {
-	if done, err := c.takeSteps(ctx, at, cancelRowsMax, settleTime, kinds...); err != nil || !done {
-		return err
-	}
-	return retryConflicts(ctx, func() error {
-		present, err := c.readMove(ctx, m.Namespace)
-		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
-			return err
-		}
-		var t change
-		t.removeAt(moveKey(m.Namespace), present.revision)
-		return c.commit(ctx, &t)
-	})
-}
+func idleDeadline(now time.Time) uint64 { return uint64(now.Add(backupIdle).UnixMilli()) }

@@ -34,22 +34,15 @@ import (
 	"context"
 	"iter"
 	"log/slog"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/singleflight"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
 )
-
-// systemEpoch is the ownership epoch of the system namespace, which never moves.
-const systemEpoch = 1
 
 // Host reaches the shards, wherever their replicas are.
 type Host interface {
@@ -61,10 +54,6 @@ type Host interface {
 	// Watch yields the answers of one watch until it ends, and then why.
 	Watch(ctx context.Context, shard shards.ShardID, owner watch.Owner, spec watch.Spec) iter.Seq2[watch.Answer, error]
 }
-
-// recordsCachedMax bounds the records kept in memory, of about 300 bytes each: those of
-// 100,000 tenants.
-const recordsCachedMax = 393_216
 
 // Config is how the catalog is kept. Zero fields take the defaults.
 type Config struct {
@@ -78,30 +67,25 @@ type Config struct {
 // are answered from a bounded cache; Run keeps it true. Safe for concurrent
 // use.
 type Catalog struct {
-	host      Host
-	directory *Directory
-	now       func() time.Time
-	log       *slog.Logger
-	cache     *cache
-	trust     trust
-	// loads are those of routes: see loadOnce.
-	loads singleflight.Group
-	wakes wakeTurns
-	// owners are for TermsOf.
-	owners owners
-	// mark is what changes are listed under, unless it turns out to be old.
-	mark atomic.Pointer[knownMark]
+	*store
+	*follower
+	*shardClient
+	*allocator
 
-	// watching guards stop, which ends the present watch.
-	watching sync.Mutex
-	stop     context.CancelCauseFunc
-
-	// placing is held while namespaces are placed, so that this node's own
-	// placements do not conflict with each other. It guards numbering, and indexed, the last key that
-	// Index has looked at.
-	placing   waitlock.Mutex
-	numbering numbering
-	indexed   string
+	*clusterCatalog
+	*tenantCatalog
+	*namespaceCatalog
+	*credentialCatalog
+	*operatorCatalog
+	*etcdCatalog
+	*moveCatalog
+	*transferCatalog
+	*backupCatalog
+	*restoreCatalog
+	*purgeCatalog
+	*usageCatalog
+	*auditCatalog
+	*backfillCatalog
 }
 
 // New makes a catalog. Run keeps the directory true as well; the host may need
@@ -112,9 +96,39 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 	if err != nil {
 		return nil, err
 	}
-	c := &Catalog{host: host, directory: directory, now: now, log: log, cache: records, owners: newOwners()}
-	c.trust.begin(cmp.Or(cfg.FreshFor, 5*time.Second), now)
-	c.mark.Store(&knownMark{})
-	c.stop = func(error) {}
+	st := &store{host: host, directory: directory, now: now, log: log, cache: records}
+	st.trust.begin(cmp.Or(cfg.FreshFor, 5*time.Second), now)
+	st.mark.Store(&knownMark{})
+
+	// Each component depends only on components that are created before it.
+	c := &Catalog{store: st, shardClient: &shardClient{host}}
+	c.allocator = &allocator{store: st}
+	c.moveCatalog = &moveCatalog{store: st, client: c.shardClient}
+	c.tenantCatalog = &tenantCatalog{store: st, allocator: c.allocator, moves: c.moveCatalog}
+	c.namespaceCatalog = &namespaceCatalog{
+		store: st, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
+		tenants: c.tenantCatalog, owners: newOwners(),
+	}
+	c.clusterCatalog = &clusterCatalog{store: st, moves: c.moveCatalog}
+	c.backfillCatalog = &backfillCatalog{store: st, allocator: c.allocator}
+	c.backupCatalog = &backupCatalog{store: st, client: c.shardClient, moves: c.moveCatalog, namespaces: c.namespaceCatalog}
+	c.usageCatalog = &usageCatalog{store: st, client: c.shardClient}
+	c.purgeCatalog = &purgeCatalog{store: st, allocator: c.allocator, client: c.shardClient, usage: c.usageCatalog}
+	c.etcdCatalog = &etcdCatalog{
+		store: st, allocator: c.allocator, moves: c.moveCatalog, tenants: c.tenantCatalog,
+		namespaces: c.namespaceCatalog, purges: c.purgeCatalog,
+	}
+	c.credentialCatalog = &credentialCatalog{store: st}
+	c.restoreCatalog = &restoreCatalog{
+		store: st, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
+		namespaces: c.namespaceCatalog, backups: c.backupCatalog, etcd: c.etcdCatalog, credentials: c.credentialCatalog,
+	}
+	c.transferCatalog = &transferCatalog{
+		store: st, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
+		namespaces: c.namespaceCatalog, restores: c.restoreCatalog,
+	}
+	c.operatorCatalog = &operatorCatalog{store: st}
+	c.auditCatalog = &auditCatalog{store: st}
+	c.follower = &follower{store: st, cluster: c.clusterCatalog, stop: func(error) {}}
 	return c, nil
 }

@@ -32,7 +32,7 @@ func EtcdHomeOf(key []byte) (home []byte, ok bool) {
 
 // EtcdHome finds the tenant that has the keys of a home, mostly without leaving memory. It returns
 // ErrEtcdUserNotFound if there is none as of the call: a client's last call may have opened it on another node.
-func (c *Catalog) EtcdHome(ctx context.Context, home []byte) (*Tenant, error) {
+func (c *etcdCatalog) EtcdHome(ctx context.Context, home []byte) (*Tenant, error) {
 	key := etcdHomesPrefix + string(home)
 	tenant, err := c.etcdTenant(ctx, key)
 	if err == nil && hasHome(tenant.EtcdUser, home) {
@@ -51,9 +51,9 @@ func (c *Catalog) EtcdHome(ctx context.Context, home []byte) (*Tenant, error) {
 
 // OpenEtcdHome gives a home that nobody has to the user of the same name. If there is none, it creates a tenant with
 // namespaces that keeps the keys until a user comes: Kamaji copies the keys of a control plane before it adds the user.
-func (c *Catalog) OpenEtcdHome(ctx context.Context, home []byte, namespaces []string) error {
-	c.placing.Lock()
-	defer c.placing.Unlock()
+func (c *etcdCatalog) OpenEtcdHome(ctx context.Context, home []byte, namespaces []string) error {
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		present, err := e.owner(ctx, etcdHomesPrefix+string(home))
 		if err != nil || present != nil {
@@ -112,7 +112,7 @@ func (e *etcdChange) claimHomes(ctx context.Context, owner *etcdOwner, role *int
 
 // moveUser moves a new user to a tenant that has waited for it under another name, and deletes its own, empty one.
 func (e *etcdChange) moveUser(ctx context.Context, from, to *etcdOwner) error {
-	if err := e.catalog.checkUnused(ctx, from.id); err != nil {
+	if err := e.catalog.namespaces.checkUnused(ctx, from.id); err != nil {
 		return err
 	}
 	moved := proto.CloneOf(from.user)

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -45,7 +44,7 @@ func (e *etcdChange) keptFor(ctx context.Context, o *etcdOwner) (*internalv1.Etc
 	for _, home := range o.user.GetHomes() { // an unused home becomes free for other users
 		used := slices.Contains(granted, string(home))
 		if !used {
-			if used, err = e.catalog.hasKeys(ctx, o.id, tenancy.DefaultNamespace, fmt.Appendf(nil, "/%s/", home)); err != nil {
+			if used, err = e.catalog.namespaces.hasKeys(ctx, o.id, tenancy.DefaultNamespace, fmt.Appendf(nil, "/%s/", home)); err != nil {
 				return nil, err
 			}
 		}
@@ -92,7 +91,7 @@ func (e *etcdChange) keptTenant(ctx context.Context, name string) (*etcdOwner, e
 
 // ReleaseEtcdTenant deletes a tenant that has outlived its user, if its default namespace has no keys and no former role covers a key
 // elsewhere. It leaves all other tenants alone. A failure is only logged, because keeping the tenant is safe.
-func (c *Catalog) ReleaseEtcdTenant(ctx context.Context, id tenancy.TenantID) {
+func (c *etcdCatalog) ReleaseEtcdTenant(ctx context.Context, id tenancy.TenantID) {
 	var released bool
 	err := c.changeEtcd(ctx, func(e *etcdChange) error {
 		released = false
@@ -103,7 +102,7 @@ func (c *Catalog) ReleaseEtcdTenant(ctx context.Context, id tenancy.TenantID) {
 		if needed, err := e.isNeeded(ctx, owner); err != nil || needed {
 			return err
 		}
-		if err := c.checkAllHandedOver(ctx, id); err != nil {
+		if err := c.moves.checkAllHandedOver(ctx, id); err != nil {
 			return err
 		}
 		released, owner.user = true, nil
@@ -118,7 +117,7 @@ func (c *Catalog) ReleaseEtcdTenant(ctx context.Context, id tenancy.TenantID) {
 }
 
 func (e *etcdChange) isNeeded(ctx context.Context, o *etcdOwner) (bool, error) {
-	if used, err := e.catalog.hasKeys(ctx, o.id, tenancy.DefaultNamespace, nil); err != nil || used {
+	if used, err := e.catalog.namespaces.hasKeys(ctx, o.id, tenancy.DefaultNamespace, nil); err != nil || used {
 		return used, err
 	}
 	roles, err := e.formerRoles(ctx, o.user)
@@ -132,27 +131,11 @@ func (e *etcdChange) isNeeded(ctx context.Context, o *etcdOwner) (bool, error) {
 	for _, role := range roles {
 		for _, p := range role.GetPermissions() {
 			for _, namespace := range namespaces {
-				if used, err := e.catalog.hasKeys(ctx, o.id, namespace, p.GetPrefix()); err != nil || used {
+				if used, err := e.catalog.namespaces.hasKeys(ctx, o.id, namespace, p.GetPrefix()); err != nil || used {
 					return used, err
 				}
 			}
 		}
 	}
 	return false, nil
-}
-
-// hasKeys reports whether this cluster stores a key with a prefix in a namespace.
-func (c *Catalog) hasKeys(ctx context.Context, tenant tenancy.TenantID, namespace string, prefix []byte) (bool, error) {
-	r, err := c.readNamespace(ctx, tenant, namespace)
-	if err != nil || !r.exists() {
-		return false, err
-	}
-	at, keys := routeOf(r.message), tenancy.KeysWith(prefix)
-	page, err := answerAs[*flotillav1.RangeResponse](c.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
-		Keys: &flotillav1.KeyRange{Start: keys.Start, End: keys.End}, KeysOnly: true, Limit: 1,
-	}))
-	if err != nil {
-		return false, fmt.Errorf("look for keys in namespace %d: %w", at.Namespace, err)
-	}
-	return len(page.GetKvs()) > 0, nil
 }

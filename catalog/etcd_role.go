@@ -42,7 +42,7 @@ func permissionsOf(user *internalv1.EtcdUser) (list tenancy.Permissions) {
 }
 
 // AddEtcdRole creates a role that allows nothing. It returns ErrEtcdRoleExists.
-func (c *Catalog) AddEtcdRole(ctx context.Context, name string) error {
+func (c *etcdCatalog) AddEtcdRole(ctx context.Context, name string) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		r, err := e.name(ctx, etcdRolesPrefix+name)
 		if err != nil {
@@ -56,7 +56,7 @@ func (c *Catalog) AddEtcdRole(ctx context.Context, name string) error {
 }
 
 // EtcdRole reads a role, current as of the call. It returns ErrEtcdRoleNotFound.
-func (c *Catalog) EtcdRole(ctx context.Context, name string) (role *internalv1.EtcdRole, err error) {
+func (c *etcdCatalog) EtcdRole(ctx context.Context, name string) (role *internalv1.EtcdRole, err error) {
 	err = c.changeEtcd(ctx, func(e *etcdChange) (err error) {
 		role, _, err = e.role(ctx, name)
 		return err
@@ -65,12 +65,12 @@ func (c *Catalog) EtcdRole(ctx context.Context, name string) (role *internalv1.E
 }
 
 // ListEtcdRoles lists the roles by name, and refuses if there are more than EtcdListedMax.
-func (c *Catalog) ListEtcdRoles(ctx context.Context) ([]string, error) {
+func (c *etcdCatalog) ListEtcdRoles(ctx context.Context) ([]string, error) {
 	return c.etcdNames(ctx, etcdRolesPrefix, "roles")
 }
 
 // GrantEtcdPermission sets what a role allows under a prefix. It returns ErrEtcdRoleNotFound.
-func (c *Catalog) GrantEtcdPermission(ctx context.Context, name string, p *internalv1.EtcdPermission) error {
+func (c *etcdCatalog) GrantEtcdPermission(ctx context.Context, name string, p *internalv1.EtcdPermission) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		role, owner, err := e.role(ctx, name)
 		if err != nil {
@@ -95,7 +95,7 @@ func (c *Catalog) GrantEtcdPermission(ctx context.Context, name string, p *inter
 }
 
 // RevokeEtcdPermission takes a prefix from a role. It returns ErrEtcdRoleNotFound or ErrEtcdPermissionNotGranted.
-func (c *Catalog) RevokeEtcdPermission(ctx context.Context, name string, prefix []byte) error {
+func (c *etcdCatalog) RevokeEtcdPermission(ctx context.Context, name string, prefix []byte) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		role, owner, err := e.role(ctx, name)
 		if err != nil {
@@ -111,7 +111,7 @@ func (c *Catalog) RevokeEtcdPermission(ctx context.Context, name string, prefix 
 }
 
 // DeleteEtcdRole deletes a role, and takes it from its user. It returns ErrEtcdRoleNotFound.
-func (c *Catalog) DeleteEtcdRole(ctx context.Context, name string) error {
+func (c *etcdCatalog) DeleteEtcdRole(ctx context.Context, name string) error {
 	var unowned *internalv1.EtcdRole
 	err := c.changeEtcd(ctx, func(e *etcdChange) error {
 		role, owner, err := e.role(ctx, name)
@@ -144,7 +144,7 @@ func (c *Catalog) DeleteEtcdRole(ctx context.Context, name string) error {
 
 // GrantEtcdRole gives a role to a user. If an operator has revoked the user's API key, it gets a new one.
 // It returns ErrEtcdUserNotFound or ErrEtcdRoleNotFound.
-func (c *Catalog) GrantEtcdRole(ctx context.Context, user, name string) error {
+func (c *etcdCatalog) GrantEtcdRole(ctx context.Context, user, name string) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, user)
 		if err != nil {
@@ -173,7 +173,7 @@ func (c *Catalog) GrantEtcdRole(ctx context.Context, user, name string) error {
 }
 
 // RevokeEtcdRole takes a role from a user. It returns ErrEtcdUserNotFound or ErrEtcdRoleNotGranted.
-func (c *Catalog) RevokeEtcdRole(ctx context.Context, user, name string) error {
+func (c *etcdCatalog) RevokeEtcdRole(ctx context.Context, user, name string) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, user)
 		if err != nil {

@@ -17,6 +17,16 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
+// etcdCatalog maps etcd users and roles to tenants and API keys.
+type etcdCatalog struct {
+	*store
+	allocator  *allocator
+	moves      *moveCatalog
+	tenants    *tenantCatalog
+	namespaces *namespaceCatalog
+	purges     *purgeCatalog
+}
+
 // A user of etcd's Auth API is a tenant with one API key, whose permissions are those of the user's roles. The
 // tenant's record holds the user with its roles, so a backup of the tenant has them too.
 //
@@ -51,7 +61,7 @@ func etcdRefusal(advice, format string, args ...any) error {
 type EtcdPassword struct{ Salt, SecretHash []byte }
 
 // EtcdUser finds the tenant of a user, mostly without leaving memory. It returns ErrEtcdUserNotFound if there is none.
-func (c *Catalog) EtcdUser(ctx context.Context, name string) (*Tenant, error) {
+func (c *etcdCatalog) EtcdUser(ctx context.Context, name string) (*Tenant, error) {
 	tenant, err := c.etcdTenant(ctx, etcdUsersPrefix+name)
 	if err == nil && tenant.EtcdUser.GetName() != name {
 		return nil, ErrEtcdUserNotFound // another tenant has its name by now
@@ -59,14 +69,14 @@ func (c *Catalog) EtcdUser(ctx context.Context, name string) (*Tenant, error) {
 	return tenant, err
 }
 
-func (c *Catalog) etcdTenant(ctx context.Context, key string) (*Tenant, error) {
-	id, err := find(ctx, c, key, ErrEtcdUserNotFound, func(r *internalv1.EtcdNameRecord) (tenancy.TenantID, error) {
+func (c *etcdCatalog) etcdTenant(ctx context.Context, key string) (*Tenant, error) {
+	id, err := find(ctx, c.store, key, ErrEtcdUserNotFound, func(r *internalv1.EtcdNameRecord) (tenancy.TenantID, error) {
 		return tenancy.TenantID(r.GetTenant()), nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	tenant, err := c.Tenant(ctx, id)
+	tenant, err := c.tenants.Tenant(ctx, id)
 	if errors.Is(err, tenancy.ErrTenantNotFound) {
 		err = ErrEtcdUserNotFound
 	}
@@ -74,7 +84,7 @@ func (c *Catalog) etcdTenant(ctx context.Context, key string) (*Tenant, error) {
 }
 
 // EtcdUserRoles lists the roles of a user, current as of the call. It returns ErrEtcdUserNotFound.
-func (c *Catalog) EtcdUserRoles(ctx context.Context, name string) (roles []string, err error) {
+func (c *etcdCatalog) EtcdUserRoles(ctx context.Context, name string) (roles []string, err error) {
 	err = c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, name)
 		if err != nil {
@@ -89,11 +99,11 @@ func (c *Catalog) EtcdUserRoles(ctx context.Context, name string) (roles []strin
 }
 
 // ListEtcdUsers lists the users by name, and refuses if there are more than EtcdListedMax.
-func (c *Catalog) ListEtcdUsers(ctx context.Context) ([]string, error) {
+func (c *etcdCatalog) ListEtcdUsers(ctx context.Context) ([]string, error) {
 	return c.etcdNames(ctx, etcdUsersPrefix, "users")
 }
 
-func (c *Catalog) etcdNames(ctx context.Context, prefix, what string) ([]string, error) {
+func (c *etcdCatalog) etcdNames(ctx context.Context, prefix, what string) ([]string, error) {
 	names, err := c.names(ctx, span{prefix: prefix, limit: EtcdListedMax + 1})
 	if len(names) > EtcdListedMax {
 		return nil, etcdRefusal("`flotilla tenant list` lists their tenants in pages", "there are more than %d %s, which is too many for one answer", EtcdListedMax, what)
@@ -103,9 +113,9 @@ func (c *Catalog) etcdNames(ctx context.Context, prefix, what string) ([]string,
 
 // AddEtcdUser creates a user's tenant with namespaces, or gives the user the tenant that was kept when it was deleted,
 // or that keeps the keys under /<name>/ for it. It returns ErrEtcdUserExists.
-func (c *Catalog) AddEtcdUser(ctx context.Context, name string, password EtcdPassword, namespaces []string) error {
-	c.placing.Lock()
-	defer c.placing.Unlock()
+func (c *etcdCatalog) AddEtcdUser(ctx context.Context, name string, password EtcdPassword, namespaces []string) error {
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		present, err := e.owner(ctx, etcdUsersPrefix+name)
 		if err != nil {
@@ -130,7 +140,7 @@ func (c *Catalog) AddEtcdUser(ctx context.Context, name string, password EtcdPas
 }
 
 // SetEtcdPassword changes a user's password, which ends its API key. It returns ErrEtcdUserNotFound.
-func (c *Catalog) SetEtcdPassword(ctx context.Context, name string, password EtcdPassword) error {
+func (c *etcdCatalog) SetEtcdPassword(ctx context.Context, name string, password EtcdPassword) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, name)
 		if err != nil {
@@ -143,7 +153,7 @@ func (c *Catalog) SetEtcdPassword(ctx context.Context, name string, password Etc
 
 // DeleteEtcdUser deletes a user. Its roles stay, as they do in etcd. Its tenant is deleted without a grace period, unless one of those
 // roles covers a key (etcd_kept.go). A tenant that was being deleted already keeps its grace period. It returns ErrEtcdUserNotFound.
-func (c *Catalog) DeleteEtcdUser(ctx context.Context, name string) error {
+func (c *etcdCatalog) DeleteEtcdUser(ctx context.Context, name string) error {
 	var id tenancy.TenantID
 	var kept bool
 	err := c.changeEtcd(ctx, func(e *etcdChange) error {
@@ -151,7 +161,7 @@ func (c *Catalog) DeleteEtcdUser(ctx context.Context, name string) error {
 		if err != nil {
 			return err
 		}
-		if err := c.checkAllHandedOver(ctx, owner.id); err != nil {
+		if err := c.moves.checkAllHandedOver(ctx, owner.id); err != nil {
 			return err
 		}
 		for _, role := range owner.user.GetRoles() {
@@ -178,9 +188,9 @@ func (c *Catalog) DeleteEtcdUser(ctx context.Context, name string) error {
 }
 
 // eraseNow frees the name of a deleted tenant, because its user may be added again at once. The reaper does what fails here.
-func (c *Catalog) eraseNow(ctx context.Context, id tenancy.TenantID) {
+func (c *etcdCatalog) eraseNow(ctx context.Context, id tenancy.TenantID) {
 	for {
-		if done, err := c.EraseTenant(ctx, id); done || err != nil {
+		if done, err := c.purges.EraseTenant(ctx, id); done || err != nil {
 			return
 		}
 	}
@@ -204,11 +214,11 @@ func (o *etcdOwner) waits() bool {
 // An etcdChange is a transaction on users and roles.
 type etcdChange struct {
 	change
-	catalog *Catalog
+	catalog *etcdCatalog
 }
 
 // changeEtcd runs edit and commits what it has written, until nobody else changes the same records in between.
-func (c *Catalog) changeEtcd(ctx context.Context, edit func(*etcdChange) error) error {
+func (c *etcdCatalog) changeEtcd(ctx context.Context, edit func(*etcdChange) error) error {
 	return retryConflicts(ctx, func() error {
 		e := &etcdChange{catalog: c}
 		if err := edit(e); err != nil || len(e.keys) == 0 {
@@ -223,7 +233,7 @@ func (c *Catalog) changeEtcd(ctx context.Context, edit func(*etcdChange) error) 
 
 // name reads the record of a name, and makes the commit depend on it.
 func (e *etcdChange) name(ctx context.Context, key string) (record[*internalv1.EtcdNameRecord], error) {
-	r, err := read(ctx, e.catalog, key, &internalv1.EtcdNameRecord{})
+	r, err := read(ctx, e.catalog.store, key, &internalv1.EtcdNameRecord{})
 	e.expect(key, r.revision)
 	return r, err
 }
@@ -329,7 +339,7 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 			e.put(apiKeyKey(id), r.message)
 			return nil
 		case r.exists():
-			e.catalog.removeAPIKey(&e.change, o.id, id)
+			removeAPIKey(&e.change, o.id, id, e.catalog.now())
 			o.message.ApiKeys = max(o.message.GetApiKeys(), 1) - 1
 			key.Expire = timeOf(r.message.GetExpireTimeMs())
 		}
@@ -367,7 +377,7 @@ func (e *etcdChange) createTenant(ctx context.Context, name string, namespaces [
 	if err != nil {
 		return nil, err
 	}
-	placer, err := e.catalog.newPlacer(ctx)
+	placer, err := e.catalog.allocator.newPlacer(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -407,7 +417,7 @@ func (e *etcdChange) freeTenant(ctx context.Context, name string) (tenancy.Tenan
 	r, err := e.catalog.readTenant(ctx, id)
 	if err == nil && r.exists() {
 		// The user's own tenant may have been created since its name was read.
-		if was, readErr := read(ctx, e.catalog, etcdUsersPrefix+name, &internalv1.EtcdNameRecord{}); readErr == nil && was.exists() {
+		if was, readErr := read(ctx, e.catalog.store, etcdUsersPrefix+name, &internalv1.EtcdNameRecord{}); readErr == nil && was.exists() {
 			return id, ErrConflict
 		}
 		err = &tenancy.AlreadyExistsError{What: "tenant", Name: string(id)}
@@ -442,9 +452,9 @@ func (e *etcdChange) deleteTenant(o *etcdOwner) {
 }
 
 // checkEtcdNames refuses to restore a user if another tenant has one of its names. The commit depends on that.
-func (c *Catalog) checkEtcdNames(ctx context.Context, t *change, restore TenantRestore) error {
+func (c *etcdCatalog) checkEtcdNames(ctx context.Context, t *change, restore TenantRestore) error {
 	for _, key := range etcdKeysOf(restore.Backup.GetRecord().GetEtcdUser()) {
-		r, err := read(ctx, c, key, &internalv1.EtcdNameRecord{})
+		r, err := read(ctx, c.store, key, &internalv1.EtcdNameRecord{})
 		if err != nil {
 			return err
 		}
@@ -459,7 +469,7 @@ func (c *Catalog) checkEtcdNames(ctx context.Context, t *change, restore TenantR
 }
 
 // restoreEtcdUser adds to a change that a tenant gets the user of its backup, in place of one that it has.
-func (c *Catalog) restoreEtcdUser(ctx context.Context, t *change, restore TenantRestore, is *internalv1.TenantRecord) error {
+func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *change, restore TenantRestore, is *internalv1.TenantRecord) error {
 	user := restore.Backup.GetRecord().GetEtcdUser()
 	if user == nil {
 		return nil
@@ -473,7 +483,7 @@ func (c *Catalog) restoreEtcdUser(ctx context.Context, t *change, restore Tenant
 			return err
 		}
 		if r.exists() {
-			c.removeAPIKey(t, restore.ID, id)
+			removeAPIKey(t, restore.ID, id, c.now())
 			is.ApiKeys = max(is.GetApiKeys(), 1) - 1
 		}
 	}

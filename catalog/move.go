@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -17,6 +16,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
+
+// moveCatalog tracks namespaces that move between shards.
+type moveCatalog struct {
+	*store
+	client *shardClient
+}
 
 // A namespace that moves has a record, which says how far it is, whoever moves it. Its own record says who
 // serves it: a move is done, or given up, with the transaction that changes both.
@@ -48,7 +53,7 @@ func cannotMove(why string) error {
 }
 
 // BeginMove has a namespace move to another shard. It returns tenancy.ErrNamespaceNotFound, or why it cannot.
-func (c *Catalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name string, to shards.ShardID, reason string) error {
+func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name string, to shards.ShardID, reason string) error {
 	return retryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
@@ -57,7 +62,7 @@ func (c *Catalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name s
 		if err != nil {
 			return err
 		}
-		target, err := read(ctx, c, shardKey(to), &internalv1.ShardRecord{})
+		target, err := read(ctx, c.store, shardKey(to), &internalv1.ShardRecord{})
 		if err != nil {
 			return err
 		}
@@ -88,7 +93,7 @@ func (c *Catalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name s
 }
 
 // CancelMove has a namespace stay where it is that is moving.
-func (c *Catalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, name string) error {
+func (c *moveCatalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, name string) error {
 	r, err := c.requireNamespace(ctx, tenant, name)
 	if err != nil {
 		return err
@@ -123,8 +128,8 @@ func (c *Catalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, name 
 const cancelRowsMax = 2000
 
 // LetStay has the shard serve a namespace as before whose move was given up.
-func (c *Catalog) LetStay(ctx context.Context, m *Move, rowsMax uint32) error {
-	_, err := c.takeSteps(ctx, stayAt(m), rowsMax, moveTime, internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
+func (c *moveCatalog) LetStay(ctx context.Context, m *Move, rowsMax uint32) error {
+	_, err := c.client.takeSteps(ctx, stayAt(m), rowsMax, moveTime, internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
 	return err
 }
 
@@ -133,30 +138,10 @@ func stayAt(m *Move) Route {
 	return Route{Namespace: m.Namespace, Shard: shards.ShardID(m.Record.GetFromShardId()), Epoch: m.Record.GetEpoch() + givenUp - 1}
 }
 
-// takeSteps takes steps one after another, each under the next epoch and until nothing is left to do in it. It tells
-// whether it has come to their end, and takes no other part once it has taken too long.
-func (c *Catalog) takeSteps(ctx context.Context, at Route, rowsMax uint32, most time.Duration, kinds ...internalv1.MoveStep) (done bool, err error) {
-	for began := time.Now(); len(kinds) > 0; {
-		part, err := c.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: kinds[0], RowsMax: rowsMax})
-		late, ok := errors.AsType[*machine.WrongEpochError](err)
-		further := ok && len(kinds) > 1 && late.Epoch == at.Epoch+1 // somebody else has taken this one
-		switch {
-		case err != nil && !further:
-			return false, err
-		case !part.GetMore():
-			kinds = kinds[1:]
-			at.Epoch++
-		case time.Since(began) > most:
-			return false, nil
-		}
-	}
-	return true, nil
-}
-
 // Moves lists the namespaces that move.
-func (c *Catalog) Moves(ctx context.Context) ([]Move, error) {
+func (c *moveCatalog) Moves(ctx context.Context) ([]Move, error) {
 	var list []Move
-	_, err := listAs(ctx, c, span{prefix: movesPrefix}, func(name string, r record[*internalv1.NamespaceMoveRecord]) error {
+	_, err := listAs(ctx, c.store, span{prefix: movesPrefix}, func(name string, r record[*internalv1.NamespaceMoveRecord]) error {
 		id, err := strconv.ParseUint(name, 10, 64)
 		if err != nil {
 			return fmt.Errorf("the catalog has a move without a number: %w", err)
@@ -169,8 +154,8 @@ func (c *Catalog) Moves(ctx context.Context) ([]Move, error) {
 
 // KeepMove writes down how many keys of a namespace were copied. It returns ErrMoveOver if that is of no use
 // any more.
-func (c *Catalog) KeepMove(ctx context.Context, m *Move) error {
-	return changeOne(ctx, c, moveKey(m.Namespace), func(r record[*internalv1.NamespaceMoveRecord]) (bool, error) {
+func (c *moveCatalog) KeepMove(ctx context.Context, m *Move) error {
+	return changeOne(ctx, c.store, moveKey(m.Namespace), func(r record[*internalv1.NamespaceMoveRecord]) (bool, error) {
 		present := r.message
 		if present.GetState() != moveCopying || present.GetEpoch() != m.Record.GetEpoch() ||
 			present.GetDeparture() >= departureCopying {
@@ -182,7 +167,7 @@ func (c *Catalog) KeepMove(ctx context.Context, m *Move) error {
 }
 
 // PrepareMove reads what there is to know for having the namespace served where it moves to, which finish does.
-func (c *Catalog) PrepareMove(ctx context.Context, m *Move) (finish func(context.Context) error, err error) {
+func (c *moveCatalog) PrepareMove(ctx context.Context, m *Move) (finish func(context.Context) error, err error) {
 	arrive := func(r *internalv1.NamespaceRecord) {
 		r.ShardId, r.Epoch = m.Record.GetToShardId(), m.Record.GetEpoch()+1
 	}
@@ -204,7 +189,7 @@ func (c *Catalog) PrepareMove(ctx context.Context, m *Move) (finish func(context
 }
 
 // GiveMoveUp has the namespace stay where it was.
-func (c *Catalog) GiveMoveUp(ctx context.Context, m *Move, reason string) error {
+func (c *moveCatalog) GiveMoveUp(ctx context.Context, m *Move, reason string) error {
 	m.Record.Reason = reason
 	return retryConflicts(ctx, func() error {
 		decide, err := c.decideMove(ctx, m, moveAborted, func(r *internalv1.NamespaceRecord) {
@@ -218,7 +203,7 @@ func (c *Catalog) GiveMoveUp(ctx context.Context, m *Move, reason string) error 
 }
 
 // decideMove reads the records of a move, and returns how to have it decided. That may meet ErrConflict.
-func (c *Catalog) decideMove(
+func (c *moveCatalog) decideMove(
 	ctx context.Context, m *Move, state internalv1.NamespaceMoveState, edit func(*internalv1.NamespaceRecord),
 ) (decide func(context.Context) error, err error) {
 	present, err := c.readMove(ctx, m.Namespace)
@@ -236,7 +221,7 @@ func (c *Catalog) decideMove(
 		return nil, errUnfinished
 	}
 	key := namespaceKey(tenancy.TenantID(m.Record.GetTenant()), m.Record.GetNamespace())
-	r, err := read(ctx, c, key, &internalv1.NamespaceRecord{})
+	r, err := read(ctx, c.store, key, &internalv1.NamespaceRecord{})
 	if err != nil {
 		return nil, err
 	}
@@ -270,9 +255,9 @@ func (c *Catalog) decideMove(
 var ErrMoveOver = errors.New("the move is over")
 
 // countNamespaces keeps the numbers of namespaces on shards, of which some have more.
-func (c *Catalog) countNamespaces(ctx context.Context, t *change, by map[shards.ShardID]int64) error {
+func (c *moveCatalog) countNamespaces(ctx context.Context, t *change, by map[shards.ShardID]int64) error {
 	for id, more := range by {
-		r, err := read(ctx, c, shardKey(id), &internalv1.ShardRecord{})
+		r, err := read(ctx, c.store, shardKey(id), &internalv1.ShardRecord{})
 		if err != nil || !r.exists() {
 			return err
 		}
@@ -286,7 +271,7 @@ func (c *Catalog) countNamespaces(ctx context.Context, t *change, by map[shards.
 const moveStepsMax = 200
 
 // EndMove forgets a move of which nothing is left to do, and notes what came of it.
-func (c *Catalog) EndMove(ctx context.Context, m *Move, text string) error {
+func (c *moveCatalog) EndMove(ctx context.Context, m *Move, text string) error {
 	return retryConflicts(ctx, func() error {
 		present, err := c.readMove(ctx, m.Namespace)
 		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
@@ -302,10 +287,10 @@ func (c *Catalog) EndMove(ctx context.Context, m *Move, text string) error {
 }
 
 // logMoveStep adds an entry to the placement history, in the slot after that of the newest move.
-func (c *Catalog) logMoveStep(ctx context.Context, t *change, kind string, shard uint64, text string) error {
+func (c *moveCatalog) logMoveStep(ctx context.Context, t *change, kind string, shard uint64, text string) error {
 	var place int
 	var newest uint64
-	_, err := listAs(ctx, c, span{prefix: stepsPrefix + moveStepMark}, func(name string, r record[*internalv1.PlacementStepRecord]) (err error) {
+	_, err := listAs(ctx, c.store, span{prefix: stepsPrefix + moveStepMark}, func(name string, r record[*internalv1.PlacementStepRecord]) (err error) {
 		if r.message.GetTimeMs() >= newest {
 			newest = r.message.GetTimeMs()
 			place, err = strconv.Atoi(name)
@@ -319,7 +304,7 @@ func (c *Catalog) logMoveStep(ctx context.Context, t *change, kind string, shard
 
 // endMove ends the move of a namespace that is deleted, if there is one: what both shards have of it is to be
 // removed.
-func (c *Catalog) endMove(ctx context.Context, t *change, id tenancy.NamespaceID, purge *internalv1.PurgeRecord) error {
+func (c *moveCatalog) endMove(ctx context.Context, t *change, id tenancy.NamespaceID, purge *internalv1.PurgeRecord) error {
 	move, err := c.readMove(ctx, id)
 	if err == nil {
 		t.endMove(id, move, purge)
@@ -341,41 +326,57 @@ func (t *change) endMove(id tenancy.NamespaceID, move record[*internalv1.Namespa
 	}
 }
 
-// TakeMoveStep has a shard take a step of a move, under an epoch.
-func (c *Catalog) TakeMoveStep(ctx context.Context, at Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
-	answer, err := answerAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
-		Operation: &internalv1.Command_MoveNamespace{MoveNamespace: step},
-	}))
-	if err != nil {
-		return nil, fmt.Errorf("%s namespace %d on shard %d: %w", verbOf(step.GetStep()), at.Namespace, at.Shard, err)
+// checkAllHandedOver is checkHandedOver for all namespaces of a tenant.
+func (c *moveCatalog) checkAllHandedOver(ctx context.Context, tenant tenancy.TenantID) error {
+	moves, err := c.Moves(ctx)
+	for _, m := range moves {
+		if m.Record.GetTenant() == string(tenant) && m.Record.GetDeparture() == departureCommitted {
+			return stateError(fmt.Sprintf("the move of %s to another cluster is not finished", m.Name()), "run `flotilla namespace move` again, or with --undo")
+		}
 	}
-	if answer.GetNotYet() {
-		return nil, errNotYet
+	return err
+}
+
+// purgeLater adds to a change that the data of a namespace is to be removed, whose record the change replaces.
+func (c *moveCatalog) purgeLater(ctx context.Context, t *change, tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) error {
+	purge := purgeOf(tenant, r, machine.LevelDepartures)
+	err := c.endMove(ctx, t, tenancy.NamespaceID(r.GetId()), purge)
+	t.put(purgeKey(tenancy.NamespaceID(r.GetId())), purge)
+	return err
+}
+
+// settle takes the last steps of a move, so that the namespace is free for the next thing when its caller comes with
+// one. What takes longer is left to the mover.
+func (c *moveCatalog) settle(ctx context.Context, m *Move, at Route, kinds ...internalv1.MoveStep) error {
+	if done, err := c.client.takeSteps(ctx, at, cancelRowsMax, settleTime, kinds...); err != nil || !done {
+		return err
 	}
-	return answer, nil
+	return retryConflicts(ctx, func() error {
+		present, err := c.readMove(ctx, m.Namespace)
+		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
+			return err
+		}
+		var t change
+		t.removeAt(moveKey(m.Namespace), present.revision)
+		return c.commit(ctx, &t)
+	})
 }
 
-// errNotYet says that the leader of a shard has yet to raise its level, as it does soon after the cluster.
-var errNotYet = &refusal.Error{
-	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
-	What: "the shard takes no part in moves yet", Advice: "nothing was applied, try again", RetryAfter: 100 * time.Millisecond,
-}
-
-func verbOf(step internalv1.MoveStep) string {
-	return strings.ToLower(strings.TrimPrefix(step.String(), "MOVE_STEP_"))
-}
-
-// Export reads the next part of a namespace that moves.
-func (c *Catalog) Export(ctx context.Context, at Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
-	part, err := answerAs[*internalv1.ExportNamespaceResponse](c.query(ctx, at.Shard, at.Namespace, req))
-	if err != nil {
-		return nil, fmt.Errorf("export namespace %d of shard %d: %w", at.Namespace, at.Shard, err)
+// occupied refuses what a namespace cannot do while something else is done with it.
+func occupied(cannot string, present *internalv1.NamespaceMoveRecord) error {
+	why, advice := fmt.Sprintf("it is moving to shard %d", present.GetToShardId()), "try again when `flotilla placement operations` does not show it any more"
+	switch {
+	case present.GetDeparture() >= departureCopying:
+		why = "it is moving to another cluster"
+	case present.GetToShardId() == 0 && present.GetState() == moveCopying:
+		why, advice = "it is being backed up by "+present.GetBy(), "wait for that, or end it with `flotilla placement cancel-move`"
+	case present.GetToShardId() == 0:
+		why = "a backup of it is being ended"
+	case present.GetFromShardId() == 0:
+		why = "it was restored a moment ago"
 	}
-	return part, nil
-}
-
-// DropMoved removes a slice of what a shard has of a namespace that another one serves. It reports whether there is
-// more.
-func (c *Catalog) DropMoved(ctx context.Context, at Route, rowsMax uint32) (more bool, err error) {
-	return c.dropSlice(ctx, at, &internalv1.DropNamespaceSlice{RowsMax: rowsMax, Moved: true})
+	return &refusal.Error{
+		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
+		What: cannot + ": " + why, Advice: "nothing was changed, " + advice, Facts: refusal.Facts{"occupied": why},
+	}
 }

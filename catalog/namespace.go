@@ -12,10 +12,25 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
 )
+
+// namespaceCatalog creates, finds and wakes namespaces.
+type namespaceCatalog struct {
+	*store
+	allocator *allocator
+	client    *shardClient
+	moves     *moveCatalog
+	tenants   *tenantCatalog
+
+	// loads deduplicates concurrent route lookups, wake-ups and owner searches.
+	loads  singleflight.Group
+	wakes  wakeTurns
+	owners owners
+}
 
 // NamespacesCreatedMax bounds the namespaces of one CreateNamespaces.
 const NamespacesCreatedMax = 100
@@ -46,7 +61,7 @@ type unserved struct {
 
 // Route finds a tenant's namespace for a request, mostly without leaving memory, and wakes it if it sleeps. It returns
 // tenancy.ErrNamespaceNotFound if the tenant has none of this name, or an *ElsewhereError.
-func (c *Catalog) Route(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
+func (c *namespaceCatalog) Route(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
 	value, err := c.findRoute(ctx, tenant, name)
 	if route, ok := value.(Route); ok || err != nil {
 		return route, err
@@ -58,7 +73,7 @@ func (c *Catalog) Route(ctx context.Context, tenant tenancy.TenantID, name strin
 }
 
 // Locate is Route for those who only want to know the shard: it wakes nothing.
-func (c *Catalog) Locate(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
+func (c *namespaceCatalog) Locate(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
 	value, err := c.findRoute(ctx, tenant, name)
 	if found, ok := value.(unserved); ok {
 		return found.Route, nil
@@ -68,17 +83,17 @@ func (c *Catalog) Locate(ctx context.Context, tenant tenancy.TenantID, name stri
 }
 
 // Rests reports whether a namespace is known to sleep, or to be served by another cluster. It wakes nothing.
-func (c *Catalog) Rests(ctx context.Context, tenant tenancy.TenantID, name string) (bool, error) {
+func (c *namespaceCatalog) Rests(ctx context.Context, tenant tenancy.TenantID, name string) (bool, error) {
 	value, err := c.findRoute(ctx, tenant, name)
 	_, rests := value.(unserved)
 	return rests, err
 }
 
 // findRoute returns a Route or an unserved.
-func (c *Catalog) findRoute(ctx context.Context, tenant tenancy.TenantID, name string) (any, error) {
+func (c *namespaceCatalog) findRoute(ctx context.Context, tenant tenancy.TenantID, name string) (any, error) {
 	key := namespaceKey(tenant, name)
 	load := func(ctx context.Context, as shards.Consistency) (any, error) {
-		r, err := readAs(ctx, c, as, key, &internalv1.NamespaceRecord{})
+		r, err := readAs(ctx, c.store, as, key, &internalv1.NamespaceRecord{})
 		if err != nil || !r.exists() {
 			return nil, err
 		}
@@ -107,7 +122,7 @@ func cachedRoute(r *internalv1.NamespaceRecord) any {
 const loadMax = 10 * time.Second
 
 // shared runs work once for all concurrent callers with the same key. Canceling ctx does not stop the work.
-func (c *Catalog) shared(ctx context.Context, key string, work func(context.Context) (any, error)) <-chan singleflight.Result {
+func (c *namespaceCatalog) shared(ctx context.Context, key string, work func(context.Context) (any, error)) <-chan singleflight.Result {
 	return c.loads.DoChan(key, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadMax)
 		defer cancel()
@@ -117,7 +132,7 @@ func (c *Catalog) shared(ctx context.Context, key string, work func(context.Cont
 
 // loadOnce loads a route for all who miss it at a time: many do when a busy namespace moves. The generation keeps
 // those who come after a change from what was read before it.
-func (c *Catalog) loadOnce(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
+func (c *namespaceCatalog) loadOnce(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
 	generation := strconv.FormatUint(c.cache.get(key).generation, 36)
 	loaded := c.shared(ctx, generation+" "+key, func(ctx context.Context) (any, error) { return load(ctx, shards.Linearizable) })
 	select {
@@ -150,7 +165,7 @@ const movingFor = 100 * time.Millisecond
 
 // Forget has the next Route for a namespace find another one than refused, which a shard has refused. It returns
 // when the watch has shown another one, or its record is to be read after all.
-func (c *Catalog) Forget(tenant tenancy.TenantID, name string, refused Route) {
+func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, refused Route) {
 	key := namespaceKey(tenant, name)
 	changed, leave := c.cache.await(key)
 	defer leave()
@@ -169,7 +184,7 @@ func (c *Catalog) Forget(tenant tenancy.TenantID, name string, refused Route) {
 // CreateNamespaces creates namespaces, all or none, each on the shard that has
 // the fewest. It returns *tenancy.AlreadyExistsError, *tenancy.QuotaError
 // beyond the tenant's limit, tenancy.ErrTenantNotFound, or ErrNoShard.
-func (c *Catalog) CreateNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits) ([]Namespace, error) {
+func (c *namespaceCatalog) CreateNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits) ([]Namespace, error) {
 	if len(names) > NamespacesCreatedMax {
 		return nil, &tenancy.QuotaError{Limit: "namespaces in one request", Value: NamespacesCreatedMax}
 	}
@@ -178,8 +193,8 @@ func (c *Catalog) CreateNamespaces(ctx context.Context, tenant tenancy.TenantID,
 			return nil, err
 		}
 	}
-	c.placing.Lock()
-	defer c.placing.Unlock()
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
 	now := c.now()
 	err := retryConflicts(ctx, func() error { return c.placeNamespaces(ctx, tenant, names, limits, now) })
 	if err != nil {
@@ -193,7 +208,7 @@ func (c *Catalog) CreateNamespaces(ctx context.Context, tenant tenancy.TenantID,
 }
 
 // placeNamespaces makes one attempt, which a concurrent change may spoil.
-func (c *Catalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits, now time.Time) error {
+func (c *namespaceCatalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits, now time.Time) error {
 	owner, err := c.requireTenant(ctx, tenant)
 	if err != nil {
 		return err
@@ -204,7 +219,7 @@ func (c *Catalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, 
 	if err := limits.CheckNamespaces(owner.message.GetNamespaces(), len(names)); err != nil {
 		return err
 	}
-	placer, err := c.newPlacer(ctx)
+	placer, err := c.allocator.newPlacer(ctx)
 	if err != nil {
 		return err
 	}
@@ -232,9 +247,9 @@ func (c *Catalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, 
 
 // ListNamespaces lists a tenant's namespaces by name, at most limit of them
 // after the name after, and whether there are more.
-func (c *Catalog) ListNamespaces(ctx context.Context, tenant tenancy.TenantID, after string, limit uint64) (list []Namespace, more bool, err error) {
+func (c *namespaceCatalog) ListNamespaces(ctx context.Context, tenant tenancy.TenantID, after string, limit uint64) (list []Namespace, more bool, err error) {
 	part := span{prefix: namespacePrefix(tenant), after: after, limit: limit}
-	more, err = listAs(ctx, c, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
+	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
 		list = append(list, Namespace{
 			Name: name, CreateTime: time.UnixMilli(int64(r.message.GetCreateTimeMs())),
 			Asleep: r.message.GetAsleep(), Elsewhere: r.message.GetElsewhere().GetAddress(),
@@ -246,13 +261,13 @@ func (c *Catalog) ListNamespaces(ctx context.Context, tenant tenancy.TenantID, a
 
 // BeginAnew has the namespaces of a shard that has lost everything begin anew there, as if each had been deleted and
 // made again. Numbers have to be passed over first: see PassOver.
-func (c *Catalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
+func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 	type lost struct {
 		name string // with its tenant's
 		record[*internalv1.NamespaceRecord]
 	}
 	var all []lost
-	_, err := listAs(ctx, c, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
+	_, err := listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
 		if r.message.GetShardId() == uint64(shard) {
 			all = append(all, lost{name, r})
 		}
@@ -270,7 +285,7 @@ func (c *Catalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 		for _, l := range part {
 			id := tenancy.NamespaceID(l.message.GetId())
 			purge := &internalv1.PurgeRecord{ShardId: uint64(shard)}
-			if err := c.endMove(ctx, &t, id, purge); err != nil {
+			if err := c.moves.endMove(ctx, &t, id, purge); err != nil {
 				return err
 			}
 			if purge.GetCopyShardId() != 0 { // another shard has a part of it
@@ -292,4 +307,62 @@ func (c *Catalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 		}
 	}
 	return nil
+}
+
+// CountNamespaces tells how many namespaces the cluster has.
+func (c *namespaceCatalog) CountNamespaces(ctx context.Context) (count uint64, err error) {
+	list, err := c.dataShards(ctx)
+	for _, s := range list {
+		count += s.message.GetNamespaces()
+	}
+	return count, err
+}
+
+// NamespaceRecord reads what the catalog has of a namespace, or returns tenancy.ErrNamespaceNotFound.
+func (c *namespaceCatalog) NamespaceRecord(ctx context.Context, tenant tenancy.TenantID, name string) (*internalv1.NamespaceRecord, error) {
+	r, err := c.requireNamespace(ctx, tenant, name)
+	return r.message, err
+}
+
+// NamespacesByShard is where a page of a tenant's namespaces live: at most limit of
+// them after the name after, and the name to go on after; "" if there are no more.
+func (c *namespaceCatalog) NamespacesByShard(
+	ctx context.Context, tenant tenancy.TenantID, after string, limit uint64,
+) (byShard map[shards.ShardID][]tenancy.NamespaceID, next string, err error) {
+	byShard = make(map[shards.ShardID][]tenancy.NamespaceID)
+	part := span{prefix: namespacePrefix(tenant), after: after, limit: limit}
+	more, err := listAs(ctx, c.store, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		shard := shards.ShardID(r.message.GetShardId())
+		byShard[shard] = append(byShard[shard], tenancy.NamespaceID(r.message.GetId()))
+		next = name
+		return nil
+	})
+	if !more {
+		next = ""
+	}
+	return byShard, next, err
+}
+
+// hasKeys reports whether this cluster stores a key with a prefix in a namespace.
+func (c *namespaceCatalog) hasKeys(ctx context.Context, tenant tenancy.TenantID, namespace string, prefix []byte) (bool, error) {
+	r, err := c.readNamespace(ctx, tenant, namespace)
+	if err != nil || !r.exists() {
+		return false, err
+	}
+	at, keys := routeOf(r.message), tenancy.KeysWith(prefix)
+	page, err := answerAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
+		Keys: &flotillav1.KeyRange{Start: keys.Start, End: keys.End}, KeysOnly: true, Limit: 1,
+	}))
+	if err != nil {
+		return false, fmt.Errorf("look for keys in namespace %d: %w", at.Namespace, err)
+	}
+	return len(page.GetKvs()) > 0, nil
+}
+
+// checkUnused refuses to restore over a tenant that has anything.
+func (c *namespaceCatalog) checkUnused(ctx context.Context, id tenancy.TenantID) error {
+	_, err := listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		return c.client.checkEmpty(ctx, id, name, r.message)
+	})
+	return err
 }

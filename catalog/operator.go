@@ -1,14 +1,21 @@
 package catalog
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
+
+// operatorCatalog manages operator credentials.
+type operatorCatalog struct {
+	*store
+}
 
 // operatorsMax bounds the operators.
 const operatorsMax = 1000
@@ -47,13 +54,13 @@ func operatorOf(name string, r *internalv1.OperatorRecord) *Operator {
 // Operator finds the credential of an operator, mostly without leaving memory. It
 // returns tenancy.ErrUnauthenticated if there is none of this name. Whether it has
 // expired is the caller's question.
-func (c *Catalog) Operator(ctx context.Context, name string) (*Operator, error) {
-	return find(ctx, c, operatorKey(name), tenancy.ErrUnauthenticated, func(r *internalv1.OperatorRecord) (*Operator, error) { return operatorOf(name, r), nil })
+func (c *operatorCatalog) Operator(ctx context.Context, name string) (*Operator, error) {
+	return find(ctx, c.store, operatorKey(name), tenancy.ErrUnauthenticated, func(r *internalv1.OperatorRecord) (*Operator, error) { return operatorOf(name, r), nil })
 }
 
 // CreateOperator stores a new operator's credential. It returns an
 // *tenancy.InvalidNameError, *tenancy.AlreadyExistsError or *tenancy.QuotaError.
-func (c *Catalog) CreateOperator(ctx context.Context, o Operator) (Operator, error) {
+func (c *operatorCatalog) CreateOperator(ctx context.Context, o Operator) (Operator, error) {
 	if err := tenancy.ValidateName("operator", o.Name); err != nil {
 		return o, err
 	}
@@ -88,19 +95,19 @@ func (c *Catalog) CreateOperator(ctx context.Context, o Operator) (Operator, err
 }
 
 // ListOperators lists the operators by name.
-func (c *Catalog) ListOperators(ctx context.Context) ([]*Operator, error) {
+func (c *operatorCatalog) ListOperators(ctx context.Context) ([]*Operator, error) {
 	list, _, err := c.operators(ctx)
 	return list, err
 }
 
 // operators lists the operators by name. A change of them that is made dependent on
 // the revision conflicts with every other, so that the last owner stays.
-func (c *Catalog) operators(ctx context.Context) (list []*Operator, revision uint64, err error) {
+func (c *operatorCatalog) operators(ctx context.Context) (list []*Operator, revision uint64, err error) {
 	lock, err := c.get(ctx, operatorsKey)
 	if err != nil {
 		return nil, 0, fmt.Errorf("read operators from the catalog: %w", err)
 	}
-	_, err = listAs(ctx, c, span{prefix: operatorsPrefix}, func(name string, r record[*internalv1.OperatorRecord]) error {
+	_, err = listAs(ctx, c.store, span{prefix: operatorsPrefix}, func(name string, r record[*internalv1.OperatorRecord]) error {
 		list = append(list, operatorOf(name, r.message))
 		return nil
 	})
@@ -109,7 +116,7 @@ func (c *Catalog) operators(ctx context.Context) (list []*Operator, revision uin
 
 // DeleteOperator ends an operator's credential. It returns ErrOperatorNotFound, or
 // ErrLastOwner.
-func (c *Catalog) DeleteOperator(ctx context.Context, name string) error {
+func (c *operatorCatalog) DeleteOperator(ctx context.Context, name string) error {
 	return retryConflicts(ctx, func() error {
 		list, revision, err := c.operators(ctx)
 		if err != nil {
@@ -149,4 +156,65 @@ func RoleName(role Role) string {
 	default:
 		return "none"
 	}
+}
+
+// ExportOperators reads the credentials of all operators for a backup.
+func (c *operatorCatalog) ExportOperators(ctx context.Context) (*internalv1.OperatorsBackupState, error) {
+	cluster, err := c.levelled(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	state := &internalv1.OperatorsBackupState{Level: cluster.GetLevel()}
+	_, err = listAs(ctx, c.store, span{prefix: operatorsPrefix}, func(name string, r record[*internalv1.OperatorRecord]) error {
+		state.Operators = append(state.Operators, &internalv1.OperatorBackup{Name: name, Record: r.message})
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return state, c.Note(ctx, tenancy.TenantRef{}, "operators", fmt.Sprintf("%d operators backed up", len(state.GetOperators())))
+}
+
+// RestoreOperators has the credentials of a backup work again. An operator whose name another one has is left out, and
+// returned as taken.
+func (c *operatorCatalog) RestoreOperators(ctx context.Context, backup *internalv1.OperatorsBackupState) (restored, taken []string, err error) {
+	err = retryConflicts(ctx, func() error {
+		restored, taken = nil, nil
+		if err := c.RequireLevel(ctx, backup.GetLevel()); err != nil {
+			return err
+		}
+		list, revision, err := c.operators(ctx)
+		if err != nil {
+			return err
+		}
+		present := make(map[string]*Operator, len(list))
+		for _, o := range list {
+			present[o.Name] = o
+		}
+		var t change
+		var made []string
+		for _, o := range backup.GetOperators() {
+			if err := tenancy.ValidateName("operator", o.GetName()); err != nil {
+				return err
+			}
+			switch is := present[o.GetName()]; {
+			case is == nil:
+				t.put(operatorKey(o.GetName()), o.GetRecord())
+				made = append(made, o.GetName())
+			case !bytes.Equal(is.SecretHash, o.GetRecord().GetSecretHash()):
+				taken = append(taken, o.GetName())
+				continue
+			}
+			restored = append(restored, o.GetName())
+		}
+		if len(made) == 0 {
+			return nil
+		}
+		if len(list)+len(made) > operatorsMax {
+			return &tenancy.QuotaError{Limit: "operators", Value: operatorsMax}
+		}
+		t.replace(operatorsKey, revision, nil)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "operators", "restored: "+strings.Join(made, ", "))
+	})
+	return restored, taken, err
 }

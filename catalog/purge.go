@@ -2,15 +2,21 @@ package catalog
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strconv"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
+
+// purgeCatalog removes deleted namespaces and tenants.
+type purgeCatalog struct {
+	*store
+	allocator *allocator
+	client    *shardClient
+	usage     *usageCatalog
+}
 
 // A namespace that is deleted loses its record at once, so that nobody finds it, and
 // its name is free. Its data is removed afterwards, under its number, which is never
@@ -33,18 +39,18 @@ type Purge struct {
 
 // DeleteNamespaces deletes namespaces, all or none. It returns
 // tenancy.ErrTenantNotFound or tenancy.ErrNamespaceNotFound.
-func (c *Catalog) DeleteNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string) error {
+func (c *purgeCatalog) DeleteNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string) error {
 	if len(names) > NamespacesCreatedMax {
 		return &tenancy.QuotaError{Limit: "namespaces in one request", Value: NamespacesCreatedMax}
 	}
-	c.placing.Lock()
-	defer c.placing.Unlock()
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
 	return retryConflicts(ctx, func() error {
 		owner, err := c.requireTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
-		records, err := readEach[internalv1.NamespaceRecord](ctx, c, names, func(name string) string { return namespaceKey(tenant, name) })
+		records, err := readEach[internalv1.NamespaceRecord](ctx, c.store, names, func(name string) string { return namespaceKey(tenant, name) })
 		if err != nil {
 			return err
 		}
@@ -82,7 +88,7 @@ type ownedNamespace struct {
 func (n ownedNamespace) id() tenancy.NamespaceID { return tenancy.NamespaceID(n.message.GetId()) }
 
 // unlist adds to a change that namespaces are to be purged.
-func (c *Catalog) unlist(ctx context.Context, t *change, list []ownedNamespace) error {
+func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamespace) error {
 	if len(list) == 0 {
 		return nil
 	}
@@ -94,7 +100,7 @@ func (c *Catalog) unlist(ctx context.Context, t *change, list []ownedNamespace) 
 	if err != nil {
 		return err
 	}
-	moves, err := readEach[internalv1.NamespaceMoveRecord](ctx, c, list, func(n ownedNamespace) string { return moveKey(n.id()) })
+	moves, err := readEach[internalv1.NamespaceMoveRecord](ctx, c.store, list, func(n ownedNamespace) string { return moveKey(n.id()) })
 	if err != nil {
 		return err
 	}
@@ -128,66 +134,30 @@ func purgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord, level uint
 	}
 }
 
-// Purges lists namespaces whose data is to be removed, at most limit of them.
-func (c *Catalog) Purges(ctx context.Context, limit uint64) (list []Purge, err error) {
-	err = c.eachPurge(ctx, span{prefix: purgesPrefix, limit: limit}, func(p Purge) { list = append(list, p) })
-	return list, err
-}
-
-func (c *Catalog) eachPurge(ctx context.Context, s span, visit func(Purge)) error {
-	_, err := listAs(ctx, c, s, func(name string, found record[*internalv1.PurgeRecord]) error {
-		id, err := strconv.ParseUint(name, 10, 64)
-		if err != nil {
-			return fmt.Errorf("the catalog has a purge without a number: %w", err)
-		}
-		r := found.message
-		purge := Purge{
-			Route:    Route{Namespace: tenancy.NamespaceID(id), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()},
-			Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
-			restored: r.GetRestoreUntilMs() != 0, byMonth: r.GetStoredByMonth(),
-		}
-		if r.GetCopyShardId() != 0 { // the other one's turn comes next
-			purge.Then, purge.Shard, purge.Copy = purge.Shard, shards.ShardID(r.GetCopyShardId()), true
-		}
-		visit(purge)
-		return nil
-	})
-	return err
-}
-
 // DropSlice removes a slice of what a deleted namespace held, of at most rowsMax
 // rows. It reports whether there is more. What the namespace has stored is its tenant's
 // usage by then. It returns ErrRestoring while somebody restores it.
-func (c *Catalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (more bool, err error) {
+func (c *purgeCatalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (more bool, err error) {
 	if p.restored {
 		if err := c.giveRestoreUp(ctx, p.Namespace); err != nil {
 			return false, err
 		}
 	}
 	if !p.Copy {
-		if err := c.keepStoredUsage(ctx, p); err != nil {
+		if err := c.usage.keepStoredUsage(ctx, p); err != nil {
 			return false, err
 		}
 	}
-	return c.dropSlice(ctx, p.Route, &internalv1.DropNamespaceSlice{RowsMax: rowsMax})
-}
-
-// dropSlice removes a slice of what a shard has of a namespace, and reports whether there is more.
-func (c *Catalog) dropSlice(ctx context.Context, p Route, slice *internalv1.DropNamespaceSlice) (more bool, err error) {
-	done, err := answerAs[*internalv1.DropNamespaceSliceResponse](c.proposeAt(ctx, p, &internalv1.Command{
-		Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: slice},
-	}))
-	if err != nil {
-		return false, fmt.Errorf("remove the data of namespace %d: %w", p.Namespace, err)
-	}
-	return done.GetMore(), nil
+	return c.client.dropSlice(ctx, p.Route, &internalv1.DropNamespaceSlice{RowsMax: rowsMax})
 }
 
 // Purged forgets a namespace whose data is gone.
-func (c *Catalog) Purged(ctx context.Context, p Purge) error { return c.PurgedAll(ctx, []Purge{p}) }
+func (c *purgeCatalog) Purged(ctx context.Context, p Purge) error {
+	return c.PurgedAll(ctx, []Purge{p})
+}
 
 // PurgedAll is Purged for up to 500 namespaces.
-func (c *Catalog) PurgedAll(ctx context.Context, list []Purge) error {
+func (c *purgeCatalog) PurgedAll(ctx context.Context, list []Purge) error {
 	var t change
 	for _, p := range list {
 		if !p.Copy {
@@ -195,7 +165,7 @@ func (c *Catalog) PurgedAll(ctx context.Context, list []Purge) error {
 			t.remove(numberKey(p.Namespace))
 			continue
 		}
-		if err := changeOne(ctx, c, purgeKey(p.Namespace), func(r record[*internalv1.PurgeRecord]) (bool, error) {
+		if err := changeOne(ctx, c.store, purgeKey(p.Namespace), func(r record[*internalv1.PurgeRecord]) (bool, error) {
 			r.message.CopyShardId = 0
 			return r.exists(), nil
 		}); err != nil {
@@ -206,4 +176,15 @@ func (c *Catalog) PurgedAll(ctx context.Context, list []Purge) error {
 		return nil
 	}
 	return c.commit(ctx, &t)
+}
+
+// giveRestoreUp has the data of a namespace be removed that was being restored, if nobody has gone on with that.
+func (c *purgeCatalog) giveRestoreUp(ctx context.Context, id tenancy.NamespaceID) error {
+	return changeOne(ctx, c.store, purgeKey(id), func(r record[*internalv1.PurgeRecord]) (given bool, err error) {
+		if !r.exists() || r.message.GetRestoreUntilMs() > c.nowMS() {
+			return false, ErrRestoring
+		}
+		given, r.message.RestoreUntilMs = r.message.GetRestoreUntilMs() != 0, 0
+		return given, nil
+	})
 }

@@ -18,6 +18,18 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
+// restoreCatalog restores namespaces and tenants from backups.
+type restoreCatalog struct {
+	*store
+	allocator   *allocator
+	client      *shardClient
+	moves       *moveCatalog
+	namespaces  *namespaceCatalog
+	backups     *backupCatalog
+	etcd        *etcdCatalog
+	credentials *credentialCatalog
+}
+
 // A namespace that is restored is made under a number of its own, as one whose data is to be removed: that is what
 // becomes of it if nobody goes on. It gets its name in one transaction once its shard has all of it, so nobody
 // ever sees a part. Then it settles as one that has moved does.
@@ -43,19 +55,19 @@ func inUse(tenant tenancy.TenantID, name string) error {
 
 // BeginRestore begins to make a namespace from a backup with this state, or one that is not known yet. A namespace of its name that is there
 // must be empty.
-func (c *Catalog) BeginRestore(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
+func (c *restoreCatalog) BeginRestore(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
 	return c.beginRestore(ctx, tenant, name, limits, backup, false)
 }
 
 // BeginReplacement is BeginRestore for a restore that ends with Replace or Arrive. The namespace must be there, and need not be empty.
-func (c *Catalog) BeginReplacement(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
+func (c *restoreCatalog) BeginReplacement(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
 	if err := c.RequireLevel(ctx, machine.LevelRewinds); err != nil {
 		return 0, err
 	}
 	return c.beginRestore(ctx, tenant, name, limits, backup, true)
 }
 
-func (c *Catalog) beginRestore(
+func (c *restoreCatalog) beginRestore(
 	ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState, replaces bool,
 ) (id tenancy.NamespaceID, err error) {
 	if err := tenancy.ValidateName("namespace", name); err != nil {
@@ -66,8 +78,8 @@ func (c *Catalog) beginRestore(
 			return 0, err
 		}
 	}
-	c.placing.Lock()
-	defer c.placing.Unlock()
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
 	err = retryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, max(backup.GetLevel(), machine.LevelMoves)); err != nil {
 			return err
@@ -80,11 +92,11 @@ func (c *Catalog) beginRestore(
 			return tenancy.ErrNamespaceNotFound
 		}
 		if present.exists() && !replaces {
-			if err := c.checkEmpty(ctx, tenant, name, present.message); err != nil {
+			if err := c.client.checkEmpty(ctx, tenant, name, present.message); err != nil {
 				return err
 			}
 		}
-		placer, err := c.newPlacer(ctx)
+		placer, err := c.allocator.newPlacer(ctx)
 		if err != nil {
 			return err
 		}
@@ -103,7 +115,7 @@ func (c *Catalog) beginRestore(
 		placer.finish(&t)
 		t.replace(purgeKey(id), 0, &internalv1.PurgeRecord{
 			ShardId: uint64(emptiest(placer.shards).id), Epoch: firstEpoch + 1,
-			Tenant: string(tenant), TenantNumber: owner.message.GetNumber(), RestoreUntilMs: c.restoreUntil(),
+			Tenant: string(tenant), TenantNumber: owner.message.GetNumber(), RestoreUntilMs: idleDeadline(c.now()),
 			RestedBuckets: machine.Rested(time.UnixMilli(int64(cmp.Or(backup.GetTimeMs(), c.nowMS()))), c.now()),
 		})
 		return c.commit(ctx, &t)
@@ -112,7 +124,7 @@ func (c *Catalog) beginRestore(
 }
 
 // countRestores adds the namespaces that are being restored to those of their shards, so that not all come to the same one.
-func (c *Catalog) countRestores(ctx context.Context, list []shardRecord) error {
+func (c *restoreCatalog) countRestores(ctx context.Context, list []shardRecord) error {
 	purges, err := c.Purges(ctx, restoresCounted)
 	for _, p := range purges {
 		for i := range list {
@@ -124,10 +136,8 @@ func (c *Catalog) countRestores(ctx context.Context, list []shardRecord) error {
 	return err
 }
 
-func (c *Catalog) restoreUntil() uint64 { return uint64(c.now().Add(backupIdle).UnixMilli()) }
-
 // restoredState is what a namespace goes on with that is restored from a backup, which goes on with another one.
-func (c *Catalog) restoredState(id tenancy.NamespaceID, backup, base *internalv1.BackupState, rested uint64) (*internalv1.NamespaceState, error) {
+func (c *restoreCatalog) restoredState(id tenancy.NamespaceID, backup, base *internalv1.BackupState, rested uint64) (*internalv1.NamespaceState, error) {
 	state, err := machine.RestoredState(id, backup.GetState(), base.GetState(), time.UnixMilli(int64(backup.GetTimeMs())), c.now(), rested)
 	if err != nil {
 		return nil, fmt.Errorf("restore a namespace: %w", err)
@@ -136,7 +146,7 @@ func (c *Catalog) restoredState(id tenancy.NamespaceID, backup, base *internalv1
 }
 
 // restoredAs reads who is to have the namespace, and what has its name now.
-func (c *Catalog) restoredAs(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
+func (c *restoreCatalog) restoredAs(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
 	owner record[*internalv1.TenantRecord], present record[*internalv1.NamespaceRecord], err error,
 ) {
 	if owner, err = c.requireTenant(ctx, tenant); err != nil {
@@ -151,37 +161,9 @@ func (c *Catalog) restoredAs(ctx context.Context, tenant tenancy.TenantID, name 
 	return owner, present, err
 }
 
-// checkEmpty refuses to restore over a namespace that has anything.
-func (c *Catalog) checkEmpty(ctx context.Context, tenant tenancy.TenantID, name string, r *internalv1.NamespaceRecord) error {
-	if err := checkHere(r); err != nil {
-		return err
-	}
-	id, shard := tenancy.NamespaceID(r.GetId()), shards.ShardID(r.GetShardId())
-	stored, err := c.stateOf(ctx, shard, id)
-	if err != nil {
-		return err
-	}
-	leases, err := answerAs[*flotillav1.ListLeasesResponse](c.query(ctx, shard, id, &flotillav1.ListLeasesRequest{Limit: 1}))
-	if err != nil {
-		return fmt.Errorf("look whether namespace %d is empty: %w", id, err)
-	}
-	if stored.GetKeys() > 0 || len(leases.GetIds()) > 0 {
-		return inUse(tenant, name)
-	}
-	return nil
-}
-
-func (c *Catalog) stateOf(ctx context.Context, shard shards.ShardID, id tenancy.NamespaceID) (*internalv1.NamespaceState, error) {
-	state, err := answerAs[*internalv1.NamespaceState](c.query(ctx, shard, id, &internalv1.NamespaceStateRequest{}))
-	if err != nil {
-		return nil, fmt.Errorf("read the counters of namespace %d: %w", id, err)
-	}
-	return state, nil
-}
-
 // restore finds the record of a restore that goes on.
-func (c *Catalog) restore(ctx context.Context, id tenancy.NamespaceID) (record[*internalv1.PurgeRecord], error) {
-	r, err := read(ctx, c, purgeKey(id), &internalv1.PurgeRecord{})
+func (c *restoreCatalog) restore(ctx context.Context, id tenancy.NamespaceID) (record[*internalv1.PurgeRecord], error) {
+	r, err := read(ctx, c.store, purgeKey(id), &internalv1.PurgeRecord{})
 	if err == nil && r.message.GetRestoreUntilMs() == 0 {
 		err = errRestoreOver
 	}
@@ -197,7 +179,7 @@ func placeOf(parts uint64) []byte {
 }
 
 // WriteRestore sends a part of a backup, by its number, to the shard that the namespace is restored to.
-func (c *Catalog) WriteRestore(ctx context.Context, id tenancy.NamespaceID, part uint64, rows []*internalv1.MovedRow) error {
+func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceID, part uint64, rows []*internalv1.MovedRow) error {
 	r, err := c.restore(ctx, id)
 	if err != nil {
 		return err
@@ -209,7 +191,7 @@ func (c *Catalog) WriteRestore(ctx context.Context, id tenancy.NamespaceID, part
 	if err := c.goOnRestoring(ctx, id, r); err != nil {
 		return err
 	}
-	answer, err := c.TakeMoveStep(ctx, restoredAt(id, r.message), &internalv1.MoveNamespace{
+	answer, err := c.client.TakeMoveStep(ctx, restoredAt(id, r.message), &internalv1.MoveNamespace{
 		Step: internalv1.MoveStep_MOVE_STEP_RECEIVE, From: placeOf(part), To: placeOf(part + 1), Rows: taken,
 	})
 	if err != nil {
@@ -222,8 +204,8 @@ func (c *Catalog) WriteRestore(ctx context.Context, id tenancy.NamespaceID, part
 }
 
 // goOnRestoring notes now and then that somebody goes on with a restore.
-func (c *Catalog) goOnRestoring(ctx context.Context, id tenancy.NamespaceID, r record[*internalv1.PurgeRecord]) error {
-	until := c.restoreUntil()
+func (c *restoreCatalog) goOnRestoring(ctx context.Context, id tenancy.NamespaceID, r record[*internalv1.PurgeRecord]) error {
+	until := idleDeadline(c.now())
 	if r.message.GetRestoreUntilMs()+uint64(backupIdle.Milliseconds())/4 >= until {
 		return nil
 	}
@@ -245,7 +227,7 @@ type Restored struct {
 
 // CompleteRestore says that all parts of a namespace are there, and returns the revision at which it goes on. It may be called
 // again.
-func (c *Catalog) CompleteRestore(ctx context.Context, id tenancy.NamespaceID, what Restored) (revision uint64, err error) {
+func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.NamespaceID, what Restored) (revision uint64, err error) {
 	r, err := c.restore(ctx, id)
 	if err != nil {
 		return 0, err
@@ -259,20 +241,20 @@ func (c *Catalog) CompleteRestore(ctx context.Context, id tenancy.NamespaceID, w
 		{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}, // there may have been nothing to take
 		{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: placeOf(what.Parts), State: state},
 	} {
-		if _, err := c.TakeMoveStep(ctx, at, step); err != nil {
+		if _, err := c.client.TakeMoveStep(ctx, at, step); err != nil {
 			return 0, err
 		}
 	}
 	if err := c.goOnRestoring(ctx, id, r); err != nil {
 		return 0, err
 	}
-	is, err := c.stateOf(ctx, at.Shard, id)
+	is, err := c.client.stateOf(ctx, at.Shard, id)
 	return is.GetRestoredRevision(), err
 }
 
 // EndRestore has a namespace be used whose parts are there, and returns the revision at which it goes on.
 // It may be called again if its answer is lost.
-func (c *Catalog) EndRestore(
+func (c *restoreCatalog) EndRestore(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, what Restored,
 ) (revision uint64, err error) {
 	present, err := c.readNamespace(ctx, tenant, name)
@@ -280,7 +262,7 @@ func (c *Catalog) EndRestore(
 		return 0, err
 	}
 	if present.message.GetId() == uint64(id) {
-		state, err := c.stateOf(ctx, shards.ShardID(present.message.GetShardId()), id)
+		state, err := c.client.stateOf(ctx, shards.ShardID(present.message.GetShardId()), id)
 		return state.GetRestoredRevision(), err
 	}
 	if revision, err = c.CompleteRestore(ctx, id, what); err != nil {
@@ -318,21 +300,21 @@ func restoredNaming(backup *internalv1.BackupState, revision uint64) naming {
 }
 
 // open has a namespace that has arrived on its shard be used.
-func (c *Catalog) open(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
+func (c *restoreCatalog) open(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
 	if err := c.name(ctx, at, tenant, name, limits, how); err != nil {
 		return err
 	}
 	settling := &Move{Namespace: at.Namespace, Record: &internalv1.NamespaceMoveRecord{}}
-	if err := c.settle(ctx, settling, at, internalv1.MoveStep_MOVE_STEP_SETTLE); err != nil {
+	if err := c.moves.settle(ctx, settling, at, internalv1.MoveStep_MOVE_STEP_SETTLE); err != nil {
 		c.log.Debug("the mover settles a namespace that was restored", "namespace_id", uint64(at.Namespace), "err", err)
 	}
 	return nil
 }
 
 // name gives a namespace that has arrived its name.
-func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
-	c.placing.Lock()
-	defer c.placing.Unlock()
+func (c *restoreCatalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
 	return retryConflicts(ctx, func() error {
 		r, err := c.restore(ctx, at.Namespace)
 		if err != nil {
@@ -351,7 +333,7 @@ func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, n
 		case how.ticket != present.message.GetElsewhere().GetTicket() && how.ticket != "": // D1
 			err = errDepartureOver
 		case how.ticket != "":
-			err = c.purgeLater(ctx, &t, refOf(tenant, owner.message), present.message)
+			err = c.moves.purgeLater(ctx, &t, refOf(tenant, owner.message), present.message)
 		case present.exists():
 			err = c.vacate(ctx, &t, at, tenant, name, owner.message, present, how)
 		default:
@@ -374,7 +356,7 @@ func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, n
 			Tenant: string(tenant), Namespace: name, ToShardId: uint64(at.Shard), Epoch: at.Epoch - 1,
 			State: moveDone, SinceMs: c.nowMS(), By: ActorOf(ctx),
 		})
-		if err := c.countNamespaces(ctx, &t, moved); err != nil {
+		if err := c.moves.countNamespaces(ctx, &t, moved); err != nil {
 			return err
 		}
 		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, how.audit)
@@ -383,7 +365,7 @@ func (c *Catalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, n
 
 // vacate has a namespace that is empty, or is replaced, make room for one that was restored: its callers wait from now on, and then find
 // that one. If nobody goes on, it is served again as one is whose backup was given up.
-func (c *Catalog) vacate(
+func (c *restoreCatalog) vacate(
 	ctx context.Context, t *change, by Route, tenant tenancy.TenantID, name string,
 	owner *internalv1.TenantRecord, present record[*internalv1.NamespaceRecord], how naming,
 ) error {
@@ -400,7 +382,7 @@ func (c *Catalog) vacate(
 		pause := pauseTime // a rewind is reconciled meanwhile
 		if !how.replaces {
 			pause = vacantTime
-			if err := c.checkEmpty(ctx, tenant, name, present.message); err != nil {
+			if err := c.client.checkEmpty(ctx, tenant, name, present.message); err != nil {
 				return err
 			}
 		}
@@ -423,12 +405,12 @@ func (c *Catalog) vacate(
 		return occupied("the namespace cannot be restored", m.message)
 	}
 	at := Route{Namespace: id, Shard: shards.ShardID(present.message.GetShardId()), Epoch: m.message.GetEpoch()}
-	_, err = c.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true})
+	_, err = c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true})
 	if late, ok := errors.AsType[*machine.WrongEpochError](err); err != nil && (!ok || late.Epoch != at.Epoch+1) { // it has left already
 		return err
 	}
 	at.Epoch++
-	left, err := c.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_LEAVE})
+	left, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_LEAVE})
 	if err != nil {
 		return err
 	}
@@ -442,7 +424,7 @@ func (c *Catalog) vacate(
 		refused = c.reconcile(ctx, by, at, false)
 	}
 	if refused != nil {
-		if err := c.EndBackup(ctx, Backup{namespace: id, epoch: m.message.GetEpoch(), since: m.message.GetSinceMs()}); err != nil {
+		if err := c.backups.EndBackup(ctx, Backup{namespace: id, epoch: m.message.GetEpoch(), since: m.message.GetSinceMs()}); err != nil {
 			return err
 		}
 		return refused
@@ -456,15 +438,4 @@ func (c *Catalog) vacate(
 	purge.Epoch = at.Epoch + givenUp
 	t.put(purgeKey(id), purge)
 	return nil
-}
-
-// giveRestoreUp has the data of a namespace be removed that was being restored, if nobody has gone on with that.
-func (c *Catalog) giveRestoreUp(ctx context.Context, id tenancy.NamespaceID) error {
-	return changeOne(ctx, c, purgeKey(id), func(r record[*internalv1.PurgeRecord]) (given bool, err error) {
-		if !r.exists() || r.message.GetRestoreUntilMs() > c.nowMS() {
-			return false, ErrRestoring
-		}
-		given, r.message.RestoreUntilMs = r.message.GetRestoreUntilMs() != 0, 0
-		return given, nil
-	})
 }

@@ -15,6 +15,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+// tenantCatalog manages tenants and their limits.
+type tenantCatalog struct {
+	*store
+	allocator *allocator
+	moves     *moveCatalog
+}
+
 // TenantState is what becomes of a tenant.
 type TenantState = internalv1.TenantState
 
@@ -88,15 +95,15 @@ func tenantOf(id tenancy.TenantID, r *internalv1.TenantRecord) (*Tenant, error) 
 
 // Tenant finds a tenant, mostly without leaving memory. It returns
 // tenancy.ErrTenantNotFound if there is none of this name.
-func (c *Catalog) Tenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
-	return find(ctx, c, tenantKey(id), tenancy.ErrTenantNotFound, func(r *internalv1.TenantRecord) (*Tenant, error) { return tenantOf(id, r) })
+func (c *tenantCatalog) Tenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
+	return find(ctx, c.store, tenantKey(id), tenancy.ErrTenantNotFound, func(r *internalv1.TenantRecord) (*Tenant, error) { return tenantOf(id, r) })
 }
 
 // ListTenants lists tenants by name, at most limit of them after the name after, and
 // whether there are more.
-func (c *Catalog) ListTenants(ctx context.Context, after tenancy.TenantID, limit uint64) (list []*Tenant, more bool, err error) {
+func (c *tenantCatalog) ListTenants(ctx context.Context, after tenancy.TenantID, limit uint64) (list []*Tenant, more bool, err error) {
 	part := span{prefix: tenantsPrefix, after: string(after), limit: limit}
-	more, err = listAs(ctx, c, part, func(name string, r record[*internalv1.TenantRecord]) error {
+	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.TenantRecord]) error {
 		t, err := tenantOf(tenancy.TenantID(name), r.message)
 		list = append(list, t)
 		return err
@@ -107,7 +114,7 @@ func (c *Catalog) ListTenants(ctx context.Context, after tenancy.TenantID, limit
 // alter changes a tenant's record, and notes it in the audit log. The function
 // returns what it has changed, or refuses. If it leaves the record as it is nothing is
 // written, and nothing noted.
-func (c *Catalog) alter(ctx context.Context, id tenancy.TenantID, how func(*internalv1.TenantRecord, *change) (detail string, err error)) (*Tenant, error) {
+func (c *tenantCatalog) alter(ctx context.Context, id tenancy.TenantID, how func(*internalv1.TenantRecord, *change) (detail string, err error)) (*Tenant, error) {
 	var after *Tenant
 	err := retryConflicts(ctx, func() error {
 		r, err := c.requireTenant(ctx, id)
@@ -142,7 +149,7 @@ type TenantLimits struct {
 
 // SetTenantLimits changes what a tenant may do. It returns the tenant as it is then,
 // or tenancy.ErrTenantNotFound or a *tenancy.PlanNotFoundError.
-func (c *Catalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set TenantLimits) (*Tenant, error) {
+func (c *tenantCatalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set TenantLimits) (*Tenant, error) {
 	if set.Plan != nil {
 		if _, err := tenancy.PlanLimits(*set.Plan); err != nil {
 			return nil, err
@@ -173,7 +180,7 @@ func (c *Catalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set 
 
 // SetOrigins sets all sites whose pages may call from a browser with a tenant's
 // credentials. It returns tenancy.ErrTenantNotFound if there is none.
-func (c *Catalog) SetOrigins(ctx context.Context, id tenancy.TenantID, origins []string) error {
+func (c *tenantCatalog) SetOrigins(ctx context.Context, id tenancy.TenantID, origins []string) error {
 	_, err := c.alter(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
 		r.Origins = origins
 		return "origins set: " + cmp.Or(strings.Join(origins, ", "), "none"), nil
@@ -184,7 +191,7 @@ func (c *Catalog) SetOrigins(ctx context.Context, id tenancy.TenantID, origins [
 // SuspendTenant has a tenant's credentials refused. It returns
 // tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being
 // deleted. One that is suspended stays so.
-func (c *Catalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
+func (c *tenantCatalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
 		if r.GetState() == TenantDeleting {
 			return "", wrongState(id, r)
@@ -200,7 +207,7 @@ func (c *Catalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) (*Tena
 // ResumeTenant lets a tenant in again, also one that is being deleted while it still
 // has its data. It returns tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError
 // once its data is being removed.
-func (c *Catalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
+func (c *tenantCatalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
 		if due := r.GetPurgeTimeMs(); due != 0 {
 			if c.nowMS() >= due {
@@ -216,12 +223,12 @@ func (c *Catalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (*Tenan
 // DeleteTenant suspends a tenant until its grace period is over, and then has its
 // data removed. It returns tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError
 // if it is being deleted already. It refuses while the only copy of a namespace may be here that moves to another cluster.
-func (c *Catalog) DeleteTenant(ctx context.Context, id tenancy.TenantID, grace time.Duration) (*Tenant, error) {
+func (c *tenantCatalog) DeleteTenant(ctx context.Context, id tenancy.TenantID, grace time.Duration) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
 		if r.GetState() == TenantDeleting {
 			return "", wrongState(id, r)
 		}
-		if err := c.checkAllHandedOver(ctx, id); err != nil {
+		if err := c.moves.checkAllHandedOver(ctx, id); err != nil {
 			return "", err
 		}
 		due := c.now().Add(grace)
@@ -243,6 +250,6 @@ func wrongState(id tenancy.TenantID, r *internalv1.TenantRecord) error {
 
 // CreateTenant creates a tenant of the plan "unlimited" without namespaces or keys,
 // for a node that is started with one. Its errors are those of one of CreateTenants.
-func (c *Catalog) CreateTenant(ctx context.Context, id tenancy.TenantID) error {
+func (c *tenantCatalog) CreateTenant(ctx context.Context, id tenancy.TenantID) error {
 	return c.CreateTenants(ctx, []NewTenant{{ID: id, Plan: tenancy.PlanUnlimited}})[0].Err
 }

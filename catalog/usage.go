@@ -12,9 +12,14 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
+
+// usageCatalog records usage in the ledger and computes bills.
+type usageCatalog struct {
+	*store
+	client *shardClient
+}
 
 const (
 	// UsageRowsMax bounds the rows of one WriteUsage.
@@ -89,7 +94,7 @@ func (s UsageSource) spans(first, last uint64) []usageSpan {
 
 // WriteUsage writes rows, up to UsageRowsMax, all or none, over what they were. To
 // write them again does no harm, so after an unknown outcome that is what to do.
-func (c *Catalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
+func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 	// With an id the host may send it again by itself.
 	txn := &flotillav1.TxnRequest{RequestId: rand.Text()}
 	for _, row := range rows {
@@ -108,7 +113,7 @@ func (c *Catalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 
 // removeOldUsage removes a tenant's rows of before an hour, unless it is known to have none: every replica would search for them, each
 // hour and for each tenant that is used.
-func (c *Catalog) removeOldUsage(tenant tenancy.TenantRef, before uint64) (removals []*flotillav1.TxnOperation) {
+func (c *usageCatalog) removeOldUsage(tenant tenancy.TenantRef, before uint64) (removals []*flotillav1.TxnOperation) {
 	known, _ := c.cache.get(tenantKey(tenant.ID)).value.(*Tenant)
 	if known == nil || known.Number != tenant.Number {
 		known = &Tenant{CreateTime: time.Unix(0, 0), Usage: UsageSource{NamedHour: 1}}
@@ -134,10 +139,10 @@ func removeUsage(tenant tenancy.TenantRef, before uint64) *flotillav1.TxnOperati
 
 // Usage is what all processes have written of a tenant's usage in the hours from first
 // to last, by the hour since 1970; those without usage are left out.
-func (c *Catalog) Usage(ctx context.Context, of UsageSource, first, last uint64) (map[uint64]*flotillav1.Usage, error) {
+func (c *usageCatalog) Usage(ctx context.Context, of UsageSource, first, last uint64) (map[uint64]*flotillav1.Usage, error) {
 	byHour := make(map[uint64]*flotillav1.Usage)
 	for _, part := range of.spans(first, last) {
-		_, err := listAs(ctx, c, part.withMonths().span(), func(name string, r record[*internalv1.UsageRecord]) error {
+		_, err := listAs(ctx, c.store, part.withMonths().span(), func(name string, r record[*internalv1.UsageRecord]) error {
 			return part.each(name, r.message, func(start, end uint64, used *flotillav1.Usage) {
 				for hour := start; hour < end; hour++ {
 					if byHour[hour] == nil {
@@ -205,23 +210,4 @@ func AddUsage(sum, more *flotillav1.Usage) {
 	sum.WatchSeconds += more.GetWatchSeconds()
 	sum.Messages += more.GetMessages()
 	sum.StoredByteSeconds += more.GetStoredByteSeconds()
-}
-
-// NamespacesByShard is where a page of a tenant's namespaces live: at most limit of
-// them after the name after, and the name to go on after; "" if there are no more.
-func (c *Catalog) NamespacesByShard(
-	ctx context.Context, tenant tenancy.TenantID, after string, limit uint64,
-) (byShard map[shards.ShardID][]tenancy.NamespaceID, next string, err error) {
-	byShard = make(map[shards.ShardID][]tenancy.NamespaceID)
-	part := span{prefix: namespacePrefix(tenant), after: after, limit: limit}
-	more, err := listAs(ctx, c, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		shard := shards.ShardID(r.message.GetShardId())
-		byShard[shard] = append(byShard[shard], tenancy.NamespaceID(r.message.GetId()))
-		next = name
-		return nil
-	})
-	if !more {
-		next = ""
-	}
-	return byShard, next, err
 }

@@ -31,10 +31,10 @@ func deletedOf(name string) tenancy.NamespaceID {
 // keepStoredUsage writes down what a deleted namespace has stored, as its tenant's
 // usage, before the data goes and the account of it with it. Done twice it writes the
 // same rows; once a slice was dropped there is nothing more to ask for.
-func (c *Catalog) keepStoredUsage(ctx context.Context, p Purge) error {
+func (c *usageCatalog) keepStoredUsage(ctx context.Context, p Purge) error {
 	now := uint64(max(c.now().UnixMilli(), 0))
 	last := now / hourMS
-	stored, err := answerAs[*internalv1.StoredUsageResponse](c.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
+	stored, err := answerAs[*internalv1.StoredUsageResponse](c.client.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
 		StartHour: last - min(last, usageHours), EndHour: last + 1, NowMs: now, Runs: true,
 	}))
 	if _, dropped := errors.AsType[*machine.WrongEpochError](err); dropped {

@@ -38,19 +38,19 @@ var (
 // A namespace's storage is told by its shard until its data goes, and by the ledger from just before that. So the namespaces are
 // listed as they were before the ledger is read, and none is missed or counted twice.
 type totals struct {
-	*Catalog
+	*usageCatalog
 	first, last uint64
 	// revision is as of which the namespaces are listed, and purges are those that were deleted then and still had data.
 	revision uint64
 	purges   map[tenancy.TenantRef][]Purge
 }
 
-func (c *Catalog) beginTotals(ctx context.Context, first, last uint64) (*totals, error) {
+func (c *usageCatalog) beginTotals(ctx context.Context, first, last uint64) (*totals, error) {
 	before, err := c.get(ctx, clusterKey)
 	if err != nil {
 		return nil, fmt.Errorf("read the catalog's revision: %w", err)
 	}
-	return &totals{Catalog: c, first: first, last: last, revision: before.GetRevision(), purges: make(map[tenancy.TenantRef][]Purge)}, nil
+	return &totals{usageCatalog: c, first: first, last: last, revision: before.GetRevision(), purges: make(map[tenancy.TenantRef][]Purge)}, nil
 }
 
 // listPurges adds those of the tenants whose numbers are above after, up to until. It comes before sumUp.
@@ -199,7 +199,7 @@ func (t *totalling) namespaces(ctx context.Context) (map[shards.ShardID][]totall
 		}
 	}
 	// Most tenants have only the namespace that they began with. To read a key costs a part of what a range does, which no filter of the store helps.
-	defaults, err := readEachAt[internalv1.NamespaceRecord](ctx, t.Catalog, t.revision, single, func(owner int) string {
+	defaults, err := readEachAt[internalv1.NamespaceRecord](ctx, t.store, t.revision, single, func(owner int) string {
 		return namespaceKey(t.of[owner].Tenant.ID, tenancy.DefaultNamespace)
 	})
 	if err != nil {
@@ -230,7 +230,7 @@ func (t *totalling) addStored(ctx context.Context, shard shards.ShardID, list []
 	for _, one := range list {
 		req.NamespaceIds = append(req.NamespaceIds, uint64(one.id))
 	}
-	stored, err := answerAs[*internalv1.StoredTotalsResponse](t.query(ctx, shard, 0, req))
+	stored, err := answerAs[*internalv1.StoredTotalsResponse](t.client.query(ctx, shard, 0, req))
 	if err != nil {
 		return fmt.Errorf("read what the namespaces of shard %d have stored: %w", shard, err)
 	}

@@ -10,7 +10,7 @@
 //     All of them lead to one record of the catalog, which is usually in memory. Each gateway
 //     watches the catalog, so a credential that is revoked there ends everywhere.
 //  2. Who the caller is: a principal. For an API key, principalOf in gateway/intercept/auth.go makes it from the key's
-//     record (catalog/apikey.go). It has the tenant, which comes only from the credential and never from
+//     record (catalog/credential.go). It has the tenant, which comes only from the credential and never from
 //     the request (T1), the permissions, and the tenant's limits. A tenant that is suspended or
 //     being deleted is refused.
 //  3. What the caller may do. gateway/route checks each operation by itself, also in transactions and batches. Only its shard

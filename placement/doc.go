@@ -21,14 +21,14 @@
 // which the step passes them; those without a directory are in this package.
 //
 //  1. loop.go runs on the node that leads the system shard. It looks when a record has changed, and once a
-//     second. It reads all records (catalog/records.go), and observe.go makes a view of them: which
+//     second. It reads all records (catalog/cluster.go), and observe.go makes a view of them: which
 //     nodes live, and which replicas each shard has. load.go adds what the nodes have to do.
 //  2. plan/plan.go gives the next steps for that view, each with its reason. plan/replica.go finds that the shard has one
 //     of three replicas, and plan/spread.go chooses the node.
 //  3. loop.go writes the step down (plan/step.go): the shard's record gets a replica in the state ADDING, in one
 //     transaction with an entry in the history of placement. If somebody has changed the record meanwhile, nothing is
 //     written, and the loop looks again.
-//  4. Every node watches the records (catalog/follow.go) and keeps them in memory (catalog/directory.go), which wakes its agent (agent.go).
+//  4. Every node watches the records (catalog/follower.go) and keeps them in memory (catalog/directory.go), which wakes its agent (agent.go).
 //     action.go tells each agent what the record asks of its node. Here it is the turn of the node that leads the shard.
 //  5. act.go reads the record once more, adds the replica to the Raft group as a non-voting member
 //     (shards/host/members.go), and then changes its state to CATCHING_UP.

@@ -35,6 +35,6 @@
 //  5. Going back. Rows of ages say when a namespace had which revision
 //     (shards/machine/moment.go). Before the namespace gets its name, ordinary writes return its keys to
 //     their state at that time: by its own history, or by that of a later backup which is restored beside
-//     it (catalog/align.go). A rewind also invalidates the tokens, receipts and versions that are stale in the namespace
+//     it (catalog/restore_align.go). A rewind also invalidates the tokens, receipts and versions that are stale in the namespace
 //     that it replaces (shards/machine/rewind.go).
 package backup

@@ -20,7 +20,7 @@ type MovingCluster interface {
 	ReceiveNamespace(ctx context.Context, req *adminv1.ReceiveNamespaceRequest) (*adminv1.ReceiveNamespaceResponse, error)
 }
 
-// A Move brings a namespace from one cluster to another while it is used. It keeps nothing itself: catalog/departure.go has
+// A Move brings a namespace from one cluster to another while it is used. It keeps nothing itself: catalog/transfer.go has
 // the steps, and says why it may stop after any of them.
 type Move struct {
 	Tenant, Namespace string

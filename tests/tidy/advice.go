@@ -10,6 +10,8 @@ var (
 	rpcDeclared = regexp.MustCompile(`(?m)^\s*rpc (\w+)\(`)
 	// told matches what callers are told of an error.
 	told = regexp.MustCompile(`\b(?:Advice|What|Message|advice):\s*("(?:[^"\\]|\\.)*")`)
+	// quoted matches any string. It is used for the arguments of the catalog's stateError.
+	quoted = regexp.MustCompile(`("(?:[^"\\]|\\.)*")`)
 	// severalWords matches names that are no words of their own, as Leader and Put are.
 	severalWords = regexp.MustCompile(`\b[A-Z][a-z]+[A-Z]\w*\b`)
 )
@@ -29,8 +31,13 @@ func checkAdvice(t *Tree) ([]Finding, error) {
 		if f.Generated || f.IsTest() || roomOf(f.Dir()) == testsRoom {
 			continue
 		}
+		continued := false
 		for i, line := range f.lines() {
-			for _, text := range told.FindAllStringSubmatch(line, -1) {
+			messages := told
+			if continued || strings.Contains(line, "stateError(") {
+				messages, continued = quoted, strings.HasSuffix(line, ",")
+			}
+			for _, text := range messages.FindAllStringSubmatch(line, -1) {
 				for _, name := range severalWords.FindAllString(text[1], -1) {
 					if rpcs[name] {
 						findings = append(findings, Finding{

@@ -1,0 +1,88 @@
+package catalog
+
+import (
+	"context"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+// backfillCatalog adds the tenant numbers and index entries that older versions did not write.
+type backfillCatalog struct {
+	*store
+	allocator *allocator
+
+	// allocator.mu protects these fields. indexed is the last key that Index has processed.
+	numbering numbering
+	indexed   string
+}
+
+// Shards know namespaces only by their numbers. The index has the name for each number: it is written with the namespace's record, and
+// removed with its data. Earlier versions wrote none, so Index adds what is missing, once. Until then all names are searched.
+// Tenants have such an index too, for bills.
+
+const (
+	// firstEpoch is the epoch of a namespace that is new.
+	firstEpoch = 1
+	// indexedMax is how many records one Index looks at.
+	indexedMax = 500
+)
+
+// errNotIndexed refuses what needs the index of tenants.
+var errNotIndexed = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
+	What: "the cluster is still indexing its tenants after an upgrade, which takes a few minutes for a million", Advice: "try again",
+}
+
+// Index adds some namespaces or tenants to the index, once every node keeps it. It reports whether there is more to do now.
+func (c *backfillCatalog) Index(ctx context.Context) (more bool, err error) {
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
+	err = retryConflicts(ctx, func() error {
+		cluster, err := c.readCluster(ctx)
+		switch is := cluster.message; {
+		case err != nil, is.GetLevel() < machine.LevelPacks:
+			return err
+		case !is.GetNamespacesIndexed():
+			more = true
+			return c.indexSome(ctx, cluster, namespacesPrefix, &internalv1.NamespaceRecord{}, &is.NamespacesIndexed)
+		case !is.GetTenantsIndexed() && is.GetTenantsNumbered():
+			more = true
+			return c.indexSome(ctx, cluster, tenantsPrefix, &internalv1.TenantRecord{}, &is.TenantsIndexed)
+		}
+		return nil
+	})
+	return more && err == nil, err
+}
+
+// indexSome indexes the next records under a prefix, and sets done in the cluster's record after the last one.
+func (c *backfillCatalog) indexSome(ctx context.Context, cluster record[*internalv1.ClusterRecord], prefix string, into proto.Message, done *bool) error {
+	var t change
+	part, last := span{prefix: prefix, limit: indexedMax}, ""
+	if after, ok := strings.CutPrefix(c.indexed, prefix); ok {
+		part.after = after
+	}
+	more, err := c.list(ctx, part, func(name string, kv *flotillav1.KeyValue) error {
+		last = prefix + name
+		_, err := decode(kindOf(prefix), kv.GetValue(), into)
+		t.expect(last, kv.GetModRevision())
+		t.index(last, into)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if *done = !more; *done {
+		t.replace(clusterKey, cluster.revision, cluster.message)
+	}
+	if err = c.commit(ctx, &t); err == nil {
+		c.indexed = last
+	}
+	return err
+}

@@ -1,0 +1,100 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A backup of a tenant is what the catalog knows of it, and backups of its namespaces. Restored, it is suspended until all
+// of its namespaces are there: whoever restores them can stop at any moment and go on later, and nobody sees a part.
+// What is counted for it begins anew, and so do the numbers that the cluster gives out.
+
+// ExportTenant reads what a backup of a tenant needs besides its namespaces, whose names it returns too. It returns
+// tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being deleted. One that is being restored is refused: a
+// backup of it would lack what is still missing, and nobody could tell.
+func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (state *internalv1.TenantBackupState, namespaces []string, err error) {
+	cluster, err := c.levelled(ctx, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	owner, err := c.requireTenant(ctx, id)
+	if err != nil {
+		return nil, nil, err
+	}
+	switch {
+	case owner.message.GetState() == TenantDeleting:
+		return nil, nil, wrongState(id, owner.message)
+	case restoring(owner.message):
+		return nil, nil, errTenantIncomplete(id)
+	}
+	state = c.tenantState(cluster, string(id), owner.message)
+	if err := c.addCredentials(ctx, []*internalv1.TenantBackupState{state}); err != nil {
+		return nil, nil, err
+	}
+	_, err = listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		if r.message.GetElsewhere() == nil { // else another cluster has its data
+			namespaces = append(namespaces, name)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	return state, namespaces, c.Note(ctx, refOf(id, owner.message), string(id), fmt.Sprintf("backed up, with %d API keys", len(state.GetApiKeys())))
+}
+
+// settingsOf is what operators and the tenant itself have set of it, as a record.
+func settingsOf(r *internalv1.TenantRecord) *internalv1.TenantRecord {
+	settings := &internalv1.TenantRecord{
+		Plan: r.GetPlan(), Limits: r.GetLimits(), Weight: r.GetWeight(), Description: r.GetDescription(), Origins: r.GetOrigins(),
+		State: TenantActive, EtcdUser: r.GetEtcdUser(),
+	}
+	if r.GetState() == TenantSuspended {
+		settings.State = TenantSuspended
+	}
+	return settings
+}
+
+// tenantState is the backup of a tenant without its credentials.
+func (c *backupCatalog) tenantState(cluster *internalv1.ClusterRecord, name string, r *internalv1.TenantRecord) *internalv1.TenantBackupState {
+	return &internalv1.TenantBackupState{
+		Tenant: name, TimeMs: c.nowMS(), ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), Record: settingsOf(r),
+	}
+}
+
+// addCredentials adds the issuers and API keys to the backups of tenants.
+func (c *backupCatalog) addCredentials(ctx context.Context, states []*internalv1.TenantBackupState) error {
+	issuers, err := readEach[internalv1.IssuersRecord](ctx, c.store, states, func(s *internalv1.TenantBackupState) string {
+		return issuersKey(tenancy.TenantID(s.GetTenant()))
+	})
+	if err != nil {
+		return err
+	}
+	spans := make([]span, len(states))
+	for i, state := range states {
+		state.Issuers, spans[i] = issuers[i].message, span{prefix: tenantAPIKeysPrefix(tenancy.TenantID(state.GetTenant()))}
+	}
+	var ids []string
+	var owners []*internalv1.TenantBackupState
+	if err := c.listEach(ctx, tenancy.SystemNamespace, spans, func(i int, id string, _ *flotillav1.KeyValue) error {
+		ids, owners = append(ids, id), append(owners, states[i])
+		return nil
+	}); err != nil {
+		return err
+	}
+	keys, err := readEach[internalv1.APIKeyRecord](ctx, c.store, ids, apiKeyKey)
+	if err != nil {
+		return err
+	}
+	for i, r := range keys {
+		if r.exists() { // else it was revoked meanwhile
+			r.message.Tenant = ""
+			owners[i].ApiKeys = append(owners[i].ApiKeys, &internalv1.APIKeyBackup{Id: ids[i], Record: r.message})
+		}
+	}
+	return nil
+}

@@ -1,0 +1,193 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// clusterCatalog manages the records of nodes, shards and placements, and the feature level.
+type clusterCatalog struct {
+	*store
+	moves *moveCatalog
+}
+
+// Records is the cluster's records of nodes and shards, as of one revision.
+type Records struct {
+	// Directory is the nodes, the placements and the cluster. It is not to be
+	// changed.
+	Directory *internalv1.Directory
+	// Live is the boot ids of the nodes that show signs of life, by node id.
+	Live map[string]string
+
+	revisions map[string]uint64 // by key
+}
+
+// Records reads the records of nodes and shards, current as of the call.
+func (c *clusterCatalog) Records(ctx context.Context) (*Records, error) {
+	r := &Records{Directory: emptyDirectory(), Live: make(map[string]string), revisions: make(map[string]uint64)}
+	cluster, err := c.get(ctx, clusterKey)
+	if err != nil {
+		return nil, fmt.Errorf("read the cluster from the catalog: %w", err)
+	}
+	r.Directory.Revision = cluster.GetRevision()
+	if cluster.GetKv() != nil {
+		if err := r.add(cluster.GetKv()); err != nil {
+			return nil, err
+		}
+	}
+	for _, prefix := range []string{nodesPrefix, livePrefix, placementsPrefix} {
+		part := span{prefix: prefix, revision: r.Directory.GetRevision()}
+		if _, err := c.list(ctx, part, func(_ string, kv *flotillav1.KeyValue) error { return r.add(kv) }); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+func (r *Records) add(kv *flotillav1.KeyValue) error {
+	r.revisions[string(kv.GetKey())] = kv.GetModRevision()
+	if node, ok := strings.CutPrefix(string(kv.GetKey()), livePrefix); ok {
+		r.Live[node] = string(kv.GetValue())
+		return nil
+	}
+	return setRecord(r.Directory, kv.GetKey(), kv.GetValue(), false)
+}
+
+// Change begins a change of what was read.
+func (r *Records) Change() *Change { return &Change{read: r} }
+
+// A Change is a transaction on the records of nodes and shards. It is refused
+// unless every record that it touches is as it was read.
+type Change struct {
+	read *Records
+	txn  change
+}
+
+// PutNode writes the record of a node.
+func (t *Change) PutNode(id string, node *internalv1.NodeRecord) { t.put(nodeKey(id), node) }
+
+// ForgetNode removes the record of a node.
+func (t *Change) ForgetNode(id string) {
+	t.txn.removeAt(nodeKey(id), t.read.revisions[nodeKey(id)])
+}
+
+// PutPlacement writes the placement of a shard.
+func (t *Change) PutPlacement(id shards.ShardID, placed *internalv1.PlacementRecord) {
+	t.put(placementKey(id), placed)
+}
+
+// PutCluster writes the cluster's record. The numbers of namespaces come from it
+// too, so a change with it may meet conflicts often.
+func (t *Change) PutCluster(cluster *internalv1.ClusterRecord) { t.put(clusterKey, cluster) }
+
+func (t *Change) put(key string, message proto.Message) {
+	t.txn.replace(key, t.read.revisions[key], message)
+}
+
+// PutStep notes a step of placement in one of StepsMax places.
+func (t *Change) PutStep(place int, step *internalv1.PlacementStepRecord) {
+	t.txn.put(stepKey(place%StepsMax), step)
+}
+
+// Commit applies a change whole, or returns ErrConflict with nothing changed.
+func (c *clusterCatalog) Commit(ctx context.Context, t *Change) error { return c.commit(ctx, &t.txn) }
+
+// ChangeRecords has an operator's act change records of nodes and shards, until nobody else changes
+// them in between. What edit says of the act goes to the audit log; nothing is changed if it says
+// nothing.
+func (c *clusterCatalog) ChangeRecords(ctx context.Context, edit func(*Records, *Change) (subject, detail string, err error)) error {
+	return retryConflicts(ctx, func() error {
+		records, err := c.Records(ctx)
+		if err != nil {
+			return err
+		}
+		t := records.Change()
+		subject, detail, err := edit(records, t)
+		if err != nil || detail == "" {
+			return err
+		}
+		c.audit(ctx, &t.txn, tenancy.TenantRef{}, subject, detail)
+		return c.Commit(ctx, t)
+	})
+}
+
+// FindNode finds a node by its id or, among those that were not removed, by its name. The record is
+// the caller's own. It returns ErrNodeNotFound or ErrNodeRemoved.
+func (r *Records) FindNode(name string) (string, *internalv1.NodeRecord, error) {
+	for id, node := range r.Directory.GetNodes() {
+		gone := node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED
+		switch {
+		case id == name && gone:
+			return "", nil, ErrNodeRemoved
+		case id == name, node.GetName() == name && !gone:
+			return id, proto.CloneOf(node), nil
+		}
+	}
+	return "", nil, ErrNodeNotFound
+}
+
+// StepsMax is how many steps of placement are kept.
+const StepsMax = 1000
+
+// Steps lists the steps of placement that are kept, the newest first, and the place for the next one.
+func (c *clusterCatalog) Steps(ctx context.Context) (steps []*internalv1.PlacementStepRecord, next int, err error) {
+	places := make(map[*internalv1.PlacementStepRecord]int)
+	_, err = listAs(ctx, c.store, span{prefix: stepsPrefix}, func(place string, r record[*internalv1.PlacementStepRecord]) (err error) {
+		steps = append(steps, r.message)
+		if !strings.HasPrefix(place, moveStepMark) { // else it is in none of the others' places
+			places[r.message], err = strconv.Atoi(place)
+		}
+		return err
+	})
+	if err != nil || len(steps) == 0 {
+		return nil, 0, err
+	}
+	slices.SortFunc(steps, func(a, b *internalv1.PlacementStepRecord) int {
+		return cmp.Or(cmp.Compare(b.GetTimeMs(), a.GetTimeMs()), cmp.Compare(places[b], places[a]))
+	})
+	for _, step := range steps {
+		if place, ok := places[step]; ok {
+			return steps, place + 1, nil
+		}
+	}
+	return steps, 0, nil
+}
+
+// Placement reads the placement of a shard, current as of the call; nil if there
+// is none.
+func (c *clusterCatalog) Placement(ctx context.Context, id shards.ShardID) (*internalv1.PlacementRecord, error) {
+	r, err := read(ctx, c.store, placementKey(id), &internalv1.PlacementRecord{})
+	if err != nil || !r.exists() {
+		return nil, err
+	}
+	return r.message, nil
+}
+
+// ChangePlacement reads the placement of a shard and writes what edit makes of
+// it, until nobody else changes it in between. An edit that returns false leaves
+// it as it is, as does a placement that does not exist.
+func (c *clusterCatalog) ChangePlacement(ctx context.Context, id shards.ShardID, edit func(*internalv1.PlacementRecord) bool) error {
+	return changeOne(ctx, c.store, placementKey(id), func(r record[*internalv1.PlacementRecord]) (bool, error) {
+		return r.exists() && edit(r.message), nil
+	})
+}
+
+// NewNode is the record of a node that joins, from what it says of itself.
+func NewNode(said *internalv1.NodeRecord, now time.Time) *internalv1.NodeRecord {
+	node := proto.CloneOf(said)
+	node.State = internalv1.NodeState_NODE_STATE_ACTIVE
+	node.JoinTimeMs, node.DeadSinceMs = uint64(now.UnixMilli()), 0
+	return node
+}

@@ -1,0 +1,101 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+var (
+	// ErrNodeNotFound says that the cluster has no node of this id.
+	ErrNodeNotFound = &refusal.Error{
+		Reason: flotillav1.Reason_REASON_NODE_NOT_FOUND, Code: codes.NotFound,
+		What:   "the cluster has no such node",
+		Advice: "list the nodes (`flotilla node list`)",
+	}
+	// ErrNodeRemoved says that the node was removed for good.
+	ErrNodeRemoved = &refusal.Error{
+		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
+		What: "the node was removed from the cluster",
+	}
+)
+
+// Drain asks a node to lead nothing and to get no replicas, because a process of
+// it is about to stop for a while; nothing changes if another one is the node by
+// now. It returns ErrNodeNotFound or ErrNodeRemoved.
+func (c *clusterCatalog) Drain(ctx context.Context, id, boot string) error {
+	return c.setNodeState(ctx, id, boot, internalv1.NodeState_NODE_STATE_DRAINING)
+}
+
+// Activate lets a node lead and get replicas again. It returns ErrNodeNotFound
+// or ErrNodeRemoved.
+func (c *clusterCatalog) Activate(ctx context.Context, id string) error {
+	return c.setNodeState(ctx, id, "", internalv1.NodeState_NODE_STATE_ACTIVE)
+}
+
+// NoteRoom notes whether the disk of a node, which is the process boot, has room: without
+// it the node is to lead nothing and to get no replicas. Nothing changes if that process
+// is about to stop. It returns ErrNodeNotFound or ErrNodeRemoved.
+func (c *clusterCatalog) NoteRoom(ctx context.Context, id, boot string, room bool) error {
+	from, to := internalv1.NodeState_NODE_STATE_ACTIVE, internalv1.NodeState_NODE_STATE_FULL
+	if room {
+		from, to = to, from
+	}
+	return c.setNodeState(ctx, id, boot, to, from)
+}
+
+// RemoveNode takes a node out of the cluster that shows no sign of life: its replicas
+// are replaced, and it is not let in again. The node is found by its id or its name.
+// It returns ErrNodeNotFound, ErrNodeRemoved, or a *tenancy.WrongStateError if it
+// lives, or no other hosts replicas: a node that is alone gives no sign of life.
+func (c *clusterCatalog) RemoveNode(ctx context.Context, name string) error {
+	return c.ChangeRecords(ctx, func(records *Records, t *Change) (subject, detail string, err error) {
+		id, node, err := records.FindNode(name)
+		switch {
+		case err != nil:
+			return "", "", err
+		case records.Live[id] != "":
+			return "", "", &tenancy.WrongStateError{What: fmt.Sprintf("the node %q", node.GetName()), State: "alive: stop it first"}
+		case !othersHost(records, id):
+			return "", "", &tenancy.WrongStateError{What: fmt.Sprintf("the node %q", node.GetName()), State: "the only one that hosts replicas"}
+		}
+		node.State = internalv1.NodeState_NODE_STATE_REMOVED
+		t.PutNode(id, node)
+		return node.GetName(), "node " + id + " removed", nil
+	})
+}
+
+// othersHost reports whether a node other than this one hosts replicas.
+func othersHost(records *Records, id string) bool {
+	for other, node := range records.Directory.GetNodes() {
+		if other != id && node.GetHosts() && node.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
+			return true
+		}
+	}
+	return false
+}
+
+// setNodeState sets the state of a node, if it is the process boot, or any if that
+// is empty, and if its state is one of those in from, or any if there are none.
+func (c *clusterCatalog) setNodeState(ctx context.Context, id, boot string, state internalv1.NodeState, from ...internalv1.NodeState) error {
+	return changeOne(ctx, c.store, nodeKey(id), func(r record[*internalv1.NodeRecord]) (bool, error) {
+		switch {
+		case !r.exists():
+			return false, fmt.Errorf("node %s: %w", id, ErrNodeNotFound)
+		case r.message.GetState() == internalv1.NodeState_NODE_STATE_REMOVED:
+			return false, fmt.Errorf("node %s: %w", id, ErrNodeRemoved)
+		case r.message.GetState() == state, boot != "" && r.message.GetBootId() != boot,
+			len(from) > 0 && !slices.Contains(from, r.message.GetState()):
+			return false, nil
+		}
+		r.message.State = state
+		return true, nil
+	})
+}

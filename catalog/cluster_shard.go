@@ -1,0 +1,156 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// shardsMax bounds the data shards of a cluster: each costs every node that has
+// a replica of it some work at all times.
+const shardsMax = 1024
+
+var (
+	// ErrNoShard says that the cluster has no shard that a namespace could live on.
+	ErrNoShard = fmt.Errorf("none serves namespaces: %w", shards.ErrShardNotFound)
+	// ErrNoNode says that no node could have a replica.
+	ErrNoNode = stateError("no node that hosts replicas is active and alive", "start one, or end its drain")
+	// ErrLastShard refuses to take the last shard away.
+	ErrLastShard = stateError("it is the last shard for namespaces", "add another one first (`flotilla shard add`)")
+	// ErrTooManyShards refuses to add shards beyond 1,024.
+	ErrTooManyShards = stateError("a cluster has at most 1024 shards for namespaces", "add fewer")
+)
+
+// shardRecord pairs a data shard with its record.
+type shardRecord struct {
+	id shards.ShardID
+	record[*internalv1.ShardRecord]
+	// chosen tells that a namespace is being placed on it.
+	chosen bool
+}
+
+// staying are the shards that are not taken away.
+func staying(list []shardRecord) []shardRecord {
+	return slices.DeleteFunc(slices.Clone(list), func(s shardRecord) bool { return s.message.GetRemoval() != nil })
+}
+
+// emptiest is the shard with the fewest namespaces, the first of several.
+func emptiest(list []shardRecord) *shardRecord {
+	best := &list[0]
+	for i := range list {
+		if list[i].message.GetNamespaces() < best.message.GetNamespaces() {
+			best = &list[i]
+		}
+	}
+	return best
+}
+
+// DataShards is how many shards there are for namespaces.
+func (r *Records) DataShards() int {
+	have := -1 // the system shard is none of them
+	for _, placed := range r.Directory.GetPlacements() {
+		if !placed.GetRemoved() {
+			have++
+		}
+	}
+	return have
+}
+
+// AddShards adds data shards, and returns their numbers. Errors are those of GrowShards.
+func (c *clusterCatalog) AddShards(ctx context.Context, count int) (added []shards.ShardID, err error) {
+	err = retryConflicts(ctx, func() error {
+		records, err := c.Records(ctx)
+		if err != nil {
+			return err
+		}
+		if records.DataShards()+count > shardsMax {
+			return fmt.Errorf("add %d shards: %w", count, ErrTooManyShards)
+		}
+		added, err = c.addShards(ctx, records, count)
+		return err
+	})
+	return added, err
+}
+
+// GrowShards adds data shards until there are, or were, count of them, however many callers ask for
+// that at the same time. Each has a first replica on the node that has the fewest, and
+// namespaces are placed on it from then on; placement adds the other replicas. It returns
+// ErrTooManyShards, or ErrNoNode.
+func (c *clusterCatalog) GrowShards(ctx context.Context, count int) error {
+	return retryConflicts(ctx, func() error { return c.growShards(ctx, count) })
+}
+
+func (c *clusterCatalog) growShards(ctx context.Context, count int) error {
+	records, err := c.Records(ctx)
+	if err != nil {
+		return err
+	}
+	have := len(records.Directory.GetPlacements()) - 1 // the system shard is none of them
+	if count > shardsMax {
+		return fmt.Errorf("have %d shards: %w", count, ErrTooManyShards)
+	}
+	if count <= have {
+		return nil
+	}
+	_, err = c.addShards(ctx, records, count-have)
+	return err
+}
+
+func (c *clusterCatalog) addShards(ctx context.Context, records *Records, count int) (added []shards.ShardID, err error) {
+	next := shards.SystemShard
+	for id := range records.Directory.GetPlacements() {
+		next = max(next, shards.ShardID(id))
+	}
+	shares := sharesOf(records)
+	if len(shares) == 0 {
+		return nil, fmt.Errorf("add %d shards: %w", count, ErrNoNode)
+	}
+	var t change
+	for range count {
+		next++
+		least := slices.MinFunc(shares, func(a, b *share) int {
+			return cmp.Or(cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.node, b.node))
+		})
+		least.replicas++
+		t.replace(shardKey(next), 0, &internalv1.ShardRecord{})
+		t.replace(placementKey(next), 0, lonePlacement(least.node, internalv1.ReplicaState_REPLICA_STATE_FIRST))
+		added = append(added, next)
+	}
+	return added, c.commitAudited(ctx, &t, tenancy.TenantRef{}, "shards", fmt.Sprintf("added: %d", added))
+}
+
+// share is what a node that may get replicas has of them.
+type share struct {
+	node     string
+	replicas int
+}
+
+// sharesOf lists the nodes that may get replicas; those that show signs of life, if
+// any does. The only node of a cluster need not show any.
+func sharesOf(records *Records) []*share {
+	var living, all []*share
+	for id, node := range records.Directory.GetNodes() {
+		if !node.GetHosts() || node.GetState() != internalv1.NodeState_NODE_STATE_ACTIVE || node.GetDeadSinceMs() != 0 {
+			continue
+		}
+		s := &share{node: id}
+		for _, placed := range records.Directory.GetPlacements() {
+			if slices.ContainsFunc(placed.GetReplicas(), func(r *internalv1.ReplicaRecord) bool { return r.GetNodeId() == id }) {
+				s.replicas++
+			}
+		}
+		all = append(all, s)
+		if records.Live[id] != "" {
+			living = append(living, s)
+		}
+	}
+	if len(living) > 0 {
+		return living
+	}
+	return all
+}

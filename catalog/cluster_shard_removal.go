@@ -1,0 +1,186 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+// A shard that is taken away gets no namespaces, and those that it has move to others. Once nothing is left of any
+// it loses its replicas.
+
+// ErrShardNotFound says that the cluster has no such shard, or none for namespaces.
+var ErrShardNotFound = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_SHARD_NOT_FOUND, Code: codes.NotFound,
+	What: "the cluster has no such shard", Advice: "list the shards (`flotilla shard list`)",
+}
+
+// errSystemShard refuses to take the catalog's shard away.
+var errSystemShard = stateError("it is the shard that the cluster keeps its own records on", "choose one for namespaces: `flotilla shard list` shows them")
+
+// RemoveShard has a shard taken away, or, if it stays, keeps one that is on its way. It returns ErrShardNotFound or
+// ErrLastShard.
+func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, stays bool) error {
+	if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
+		return err
+	}
+	if id == shards.SystemShard {
+		return errSystemShard
+	}
+	return retryConflicts(ctx, func() error {
+		list, err := c.dataShards(ctx)
+		if err != nil {
+			return err
+		}
+		for _, s := range list {
+			if s.id != id {
+				continue
+			}
+			if (s.message.GetRemoval() == nil) == stays {
+				return nil
+			}
+			var t change
+			detail := "stays"
+			s.message.Removal = nil
+			if !stays {
+				if left := staying(list); len(left) == 1 && left[0].id == id {
+					return ErrLastShard
+				}
+				detail = "taken away"
+				s.message.Removal = &internalv1.ShardRemoval{SinceMs: c.nowMS(), By: ActorOf(ctx), Namespaces: s.message.GetNamespaces()}
+			}
+			t.replace(shardKey(id), s.revision, s.message)
+			// The others must not go at the same time.
+			for _, other := range list {
+				if other.id != id {
+					t.expect(shardKey(other.id), other.revision)
+				}
+			}
+			return c.commitAudited(ctx, &t, tenancy.TenantRef{}, fmt.Sprintf("shard %d", id), detail)
+		}
+		return ErrShardNotFound
+	})
+}
+
+// Removal is a shard that is taken away.
+type Removal struct {
+	Shard  shards.ShardID
+	Record *internalv1.ShardRecord
+}
+
+// Removals lists the shards that are taken away.
+func (c *clusterCatalog) Removals(ctx context.Context) ([]Removal, error) {
+	list, err := c.dataShards(ctx)
+	var removals []Removal
+	for _, s := range list {
+		if s.message.GetRemoval() != nil {
+			removals = append(removals, Removal{s.id, s.message})
+		}
+	}
+	return removals, err
+}
+
+// emptyPageMax is how many namespaces one EmptyShard looks at.
+const emptyPageMax = 1000
+
+// EmptyShard has up to most namespaces of a shard that is taken away move to others, and looks for them after a
+// name. It returns the name to go on after, "" at the end.
+func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, after string, most int) (next string, err error) {
+	list, err := c.dataShards(ctx)
+	if err != nil {
+		return "", err
+	}
+	others := staying(list)
+	if len(others) == 0 {
+		return "", ErrNoShard
+	}
+	moves, err := c.moves.Moves(ctx)
+	if err != nil {
+		return "", err
+	}
+	moving := make(map[string]bool, len(moves))
+	for i := range moves {
+		moving[moves[i].Name()] = true
+	}
+	var found []string
+	more, err := listAs(ctx, c.store, span{prefix: namespacesPrefix, after: after, limit: emptyPageMax}, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		if r.message.GetShardId() == uint64(id) && len(found) < most && !moving[name] {
+			found = append(found, name)
+		}
+		next = name
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+	for _, name := range found {
+		tenant, namespace, _ := strings.Cut(name, "/")
+		target := emptiest(others)
+		err := c.moves.BeginMove(ctx, tenancy.TenantID(tenant), namespace, target.id, fmt.Sprintf("shard %d is taken away", id))
+		if refused, ok := errors.AsType[*refusal.Error](err); err != nil && (!ok || refused.Reason != flotillav1.Reason_REASON_WRONG_STATE) {
+			return "", err
+		}
+		target.message.Namespaces++
+	}
+	switch {
+	case len(found) == most: // there may be more among these
+		return found[most-1], nil
+	case !more:
+		return "", nil
+	}
+	return next, nil
+}
+
+// DropShard ends the removal of a shard that is empty. It reports whether it was.
+func (c *clusterCatalog) DropShard(ctx context.Context, id shards.ShardID) (done bool, err error) {
+	err = retryConflicts(ctx, func() error {
+		r, err := read(ctx, c.store, shardKey(id), &internalv1.ShardRecord{})
+		if err != nil || r.message.GetRemoval() == nil || r.message.GetNamespaces() > 0 {
+			return err
+		}
+		moves, err := c.moves.Moves(ctx)
+		if err != nil {
+			return err
+		}
+		for _, m := range moves {
+			if m.Record.GetFromShardId() == uint64(id) || m.Record.GetToShardId() == uint64(id) {
+				return nil
+			}
+		}
+		purges, err := c.Purges(ctx, 0)
+		if err != nil {
+			return err
+		}
+		for _, p := range purges {
+			if p.Shard == id || p.Then == id {
+				return nil
+			}
+		}
+		records, err := c.Records(ctx)
+		if err != nil {
+			return err
+		}
+		placed := proto.CloneOf(records.Directory.GetPlacements()[uint64(id)])
+		placed.Replicas, placed.Move, placed.Removed = nil, nil, true // each node drops its own
+		t := records.Change()
+		t.PutPlacement(id, placed)
+		t.txn.removeAt(shardKey(id), r.revision)
+		if err := c.moves.logMoveStep(ctx, &t.txn, "remove", uint64(id), fmt.Sprintf("took shard %d away", id)); err != nil {
+			return err
+		}
+		done = true
+		return c.Commit(ctx, t)
+	})
+	return done && err == nil, err
+}

@@ -1,0 +1,124 @@
+package catalog
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+const (
+	// issuersMax bounds the issuers of a tenant.
+	issuersMax = 16
+	// issuersBytesMax bounds the record of them, in bytes: it is written whole, and
+	// nodes keep it in memory.
+	issuersBytesMax = 512 << 10
+)
+
+// Issuers are the issuers whose tokens a tenant lets in, by name, as of a revision
+// of the catalog. They are shared, and not to be changed.
+type Issuers struct {
+	List     []*flotillav1.Issuer
+	Revision uint64
+	keeping  []string
+}
+
+// KeepsNamespaces reports whether the tokens of an issuer may not delete namespaces, nor
+// what they make.
+func (i *Issuers) KeepsNamespaces(name string) bool { return slices.Contains(i.keeping, name) }
+
+// Issuers finds the issuers of a tenant, mostly without leaving memory; a tenant
+// that does not exist has none.
+func (c *credentialCatalog) Issuers(ctx context.Context, tenant tenancy.TenantID) (*Issuers, error) {
+	key := issuersKey(tenant)
+	value, err := c.lookUp(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
+		r, err := readAs(ctx, c.store, as, key, &internalv1.IssuersRecord{})
+		return &Issuers{List: r.message.GetIssuers(), Revision: r.revision, keeping: r.message.GetKeepingNamespaces()}, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	found, _ := value.(*Issuers)
+	return found, nil
+}
+
+// SetIssuer sets an issuer, in the place of the one of its name if there is one. With
+// keeps, its tokens may not delete namespaces, nor what they make. It returns tenancy.ErrTenantNotFound, a *tenancy.QuotaError, or what
+// tenancy.ParsePermissions does.
+func (c *credentialCatalog) SetIssuer(ctx context.Context, tenant tenancy.TenantID, issuer *flotillav1.Issuer, keeps bool) error {
+	detail, err := describeIssuer(issuer)
+	if err != nil {
+		return err
+	}
+	if keeps {
+		detail += keeping
+	}
+	return c.alterIssuers(ctx, tenant, issuer.GetName(), "issuer set: "+detail, func(r *internalv1.IssuersRecord) error {
+		at, found := slices.BinarySearchFunc(r.GetIssuers(), issuer.GetName(), func(i *flotillav1.Issuer, name string) int { return strings.Compare(i.GetName(), name) })
+		switch {
+		case found && keeps && proto.Equal(r.GetIssuers()[at], issuer):
+			return nil // it is as somebody else has made it
+		case found:
+			r.Issuers[at] = proto.CloneOf(issuer)
+		case len(r.GetIssuers()) >= issuersMax:
+			return &tenancy.QuotaError{Limit: "issuers", Value: issuersMax}
+		default:
+			r.Issuers = slices.Insert(r.GetIssuers(), at, proto.CloneOf(issuer))
+		}
+		r.KeepingNamespaces = without(r.GetKeepingNamespaces(), issuer.GetName())
+		if keeps {
+			r.KeepingNamespaces = append(r.KeepingNamespaces, issuer.GetName())
+		}
+		return nil
+	})
+}
+
+func without(names []string, name string) []string {
+	return slices.DeleteFunc(names, func(n string) bool { return n == name })
+}
+
+// DeleteIssuer takes an issuer away. It returns tenancy.ErrTenantNotFound or
+// ErrIssuerNotFound.
+func (c *credentialCatalog) DeleteIssuer(ctx context.Context, tenant tenancy.TenantID, name string) error {
+	return c.alterIssuers(ctx, tenant, name, "issuer deleted", func(r *internalv1.IssuersRecord) error {
+		had := len(r.GetIssuers())
+		r.Issuers = slices.DeleteFunc(r.GetIssuers(), func(i *flotillav1.Issuer) bool { return i.GetName() == name })
+		r.KeepingNamespaces = without(r.GetKeepingNamespaces(), name)
+		if len(r.GetIssuers()) == had {
+			return ErrIssuerNotFound
+		}
+		return nil
+	})
+}
+
+// alterIssuers changes a tenant's issuers, and notes it in the audit log. If the
+// function leaves them as they are nothing is written, and nothing noted.
+func (c *credentialCatalog) alterIssuers(ctx context.Context, tenant tenancy.TenantID, name, detail string, how func(*internalv1.IssuersRecord) error) error {
+	return retryConflicts(ctx, func() error {
+		owner, err := c.requireTenant(ctx, tenant)
+		if err != nil {
+			return err
+		}
+		r, err := read(ctx, c.store, issuersKey(tenant), &internalv1.IssuersRecord{})
+		if err != nil {
+			return err
+		}
+		before := proto.CloneOf(r.message)
+		if err := how(r.message); err != nil || proto.Equal(before, r.message) {
+			return err
+		}
+		if proto.Size(r.message) > issuersBytesMax {
+			return &tenancy.QuotaError{Limit: "bytes of all issuers", Value: issuersBytesMax}
+		}
+		var t change
+		t.expect(tenantKey(tenant), owner.revision) // it is not being removed
+		t.replace(issuersKey(tenant), r.revision, r.message)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, detail)
+	})
+}

@@ -1,0 +1,133 @@
+package catalog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/auth"
+)
+
+const (
+	// tokenKeyLife is for how long a key signs tokens.
+	tokenKeyLife = 7 * 24 * time.Hour
+	// tokenKeyNotice is for how long a key is told before it signs, so that those who
+	// verify tokens, and keep the keys for up to a day, know it by then.
+	tokenKeyNotice = 24 * time.Hour
+)
+
+// TokenKey is a key that signs tokens, did or will. It is shared, and not to be changed.
+type TokenKey struct {
+	auth.TokenKey
+	CreateTime time.Time
+}
+
+func tokenKeyOf(id string, r *internalv1.TokenKeyRecord) (*TokenKey, error) {
+	key, err := auth.NewTokenKey(id, r.GetSeed())
+	return &TokenKey{TokenKey: key, CreateTime: timeOf(r.GetCreateTimeMs())}, err
+}
+
+// TokenKey finds a key by its id, mostly without leaving memory. It returns
+// tenancy.ErrUnauthenticated if there is none.
+func (c *credentialCatalog) TokenKey(ctx context.Context, id string) (*TokenKey, error) {
+	return find(ctx, c.store, tokenKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.TokenKeyRecord) (*TokenKey, error) { return tokenKeyOf(id, r) })
+}
+
+// TokenKeys lists the keys that sign tokens, did or will, the newest first.
+func (c *credentialCatalog) TokenKeys(ctx context.Context) ([]*TokenKey, error) {
+	var list []*TokenKey
+	_, err := listAs(ctx, c.store, span{prefix: tokenKeysPrefix}, func(id string, r record[*internalv1.TokenKeyRecord]) error {
+		key, err := tokenKeyOf(id, r.message)
+		list = append(list, key)
+		return err
+	})
+	slices.SortStableFunc(list, func(a, b *TokenKey) int { return b.CreateTime.Compare(a.CreateTime) })
+	return list, err
+}
+
+// SigningKey is the key that signs tokens now: the newest that was told for a day, or the
+// first of all. It makes the next one if the newest is a week old, and drops those whose
+// tokens have all ended: whoever gives out a token sees to the keys, so they need nobody
+// else.
+func (c *credentialCatalog) SigningKey(ctx context.Context) (*TokenKey, error) {
+	var signing *TokenKey
+	err := retryConflicts(ctx, func() error {
+		list, err := c.TokenKeys(ctx)
+		if err != nil {
+			return err
+		}
+		if len(list) == 0 || c.now().Sub(list[0].CreateTime) >= tokenKeyLife {
+			next, err := c.renewTokenKey(ctx, list)
+			if err != nil {
+				return err
+			}
+			list = slices.Insert(list, 0, next)
+		}
+		signing = list[len(list)-1]
+		if told := slices.IndexFunc(list, func(k *TokenKey) bool { return c.now().Sub(k.CreateTime) >= tokenKeyNotice }); told >= 0 {
+			signing = list[told]
+		}
+		return nil
+	})
+	if errors.Is(err, ErrConflict) && signing != nil {
+		return signing, nil
+	}
+	return signing, err
+}
+
+// renewTokenKey makes the next key. The newest of the list signs until that one was told for
+// long enough; the others have not signed for days.
+func (c *credentialCatalog) renewTokenKey(ctx context.Context, list []*TokenKey) (*TokenKey, error) {
+	id, seed, err := auth.GenerateTokenKey(rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	record := &internalv1.TokenKeyRecord{Seed: seed, CreateTimeMs: c.nowMS()}
+	var t change
+	t.replace(tokenKeyKey(id), 0, record)
+	for _, old := range list[min(1, len(list)):] {
+		t.remove(tokenKeyKey(old.ID))
+	}
+	if err := c.commitAudited(ctx, &t, tenancy.TenantRef{}, id, "key of tokens made"); err != nil {
+		return nil, err
+	}
+	return tokenKeyOf(id, record)
+}
+
+// PairKey finds the key from which the secrets of pairs are derived, mostly without leaving memory. It returns
+// tenancy.ErrUnauthenticated if no pair was ever given out.
+func (c *credentialCatalog) PairKey(ctx context.Context) (auth.PairKey, error) {
+	return find(ctx, c.store, pairKeyKey, tenancy.ErrUnauthenticated, func(r *internalv1.PairKeyRecord) (auth.PairKey, error) { return auth.NewPairKey(r.GetKey()) })
+}
+
+// HasPairKey reports whether the cluster has ever issued an AWS access key. The read is linearizable.
+func (c *credentialCatalog) HasPairKey(ctx context.Context) (bool, error) {
+	stored, err := read(ctx, c.store, pairKeyKey, &internalv1.PairKeyRecord{})
+	return stored.exists(), err
+}
+
+// MakePairKey is PairKey that makes the key if there is none yet. It never changes afterwards.
+func (c *credentialCatalog) MakePairKey(ctx context.Context) (auth.PairKey, error) {
+	var record *internalv1.PairKeyRecord
+	err := retryConflicts(ctx, func() error {
+		stored, err := read(ctx, c.store, pairKeyKey, &internalv1.PairKeyRecord{})
+		if record = stored.message; err != nil || stored.exists() {
+			return err
+		}
+		record = &internalv1.PairKeyRecord{Key: make([]byte, auth.PairKeyBytes)}
+		if _, err := rand.Read(record.GetKey()); err != nil {
+			return err
+		}
+		var t change
+		t.replace(pairKeyKey, 0, record)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, pairKeyKey, "key of pairs made")
+	})
+	if err != nil {
+		return auth.PairKey{}, err
+	}
+	return auth.NewPairKey(record.GetKey())
+}

@@ -1,0 +1,125 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// NamespaceName is the name of a namespace, which shards know only by its number.
+type NamespaceName struct {
+	ID tenancy.NamespaceID
+	// Name is TENANT/NAMESPACE.
+	Name    string
+	Created time.Time
+}
+
+// NamesOnShard lists the namespaces that an old replica of a shard may hold: those that are on the
+// shard, and those that may have moved. It scans all namespaces.
+func (c *namespaceCatalog) NamesOnShard(ctx context.Context, shard shards.ShardID) (names []NamespaceName, err error) {
+	_, err = listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		names = appendIfOnShard(names, shard, name, r.message)
+		return nil
+	})
+	return names, err
+}
+
+// StoredNamesOnShard is NamesOnShard for a catalog that is not running. system reads its system namespace.
+func StoredNamesOnShard(system mvcc.Reader, shard shards.ShardID) (names []NamespaceName, err error) {
+	end := []byte(namespacesPrefix)
+	end[len(end)-1]++
+	it := system.Versions([]byte(namespacesPrefix), end, math.MaxInt64, false)
+	defer func() {
+		if err = errors.Join(err, it.Close()); err != nil {
+			names, err = nil, fmt.Errorf("list the namespaces of a stored catalog: %w", err)
+		}
+	}()
+	for it.Next() {
+		stored, err := it.Value()
+		if err != nil {
+			return nil, err
+		}
+		version, err := mvcc.DecodeVersion(stored)
+		if err != nil {
+			return nil, err
+		}
+		if version.Tombstone {
+			continue
+		}
+		r, err := decode(kindOf(namespacesPrefix), version.Value, &internalv1.NamespaceRecord{})
+		if err != nil {
+			return nil, err
+		}
+		names = appendIfOnShard(names, shard, string(it.Key()[len(namespacesPrefix):]), r)
+	}
+	return names, nil
+}
+
+func appendIfOnShard(names []NamespaceName, shard shards.ShardID, name string, r *internalv1.NamespaceRecord) []NamespaceName {
+	if shards.ShardID(r.GetShardId()) != shard && r.GetEpoch() <= firstEpoch { // every move raises the epoch
+		return names
+	}
+	return append(names, NamespaceName{ID: tenancy.NamespaceID(r.GetId()), Name: name, Created: time.UnixMilli(int64(r.GetCreateTimeMs())).UTC()})
+}
+
+// namesOf finds TENANT/NAMESPACE for those of some numbers that have one. A namespace that was deleted keeps it until its data is gone.
+func (c *namespaceCatalog) namesOf(ctx context.Context, ids []tenancy.NamespaceID) (map[tenancy.NamespaceID]string, error) {
+	cluster, err := c.levelled(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	if !cluster.GetNamespacesIndexed() {
+		return c.searchNames(ctx, ids)
+	}
+	records, err := readEach[internalv1.IndexRecord](ctx, c.store, ids, numberKey)
+	if err != nil {
+		return nil, err
+	}
+	names := make(map[tenancy.NamespaceID]string, len(ids))
+	for i, id := range ids {
+		if records[i].exists() {
+			names[id] = records[i].message.GetName()
+		}
+	}
+	return names, nil
+}
+
+// searchNames is namesOf without the index.
+func (c *namespaceCatalog) searchNames(ctx context.Context, ids []tenancy.NamespaceID) (map[tenancy.NamespaceID]string, error) {
+	names, wanted := make(map[tenancy.NamespaceID]string, len(ids)), make(map[tenancy.NamespaceID]bool, len(ids))
+	for _, id := range ids {
+		wanted[id] = true
+	}
+	_, err := listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		if id := tenancy.NamespaceID(r.message.GetId()); wanted[id] {
+			names[id] = name
+		}
+		return nil
+	})
+	return names, err
+}
+
+// FindNamespace finds the name of a namespace by its number, or returns tenancy.ErrNamespaceNotFound.
+func (c *namespaceCatalog) FindNamespace(ctx context.Context, id tenancy.NamespaceID) (tenant tenancy.TenantID, name string, err error) {
+	names, err := c.namesOf(ctx, []tenancy.NamespaceID{id})
+	if err != nil {
+		return "", "", fmt.Errorf("find namespace %d: %w", id, err)
+	}
+	r, err := read(ctx, c.store, namespacesPrefix+names[id], &internalv1.NamespaceRecord{})
+	if err != nil {
+		return "", "", err
+	}
+	if !r.exists() || r.message.GetId() != uint64(id) {
+		return "", "", tenancy.ErrNamespaceNotFound
+	}
+	owner, name, _ := strings.Cut(names[id], "/")
+	return tenancy.TenantID(owner), name, nil
+}

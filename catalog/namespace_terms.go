@@ -1,0 +1,108 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+const (
+	// ownersMax bounds the namespaces whose tenants are remembered: those that have schedules.
+	ownersMax = 100_000
+	// searchRest is the pause after a search for owners, in multiples of the time that the search took.
+	searchRest = 10
+)
+
+// owners remembers whose namespaces are, by their numbers. That never changes.
+type owners struct {
+	mu     sync.Mutex
+	known  *simplelru.LRU[tenancy.NamespaceID, tenancy.TenantID]
+	wanted map[tenancy.NamespaceID]bool
+	// next is when they may be searched for again.
+	next time.Time
+}
+
+func newOwners() owners {
+	known, _ := simplelru.NewLRU[tenancy.NamespaceID, tenancy.TenantID](ownersMax, nil) // it refuses only sizes below 1
+	return owners{known: known, wanted: make(map[tenancy.NamespaceID]bool)}
+}
+
+// of tells the tenants of namespaces, and notes those that are to be searched for.
+func (o *owners) of(namespaces []tenancy.NamespaceID) (found map[tenancy.NamespaceID]tenancy.TenantID, all bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	found = make(map[tenancy.NamespaceID]tenancy.TenantID, len(namespaces))
+	for _, id := range namespaces {
+		if tenant, ok := o.known.Get(id); ok {
+			found[id] = tenant
+		} else if len(o.wanted) < ownersMax {
+			o.wanted[id] = true
+		}
+	}
+	return found, len(found) == len(namespaces)
+}
+
+// Terms is what holds for a namespace when nobody asks, and its tenant.
+type Terms struct {
+	*internalv1.NamespaceTerms
+	Tenant *Tenant
+}
+
+// TermsOf tells what holds for namespaces when nobody asks, of those that it finds before ctx ends. Each is looked for once.
+func (c *namespaceCatalog) TermsOf(ctx context.Context, namespaces []tenancy.NamespaceID) []Terms {
+	found, all := c.owners.of(namespaces)
+	if !all {
+		searched := c.shared(ctx, "owners", func(ctx context.Context) (any, error) { return nil, c.findOwners(ctx) })
+		select {
+		case <-searched:
+		case <-ctx.Done():
+		}
+		found, _ = c.owners.of(namespaces)
+	}
+	terms := make([]Terms, 0, len(found))
+	for _, id := range namespaces {
+		owner, ok := found[id]
+		if !ok {
+			continue
+		}
+		t, err := c.tenants.Tenant(ctx, owner)
+		if err != nil { // what came with the last call holds on
+			continue
+		}
+		terms = append(terms, Terms{&internalv1.NamespaceTerms{
+			NamespaceId: uint64(id), KeysMax: uint64(t.Limits.KeysMax), StoredBytesMax: uint64(t.Limits.StoredBytesMax),
+			MessagesMax: uint64(t.Limits.MessagesMax),
+		}, t})
+	}
+	return terms
+}
+
+// findOwners searches for the tenants of the namespaces that are wanted.
+func (c *namespaceCatalog) findOwners(ctx context.Context) error {
+	o, began := &c.owners, time.Now()
+	o.mu.Lock()
+	wanted := o.wanted
+	if began.Before(o.next) {
+		o.mu.Unlock()
+		return nil
+	}
+	o.wanted = make(map[tenancy.NamespaceID]bool)
+	o.mu.Unlock()
+	names, err := c.namesOf(ctx, slices.Collect(maps.Keys(wanted)))
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for id, name := range names {
+		owner, _, _ := strings.Cut(name, "/")
+		o.known.Add(id, tenancy.TenantID(owner))
+	}
+	o.next = time.Now().Add(searchRest * time.Since(began))
+	return err
+}

@@ -1,0 +1,160 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// removedOfTenantMax is how many namespaces one transaction takes from a tenant, and how many API keys.
+const removedOfTenantMax = 100
+
+// errNotDue says that a tenant's data is not to be removed.
+var errNotDue = errors.New("the tenant is not to be removed now")
+
+// DueTenants lists tenants that were deleted and whose grace period is over, at most
+// limit of them.
+func (c *purgeCatalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error) {
+	now := c.nowMS()
+	names, err := c.names(ctx, span{prefix: duePrefix, before: fmt.Sprintf("%016x", now+1), limit: limit})
+	var list []tenancy.TenantID
+	for _, name := range names {
+		if _, tenant, ok := strings.Cut(name, "-"); ok {
+			list = append(list, tenancy.TenantID(tenant))
+		}
+	}
+	return list, err
+}
+
+// EraseTenant takes a slice of a due tenant's namespaces, keys and issuers from the
+// catalog, and last the tenant itself, which it tells with done. Its usage stays, under
+// its number, and what the audit log says of it.
+func (c *purgeCatalog) EraseTenant(ctx context.Context, tenant tenancy.TenantID) (done bool, err error) {
+	gone, err := c.EraseTenants(ctx, []tenancy.TenantID{tenant})
+	return len(gone) > 0, err
+}
+
+// EraseTenants is EraseTenant for the first due tenants of a list, as many as one transaction takes. It returns those that are gone.
+func (c *purgeCatalog) EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error) {
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
+	err = retryConflicts(ctx, func() error {
+		list, err := c.readErasures(ctx, tenants)
+		if err != nil {
+			return err
+		}
+		var t change
+		var namespaces []ownedNamespace
+		gone = nil
+		for _, e := range list {
+			namespaces = append(namespaces, e.namespaces...)
+			if c.erase(ctx, &t, e) {
+				gone = append(gone, e.of.ID)
+			}
+		}
+		if err := c.unlist(ctx, &t, namespaces); err != nil {
+			return err
+		}
+		return c.commit(ctx, &t)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return gone, nil
+}
+
+// An erasure is a slice of a due tenant.
+type erasure struct {
+	of         tenancy.TenantRef
+	owner      record[*internalv1.TenantRecord]
+	namespaces []ownedNamespace
+	keys       []string
+}
+
+// fitting are the first erasures whose operations one transaction takes, if each has so many namespaces and API keys.
+func fitting(list []*erasure, sizeOf func(*erasure) (namespaces, keys int)) []*erasure {
+	const ofTenant, ofNamespace, ofKey = 8, 5, 3 // at most
+	left := mvcc.HardLimits.TxnOperationsMax - 1 // for the cluster's record
+	for i, e := range list {
+		namespaces, keys := sizeOf(e)
+		left -= ofTenant + len(etcdKeysOf(e.owner.message.GetEtcdUser())) + ofNamespace*namespaces + ofKey*keys
+		if left < 0 && i > 0 {
+			return list[:i]
+		}
+	}
+	return list
+}
+
+// readErasures reads the next slices of the first due tenants, or returns errNotDue.
+func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.TenantID) (list []*erasure, err error) {
+	owners, err := readEach[internalv1.TenantRecord](ctx, c.store, tenants, tenantKey)
+	if err != nil {
+		return nil, err
+	}
+	for i, owner := range owners {
+		if due := owner.message.GetPurgeTimeMs(); due != 0 && due <= c.nowMS() { // else it was resumed at the last moment
+			list = append(list, &erasure{of: refOf(tenants[i], owner.message), owner: owner})
+		}
+	}
+	if len(list) == 0 {
+		return nil, errNotDue
+	}
+	// The counts spare reading what will not fit. They may be too low in records of an earlier version.
+	list = fitting(list, func(e *erasure) (namespaces, keys int) {
+		return int(min(e.owner.message.GetNamespaces(), removedOfTenantMax)), int(min(e.owner.message.GetApiKeys(), removedOfTenantMax))
+	})
+	var spans []span
+	for _, e := range list {
+		spans = append(spans, span{prefix: namespacePrefix(e.of.ID), limit: removedOfTenantMax}, span{prefix: tenantAPIKeysPrefix(e.of.ID), limit: removedOfTenantMax})
+	}
+	err = c.listEach(ctx, tenancy.SystemNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
+		e := list[i/2]
+		if i%2 == 1 {
+			e.keys = append(e.keys, name)
+			return nil
+		}
+		r, err := decode("namespaces", kv.GetValue(), &internalv1.NamespaceRecord{})
+		e.namespaces = append(e.namespaces, ownedNamespace{e.of, name, record[*internalv1.NamespaceRecord]{r, kv.GetModRevision()}})
+		return err
+	})
+	return fitting(list, func(e *erasure) (namespaces, keys int) { return len(e.namespaces), len(e.keys) }), err
+}
+
+// erase adds a slice to a change, but for its namespaces. It reports whether it is the last one.
+func (c *purgeCatalog) erase(ctx context.Context, t *change, e *erasure) (last bool) {
+	tenant, r := e.of.ID, e.owner.message
+	for _, id := range e.keys {
+		removeAPIKey(t, tenant, id, c.now())
+	}
+	if len(e.namespaces)+len(e.keys) >= removedOfTenantMax {
+		r.Namespaces -= min(r.GetNamespaces(), uint64(len(e.namespaces)))
+		r.ApiKeys -= min(r.GetApiKeys(), uint64(len(e.keys)))
+		t.replace(tenantKey(tenant), e.owner.revision, r)
+		return false
+	}
+	t.remove(issuersKey(tenant))
+	leadTo(t, tenant, r.GetEtcdUser(), nil)
+	t.removeAt(tenantKey(tenant), e.owner.revision)
+	t.remove(tenantNumberKey(e.of.Number))
+	t.remove(dueKey(r.GetPurgeTimeMs(), tenant))
+	c.keepRemoved(t, e.of, r)
+	c.audit(ctx, t, e.of, string(tenant), "removed with its data")
+	return true
+}
+
+// keepRemoved adds to a change that a tenant is gone. One without a number leaves its
+// usage under its name, where NumberTenants finds it.
+func (c *purgeCatalog) keepRemoved(t *change, of tenancy.TenantRef, r *internalv1.TenantRecord) {
+	if of.Number != 0 {
+		putRemoved(t, of.Number, &internalv1.RemovedTenantRecord{
+			Name: string(of.ID), Description: r.GetDescription(), Plan: r.GetPlan(),
+			CreateTimeMs: r.GetCreateTimeMs(), RemoveTimeMs: c.nowMS(), NamedUsageHour: namedUsageHour(r),
+		})
+	}
+}

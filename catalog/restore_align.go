@@ -1,0 +1,221 @@
+package catalog
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A namespace can be restored as it was at a revision that no backup has: then its keys are brought to what they were there, by
+// ordinary writes, before it gets its name. The keys come from its own history, or from another restore that has those of a later
+// backup.
+
+const (
+	// alignTime is for how long one call goes on, about.
+	alignTime = time.Second
+	// alignedKeysMax is how many keys are read at a time, of each side.
+	alignedKeysMax = 2000
+	// alignedAtOnce and alignedBytes bound a transaction.
+	alignedAtOnce = 100
+	alignedBytes  = 512 << 10
+)
+
+// AlignRestore brings keys of a namespace that is complete to what those of source were at a revision, and returns the key to go on
+// from, nil after the last one. With rewrite it also writes the keys that are right already.
+func (c *restoreCatalog) AlignRestore(
+	ctx context.Context, id, source tenancy.NamespaceID, revision uint64, from []byte, rewrite bool,
+) (to []byte, keys uint64, err error) {
+	var at [2]Route
+	for i, of := range []tenancy.NamespaceID{id, source} {
+		r, err := c.restore(ctx, of)
+		if err != nil {
+			return nil, 0, err
+		}
+		if err := c.goOnRestoring(ctx, of, r); err != nil && !errors.Is(err, ErrConflict) {
+			return nil, 0, err
+		}
+		at[i] = restoredAt(of, r.message)
+	}
+	if err := c.renewLeases(ctx, at[0]); err != nil {
+		return nil, 0, err
+	}
+	state, err := c.client.stateOf(ctx, at[0].Shard, id)
+	if err != nil {
+		return nil, 0, err
+	}
+	a := aligning{restoreCatalog: c, at: at[0], historySeconds: state.GetHistorySeconds(), leases: make(map[int64]bool), rewrite: rewrite}
+	for began := time.Now(); ; from = to {
+		var done uint64
+		if to, done, err = a.page(ctx, at[1], revision, from); err != nil {
+			return nil, 0, err
+		}
+		if keys += done; len(to) == 0 || time.Since(began) > alignTime {
+			return to, keys, a.commit(ctx)
+		}
+	}
+}
+
+// renewLeases sees that none ends before its holders can find the namespace.
+func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
+	for after, more := int64(0), true; more; {
+		list, err := answerAs[*flotillav1.ListLeasesResponse](
+			c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.ListLeasesRequest{AfterId: after}))
+		if err != nil {
+			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
+		}
+		if len(list.GetIds()) == 0 {
+			return nil
+		}
+		more, after = list.GetMore(), list.GetIds()[len(list.GetIds())-1]
+		if _, err := c.client.proposeAt(ctx, at, &internalv1.Command{
+			Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: list.GetIds()}},
+		}); err != nil {
+			return fmt.Errorf("renew the leases of namespace %d: %w", at.Namespace, err)
+		}
+	}
+	return nil
+}
+
+// page brings the next keys to what they were.
+func (a *aligning) page(ctx context.Context, source Route, revision uint64, from []byte) (to []byte, keys uint64, err error) {
+	is, err := a.keysFrom(ctx, a.at, 0, from)
+	if err != nil {
+		return nil, 0, err
+	}
+	was, err := a.keysFrom(ctx, source, revision, from)
+	if err != nil {
+		return nil, 0, err
+	}
+	to = earlier(is.GetNextKey(), was.GetNextKey())
+	before, wanted := until(is.GetKvs(), to), until(was.GetKvs(), to)
+	keys = uint64(len(wanted))
+	for len(before)+len(wanted) > 0 {
+		var old, kv *flotillav1.KeyValue
+		var order int
+		switch {
+		case len(before) == 0:
+			order = 1
+		case len(wanted) == 0:
+			order = -1
+		default:
+			order = bytes.Compare(before[0].GetKey(), wanted[0].GetKey())
+		}
+		if order <= 0 {
+			old, before = before[0], before[1:]
+		}
+		if order >= 0 {
+			kv, wanted = wanted[0], wanted[1:]
+		}
+		if err := a.align(ctx, old, kv); err != nil {
+			return nil, 0, err
+		}
+	}
+	return to, keys, nil
+}
+
+// earlier is the lower one of two keys to go on from, of which nil is none.
+func earlier(a, b []byte) []byte {
+	if a == nil || b != nil && bytes.Compare(b, a) < 0 {
+		return b
+	}
+	return a
+}
+
+// until are the keys before another one; nil is after all.
+func until(kvs []*flotillav1.KeyValue, end []byte) []*flotillav1.KeyValue {
+	for i, kv := range kvs {
+		if end != nil && bytes.Compare(kv.GetKey(), end) >= 0 {
+			return kvs[:i]
+		}
+	}
+	return kvs
+}
+
+func (c *restoreCatalog) keysFrom(ctx context.Context, at Route, revision uint64, from []byte) (*flotillav1.RangeResponse, error) {
+	page, err := answerAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
+		Keys: &flotillav1.KeyRange{Start: from}, Revision: revision, Limit: alignedKeysMax,
+	}))
+	if err != nil {
+		return nil, fmt.Errorf("read the keys of namespace %d: %w", at.Namespace, err)
+	}
+	return page, nil
+}
+
+// aligning is the writes that bring keys to what they were.
+type aligning struct {
+	*restoreCatalog
+	at             Route
+	historySeconds uint64
+	rewrite        bool
+	leases         map[int64]bool // those that were asked for, and whether they are there
+	writes         []*flotillav1.TxnOperation
+	bytes          int
+}
+
+// align makes of one key another one; nil is none.
+func (a *aligning) align(ctx context.Context, old, kv *flotillav1.KeyValue) error {
+	if kv.GetLease() != 0 {
+		there, err := a.hasLease(ctx, kv.GetLease())
+		if err != nil {
+			return err
+		}
+		if !there {
+			kv = nil
+		}
+	}
+	var op *flotillav1.TxnOperation
+	switch {
+	case kv == nil && old == nil:
+		return nil
+	case kv == nil:
+		op = deleteOp(old.GetKey())
+	case !a.rewrite && old != nil && bytes.Equal(old.GetValue(), kv.GetValue()) && old.GetLease() == kv.GetLease():
+		return nil
+	default:
+		op = putOp(&flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Lease: kv.GetLease()})
+	}
+	a.writes = append(a.writes, op)
+	a.bytes += proto.Size(op)
+	if len(a.writes) < alignedAtOnce && a.bytes < alignedBytes {
+		return nil
+	}
+	return a.commit(ctx)
+}
+
+func (a *aligning) hasLease(ctx context.Context, id int64) (bool, error) {
+	if there, known := a.leases[id]; known {
+		return there, nil
+	}
+	_, err := a.client.query(ctx, a.at.Shard, a.at.Namespace, &flotillav1.GetLeaseRequest{Id: id})
+	if err != nil && !errors.Is(err, mvcc.ErrLeaseNotFound) {
+		return false, fmt.Errorf("look for a lease of namespace %d: %w", a.at.Namespace, err)
+	}
+	a.leases[id] = err == nil
+	return err == nil, nil
+}
+
+func (a *aligning) commit(ctx context.Context) error {
+	if len(a.writes) == 0 {
+		return nil
+	}
+	_, err := a.client.proposeAt(ctx, a.at, &internalv1.Command{
+		HistorySeconds: a.historySeconds,
+		// With the id the host may send it again when it does not learn what became of it.
+		Operation: &internalv1.Command_Txn{Txn: &flotillav1.TxnRequest{RequestId: rand.Text(), Success: a.writes}},
+	})
+	if err != nil {
+		return fmt.Errorf("bring keys of namespace %d back: %w", a.at.Namespace, err)
+	}
+	a.writes, a.bytes = nil, 0
+	return nil
+}

@@ -1,0 +1,148 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A namespace is restored in place beside itself: the restore takes its name in one transaction, as it takes that of an
+// empty one. Until then the namespace is served and stays as it is, so nobody sees a part, whenever the restore stops.
+
+// Replace has a restore that is complete take the place of a namespace, whose data is removed, and returns its revision. It may be
+// called again if its answer is lost.
+func (c *restoreCatalog) Replace(
+	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
+	rewind *internalv1.NamespaceRewind,
+) (revision uint64, err error) {
+	present, err := c.served(ctx, tenant, name)
+	if err != nil {
+		return 0, err
+	}
+	if present.message.GetId() == uint64(id) {
+		state, err := c.client.stateOf(ctx, shards.ShardID(present.message.GetShardId()), id)
+		return state.GetRevision(), err
+	}
+	r, err := c.restore(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	if err := c.goOnRestoring(ctx, id, r); err != nil { // it may have to wait for a backup
+		return 0, err
+	}
+	at := restoredAt(id, r.message)
+	live := routeOf(present.message)
+	live.Epoch = 0 // a backup may be changing it
+	if err := c.reconcile(ctx, at, live, true); err != nil {
+		return 0, err
+	}
+	state, err := c.client.stateOf(ctx, at.Shard, id)
+	if err != nil {
+		return 0, err
+	}
+	// Without a history, every watch from before is told to start over, wherever it was.
+	_, err = c.client.proposeAt(ctx, at, &internalv1.Command{
+		Operation: &internalv1.Command_Compact{Compact: &flotillav1.CompactRequest{Revision: state.GetRevision()}},
+	})
+	if _, done := errors.AsType[*mvcc.CompactedError](err); err != nil && !done {
+		return 0, fmt.Errorf("compact namespace %d: %w", id, err)
+	}
+	if err := c.renewLeases(ctx, at); err != nil {
+		return 0, err
+	}
+	if err := c.keepLeases(ctx, routeOf(present.message), at, limits); err != nil {
+		return 0, err
+	}
+	if rewind != nil {
+		rewind.Revision = state.GetRevision()
+	}
+	how := restoredNaming(backup, state.GetRevision())
+	how.replaces, how.rewind, how.audit = true, rewind, how.audit+", in place"
+	return state.GetRevision(), c.open(ctx, at, tenant, name, limits, how)
+}
+
+// reconciledBytesMax is the approximate size limit of one RECONCILE command.
+const reconciledBytesMax = 64 << 10
+
+// reconcile invalidates everything in a rewound copy that is stale in the live namespace (shards/machine/rewind.go). It runs twice:
+// while the namespace is served, and again while its callers wait for the swap. The second run finds only recent changes, and skips
+// the leased keys, which take too long to read.
+func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, leasedKeys bool) error {
+	if err := c.RequireLevel(ctx, machine.LevelReconcile); errors.As(err, new(*shards.LevelError)) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for from := []byte(nil); ; {
+		var pages [2]*internalv1.ExportNamespaceResponse
+		for i, at := range []Route{rewound, live} {
+			var err error
+			if pages[i], err = c.client.Export(ctx, at, &internalv1.ExportNamespace{Issued: true, LeasedKeys: leasedKeys, From: from, Epoch: at.Epoch}); err != nil {
+				return err
+			}
+		}
+		from = earlier(pages[0].GetTo(), pages[1].GetTo())
+		for rows := machine.DifferingRows(pages[0].GetIssued(), pages[1].GetIssued(), from); len(rows) > 0; {
+			count := 0
+			for size := 0; count < len(rows) && size < reconciledBytesMax; count++ {
+				size += proto.Size(rows[count])
+			}
+			done, err := c.client.TakeMoveStep(ctx, rewound, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECONCILE, Issued: rows[:count]})
+			if err != nil {
+				return err
+			}
+			rows = rows[done.GetReconciled():]
+		}
+		if from == nil {
+			return nil
+		}
+	}
+}
+
+// leasesKeptMax bounds the leases that keepLeases grants, one after the other.
+const leasesKeptMax = 1000
+
+// keepLeases grants in a restore the leases that the namespace has now, without keys: programs that stay connected go on
+// attaching keys to them, a kube-apiserver for a minute.
+func (c *restoreCatalog) keepLeases(ctx context.Context, from, to Route, limits tenancy.Limits) error {
+	var leases [2]*internalv1.LeaseTTLsResponse
+	for i, at := range []Route{to, from} {
+		var err error
+		leases[i], err = answerAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
+		if err != nil {
+			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
+		}
+	}
+	there := make(map[int64]bool, len(leases[0].GetIds()))
+	for _, id := range leases[0].GetIds() {
+		there[id] = true
+	}
+	granted := 0
+	for i, id := range leases[1].GetIds() {
+		if there[id] || granted == leasesKeptMax {
+			continue
+		}
+		granted++
+		_, err := c.client.proposeAt(ctx, to, &internalv1.Command{Operation: &internalv1.Command_GrantLease{GrantLease: &internalv1.GrantLease{
+			Request:   &flotillav1.GrantLeaseRequest{Id: id, Ttl: &durationpb.Duration{Seconds: leases[1].GetTtlSeconds()[i]}},
+			LeasesMax: uint64(limits.LeasesMax),
+		}}})
+		if _, full := errors.AsType[*tenancy.QuotaError](err); full {
+			return nil
+		}
+		if err != nil && !errors.Is(err, mvcc.ErrLeaseExists) {
+			return fmt.Errorf("keep a lease of namespace %d: %w", from.Namespace, err)
+		}
+	}
+	return nil
+}

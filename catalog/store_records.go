@@ -1,0 +1,106 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// This file has the reads that several components share. All of them are linearizable.
+
+func (st *store) readCluster(ctx context.Context) (record[*internalv1.ClusterRecord], error) {
+	return read(ctx, st, clusterKey, &internalv1.ClusterRecord{})
+}
+
+func (st *store) readTenant(ctx context.Context, id tenancy.TenantID) (record[*internalv1.TenantRecord], error) {
+	return read(ctx, st, tenantKey(id), &internalv1.TenantRecord{})
+}
+
+func (st *store) requireTenant(ctx context.Context, id tenancy.TenantID) (record[*internalv1.TenantRecord], error) {
+	return readExisting(ctx, st, tenantKey(id), &internalv1.TenantRecord{}, tenancy.ErrTenantNotFound)
+}
+
+func (st *store) readNamespace(ctx context.Context, tenant tenancy.TenantID, name string) (record[*internalv1.NamespaceRecord], error) {
+	return read(ctx, st, namespaceKey(tenant, name), &internalv1.NamespaceRecord{})
+}
+
+func (st *store) requireNamespace(ctx context.Context, tenant tenancy.TenantID, name string) (record[*internalv1.NamespaceRecord], error) {
+	return readExisting(ctx, st, namespaceKey(tenant, name), &internalv1.NamespaceRecord{}, tenancy.ErrNamespaceNotFound)
+}
+
+func (st *store) readMove(ctx context.Context, id tenancy.NamespaceID) (record[*internalv1.NamespaceMoveRecord], error) {
+	return read(ctx, st, moveKey(id), &internalv1.NamespaceMoveRecord{})
+}
+
+func (st *store) readAPIKey(ctx context.Context, id string) (record[*internalv1.APIKeyRecord], error) {
+	return read(ctx, st, apiKeyKey(id), &internalv1.APIKeyRecord{})
+}
+
+// levelled reads the cluster's record, if the cluster has come to a feature level.
+func (st *store) levelled(ctx context.Context, level uint32) (*internalv1.ClusterRecord, error) {
+	cluster, err := st.readCluster(ctx)
+	if err == nil && cluster.message.GetLevel() < level {
+		err = &shards.LevelError{Needs: level, Has: cluster.message.GetLevel()}
+	}
+	return cluster.message, err
+}
+
+// RequireLevel returns a *shards.LevelError unless the cluster has come to a feature level.
+func (st *store) RequireLevel(ctx context.Context, level uint32) error {
+	_, err := st.levelled(ctx, level)
+	return err
+}
+
+// served reads the record of a namespace that this cluster serves.
+func (st *store) served(ctx context.Context, tenant tenancy.TenantID, name string) (record[*internalv1.NamespaceRecord], error) {
+	r, err := st.requireNamespace(ctx, tenant, name)
+	if err == nil {
+		err = checkHere(r.message)
+	}
+	return r, err
+}
+
+// dataShards lists the shards that namespaces are placed on, by number.
+func (st *store) dataShards(ctx context.Context) ([]shardRecord, error) {
+	var list []shardRecord
+	_, err := listAs(ctx, st, span{prefix: shardsPrefix}, func(name string, r record[*internalv1.ShardRecord]) error {
+		id, err := parseShard(name)
+		list = append(list, shardRecord{id: id, record: r})
+		return err
+	})
+	slices.SortFunc(list, func(a, b shardRecord) int { return cmp.Compare(a.id, b.id) })
+	return list, err
+}
+
+// Purges lists namespaces whose data is to be removed, at most limit of them.
+func (st *store) Purges(ctx context.Context, limit uint64) (list []Purge, err error) {
+	err = st.eachPurge(ctx, span{prefix: purgesPrefix, limit: limit}, func(p Purge) { list = append(list, p) })
+	return list, err
+}
+
+func (st *store) eachPurge(ctx context.Context, s span, visit func(Purge)) error {
+	_, err := listAs(ctx, st, s, func(name string, found record[*internalv1.PurgeRecord]) error {
+		id, err := strconv.ParseUint(name, 10, 64)
+		if err != nil {
+			return fmt.Errorf("the catalog has a purge without a number: %w", err)
+		}
+		r := found.message
+		purge := Purge{
+			Route:    Route{Namespace: tenancy.NamespaceID(id), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()},
+			Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
+			restored: r.GetRestoreUntilMs() != 0, byMonth: r.GetStoredByMonth(),
+		}
+		if r.GetCopyShardId() != 0 { // the other one's turn comes next
+			purge.Then, purge.Shard, purge.Copy = purge.Shard, shards.ShardID(r.GetCopyShardId()), true
+		}
+		visit(purge)
+		return nil
+	})
+	return err
+}

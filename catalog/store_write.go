@@ -1,0 +1,289 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	chance "math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+// ErrConflict says that a record changed between its reading and the commit of
+// a change, and that nothing was changed.
+var ErrConflict = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted,
+	What:       "the catalog was changed by somebody else at the same time",
+	Advice:     "nothing was applied, try again more slowly",
+	RetryAfter: 100 * time.Millisecond,
+}
+
+// change is one transaction on the catalog: it commits only if every record
+// that it names is as it was read.
+type change struct {
+	request flotillav1.TxnRequest
+	keys    []string
+	// changed are the tenants and namespaces whose backups it outdates.
+	changed []string
+	err     error // the first record that could not be encoded
+}
+
+// expect makes the commit depend on a record's revision; 0 says that it must
+// not exist.
+func (t *change) expect(key string, revision uint64) {
+	t.request.Compare = append(t.request.Compare, &flotillav1.Compare{
+		Subject:  &flotillav1.Compare_Key{Key: []byte(key)},
+		Relation: flotillav1.Compare_RELATION_EQUAL,
+		Target:   &flotillav1.Compare_ModRevision{ModRevision: revision},
+	})
+}
+
+// put writes a record; nil writes an empty one. A tenant, or a new namespace, is added to the index.
+func (t *change) put(key string, message proto.Message) {
+	var value []byte
+	if message != nil {
+		var err error
+		if value, err = proto.Marshal(message); err != nil && t.err == nil {
+			t.err = fmt.Errorf("encode a catalog record: %w", err)
+		}
+	}
+	t.write(&flotillav1.PutRequest{Key: []byte(key), Value: value})
+	t.outdate(changedName(key, message))
+	if r, ok := message.(*internalv1.NamespaceRecord); !ok || r.GetEpoch() == firstEpoch {
+		t.index(key, message)
+	}
+}
+
+func (t *change) outdate(name string) {
+	if name != "" {
+		t.changed = append(t.changed, name)
+	}
+}
+
+func (t *change) write(request *flotillav1.PutRequest) {
+	t.keys = append(t.keys, string(request.GetKey()))
+	t.request.Success = append(t.request.Success, putOp(request))
+}
+
+// replace writes a record if it is still as it was read.
+func (t *change) replace(key string, revision uint64, message proto.Message) {
+	t.expect(key, revision)
+	t.put(key, message)
+}
+
+// remove deletes a record.
+func (t *change) remove(key string) {
+	t.outdate(changedName(key, nil))
+	t.keys = append(t.keys, key)
+	t.request.Success = append(t.request.Success, deleteOp([]byte(key)))
+}
+
+// removeAt deletes a record on the condition that it still has the given revision.
+func (t *change) removeAt(key string, revision uint64) {
+	t.expect(key, revision)
+	t.remove(key)
+}
+
+func putOp(request *flotillav1.PutRequest) *flotillav1.TxnOperation {
+	return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: request}}
+}
+
+func deleteOp(key []byte) *flotillav1.TxnOperation {
+	request := &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key}}
+	return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: request}}
+}
+
+// commitOne writes a single record, or returns ErrConflict if it no longer has the given revision.
+func (st *store) commitOne(ctx context.Context, key string, revision uint64, message proto.Message) error {
+	var t change
+	t.replace(key, revision, message)
+	return st.commit(ctx, &t)
+}
+
+// commit applies the transaction, or returns ErrConflict with nothing changed.
+// This node's cache is true again when it returns.
+func (st *store) commit(ctx context.Context, t *change) error {
+	if t.err != nil {
+		return t.err
+	}
+	for {
+		mark := *st.mark.Load()
+		err := st.commitUnder(ctx, t, mark)
+		if !errors.Is(err, ErrConflict) || len(t.changed) == 0 {
+			return err
+		}
+		if other, failed := st.readMark(ctx, mark); !other { // else a backup has begun since
+			return cmp.Or(failed, err)
+		}
+	}
+}
+
+func (st *store) commitUnder(ctx context.Context, t *change, mark knownMark) error {
+	request := t.listed(mark)
+	// With it the host may send the transaction again when it does not learn
+	// what became of it: it takes effect once.
+	request.RequestId = rand.Text()
+	response, err := st.propose(ctx, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: request}})
+	txn, ok := response.(*flotillav1.TxnResponse)
+	if err != nil || !ok {
+		st.cache.drop(t.keys)
+		return cmp.Or(err, error(ErrConflict))
+	}
+	st.cache.wrote(t.keys, txn.GetRevision())
+	if !txn.GetSucceeded() {
+		return ErrConflict
+	}
+	return nil
+}
+
+// propose applies a command to the system namespace.
+func (st *store) propose(ctx context.Context, command *internalv1.Command) (proto.Message, error) {
+	return st.proposeIn(ctx, tenancy.SystemNamespace, command)
+}
+
+// proposeIn applies a command to a namespace of the platform.
+func (st *store) proposeIn(ctx context.Context, ns tenancy.NamespaceID, command *internalv1.Command) (proto.Message, error) {
+	command.NamespaceId, command.Epoch = uint64(ns), systemEpoch
+	response, err := st.host.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, command)
+	if err != nil {
+		return nil, fmt.Errorf("change the catalog: %w", err)
+	}
+	return response, nil
+}
+
+// changeOne changes one record, until nobody else changes it in between. how says whether there is anything to write.
+func changeOne[R any, M pointer[R]](ctx context.Context, st *store, key string, how func(record[M]) (changed bool, err error)) error {
+	return retryConflicts(ctx, func() error {
+		r, err := read(ctx, st, key, M(new(R)))
+		if err != nil {
+			return err
+		}
+		if changed, err := how(r); err != nil || !changed {
+			return err
+		}
+		return st.commitOne(ctx, key, r.revision, r.message)
+	})
+}
+
+// How often a change is tried again after a conflict, and what lies between two
+// attempts at most: the more there were, the more others seem to try.
+const (
+	conflictsMax     = 16
+	conflictPauseMax = 100 * time.Millisecond
+)
+
+// retryConflicts runs a read-and-commit until it meets no conflict.
+func retryConflicts(ctx context.Context, attempt func() error) error {
+	var err error
+	for n := range conflictsMax {
+		if err = attempt(); !errors.Is(err, ErrConflict) {
+			return err
+		}
+		pause(ctx, chance.N(min(time.Millisecond<<n, conflictPauseMax))) //nolint:gosec // chance, not secrecy
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return err
+}
+
+// changedName is the TENANT, or TENANT/NAMESPACE, whose backup has a record; "" if none has it.
+func changedName(key string, message proto.Message) string {
+	switch kind, name, _ := strings.Cut(key, "/"); kind + "/" {
+	case tenantsPrefix, issuersPrefix, namespacesPrefix:
+		return name
+	case tenantKeysPrefix:
+		tenant, _, _ := strings.Cut(name, "/")
+		return tenant
+	}
+	if apiKey, ok := message.(*internalv1.APIKeyRecord); ok {
+		return apiKey.GetTenant()
+	}
+	return ""
+}
+
+// knownMark is the newest mark that a node has read, and the revision of its record.
+type knownMark struct{ number, revision uint64 }
+
+// listed is the transaction of a change that also lists what it changes under a mark (K2).
+func (t *change) listed(mark knownMark) *flotillav1.TxnRequest {
+	all := change{request: flotillav1.TxnRequest{Compare: slices.Clip(t.request.GetCompare()), Success: slices.Clip(t.request.GetSuccess())}}
+	if len(t.changed) > 0 {
+		all.expect(marksKey, mark.revision)
+	}
+	if mark.number != 0 {
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(t.changed))) {
+			all.put(changedKey(mark.number, name), nil)
+		}
+	}
+	return &all.request
+}
+
+// readMark reads the newest mark anew, and reports whether it is another one than was known.
+func (st *store) readMark(ctx context.Context, known knownMark) (other bool, err error) {
+	r, err := read(ctx, st, marksKey, &internalv1.MarksRecord{})
+	if err != nil {
+		return false, err
+	}
+	st.mark.Store(&knownMark{r.message.GetNumber(), r.revision})
+	return r.revision != known.revision, nil
+}
+
+// auditDetailBytesMax bounds what one entry tells, in bytes: entries stay for ever.
+const auditDetailBytesMax = 1 << 10
+
+// audit adds the entry of the audit log to the transaction that makes the change, so neither
+// is ever written without the other. The detail must not contain secrets.
+func (st *store) audit(ctx context.Context, t *change, tenant tenancy.TenantRef, subject, detail string) {
+	act, _ := ctx.Value(actKey{}).(Act)
+	t.put(auditKey(st.now(), rand.Text()), &internalv1.AuditRecord{Entry: &adminv1.AuditEntry{
+		Actor: ActorOf(ctx), Address: act.Address, Act: act.Procedure, RequestId: act.RequestID,
+		Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number), Subject: subject, Detail: shortened(detail, auditDetailBytesMax),
+	}})
+}
+
+// Note writes an entry of its own to the audit log, for an act that has changed something
+// elsewhere. Who gets an error may have to do it again.
+func (st *store) Note(ctx context.Context, tenant tenancy.TenantRef, subject, detail string) error {
+	return st.commitAudited(ctx, &change{}, tenant, subject, detail)
+}
+
+// commitAudited commits a change together with its audit log entry.
+func (st *store) commitAudited(ctx context.Context, t *change, tenant tenancy.TenantRef, subject, detail string) error {
+	st.audit(ctx, t, tenant, subject, detail)
+	return st.commit(ctx, t)
+}
+
+// commitForTenant is like commitAudited, but looks up the tenant's number first.
+func (st *store) commitForTenant(ctx context.Context, t *change, tenant tenancy.TenantID, subject, detail string) error {
+	owner, err := st.readTenant(ctx, tenant)
+	if err != nil {
+		return err
+	}
+	return st.commitAudited(ctx, t, refOf(tenant, owner.message), subject, detail)
+}
+
+// index adds to a change that the record of a namespace or a tenant can be found by its number.
+func (t *change) index(key string, message proto.Message) {
+	switch r := message.(type) {
+	case *internalv1.NamespaceRecord:
+		t.put(numberKey(tenancy.NamespaceID(r.GetId())), &internalv1.IndexRecord{Name: strings.TrimPrefix(key, namespacesPrefix)})
+	case *internalv1.TenantRecord:
+		if r.GetNumber() != 0 {
+			t.put(tenantNumberKey(tenancy.TenantNumber(r.GetNumber())), &internalv1.IndexRecord{Name: strings.TrimPrefix(key, tenantsPrefix)})
+		}
+	}
+}

@@ -1,0 +1,112 @@
+package catalog
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// These are the steps of the cluster that gets a namespace from another one: see departure.go. Until the namespace arrives, its
+// name belongs to an empty one whose record says where it is, just as after it has left.
+
+var (
+	errTicketUsed = stateError("the other cluster may have served the namespace since the move began",
+		"finish the move by running it again without --undo, and then move the namespace back")
+	errNameGone = stateError("the namespace was deleted in the other cluster, which may have served it before that",
+		"add --force to go on with what the old cluster has")
+)
+
+// Expect reserves the name of a namespace that another cluster serves, and returns the ticket with which it can come from there.
+func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, from string) (ticket string, err error) {
+	if err := tenancy.ValidateName("namespace", name); err != nil {
+		return "", err
+	}
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
+	err = retryConflicts(ctx, func() error {
+		if err := c.RequireLevel(ctx, machine.LevelDepartures); err != nil {
+			return err
+		}
+		owner, present, err := c.restores.restoredAs(ctx, tenant, name, limits)
+		if err != nil {
+			return err
+		}
+		away := present.message.GetElsewhere()
+		switch ticket = away.GetTicket(); {
+		case present.exists() && away == nil:
+			return stateError(fmt.Sprintf("the other cluster already has a namespace %s/%s", tenant, name), "if that is not the same one, delete it first")
+		case away.GetDepartureTicket() != "":
+			return errUnfinished
+		case ticket != "" && away.GetClusterId() == from:
+			return nil
+		}
+		var t change
+		if !present.exists() {
+			if present.message, err = c.allocator.reserve(ctx, &t); err != nil {
+				return err
+			}
+			owner.message.Namespaces++
+			t.replace(tenantKey(tenant), owner.revision, owner.message)
+		}
+		if away.GetClusterId() != from { // a ticket is for one cluster, or each would take the other's arrival for its own
+			away = &internalv1.NamespaceElsewhere{ClusterId: from, Address: "the cluster " + from, VoidedTicket: ticket}
+		}
+		ticket = rand.Text()
+		away.Ticket, present.message.Elsewhere = ticket, away
+		t.replace(namespaceKey(tenant, name), present.revision, present.message)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, "is expected from the cluster "+from)
+	})
+	return ticket, err
+}
+
+// Arrive uses a ticket up, and serves a restore that has all parts of the namespace. It returns the revision, and may be called again.
+func (c *transferCatalog) Arrive(
+	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, ticket string, what Restored,
+) (revision uint64, err error) {
+	state, err := machine.ArrivedState(what.Backup.GetState(), c.now())
+	if err != nil {
+		return 0, fmt.Errorf("take a namespace over: %w", err)
+	}
+	present, err := c.namespaces.NamespaceRecord(ctx, tenant, name)
+	if err != nil || present.GetId() == uint64(id) {
+		return state.GetRevision(), err
+	}
+	r, err := c.restores.restore(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	at := restoredAt(id, r.message)
+	arrived, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: placeOf(what.Parts), State: state})
+	if err != nil {
+		return 0, err
+	}
+	if !arrived.GetArrived() {
+		return 0, errRestoreOver
+	}
+	return state.GetRevision(), c.restores.open(ctx, at, tenant, name, limits, naming{
+		highest: max(state.GetRevision(), state.GetFencingToken()), ticket: ticket,
+		audit: fmt.Sprintf("has come from the cluster %s, at revision %d", present.GetElsewhere().GetClusterId(), state.GetRevision()),
+	})
+}
+
+// VoidTicket withdraws a ticket, so that the namespace does not arrive with it. It refuses if it may have arrived.
+func (c *transferCatalog) VoidTicket(ctx context.Context, tenant tenancy.TenantID, name, ticket string) error {
+	return changeOne(ctx, c.store, namespaceKey(tenant, name), func(r record[*internalv1.NamespaceRecord]) (bool, error) {
+		if !r.exists() {
+			return false, errNameGone
+		}
+		switch away := r.message.GetElsewhere(); ticket {
+		case away.GetVoidedTicket():
+			return false, nil
+		case away.GetTicket():
+			away.Ticket, away.VoidedTicket = "", ticket
+			return true, nil
+		default:
+			return false, errTicketUsed
+		}
+	})
+}

@@ -1,0 +1,122 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+// RemovedTenant is a tenant that is gone. Its name may be another's by now.
+type RemovedTenant struct {
+	Tenant      tenancy.TenantRef
+	Description string
+	Plan        string
+	CreateTime  time.Time
+	RemoveTime  time.Time
+	// Usage is where its usage is.
+	Usage UsageSource
+}
+
+// ErrRemovedTenantNotFound says that no tenant of this number was removed, or that its
+// usage is not kept any more.
+var ErrRemovedTenantNotFound = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND, Code: codes.NotFound,
+	What:   "no tenant of this number was removed within 400 days",
+	Advice: "`flotilla tenant list --removed` lists them; one that exists is asked for by its name",
+}
+
+func removedTenantOf(number tenancy.TenantNumber, r *internalv1.RemovedTenantRecord) *RemovedTenant {
+	ref := tenancy.TenantRef{ID: tenancy.TenantID(r.GetName()), Number: number}
+	return &RemovedTenant{
+		Tenant: ref, Description: r.GetDescription(), Plan: r.GetPlan(),
+		CreateTime: timeOf(r.GetCreateTimeMs()), RemoveTime: timeOf(r.GetRemoveTimeMs()),
+		Usage: UsageSource{Tenant: ref, NamedHour: r.GetNamedUsageHour(), EndHour: r.GetNamedUsageEndHour()},
+	}
+}
+
+func putRemoved(t *change, number tenancy.TenantNumber, r *internalv1.RemovedTenantRecord) {
+	t.put(removedTenantKey(number), r)
+	t.put(usageEndKey(r.GetRemoveTimeMs(), number), nil)
+}
+
+// RemovedTenant finds a tenant that is gone, or returns ErrRemovedTenantNotFound.
+func (c *usageCatalog) RemovedTenant(ctx context.Context, number tenancy.TenantNumber) (*RemovedTenant, error) {
+	r, err := readExisting(ctx, c.store, removedTenantKey(number), &internalv1.RemovedTenantRecord{}, ErrRemovedTenantNotFound)
+	if err != nil {
+		return nil, err
+	}
+	return removedTenantOf(number, r.message), nil
+}
+
+// ListRemovedTenants lists the tenants that are gone by number, at most limit of them
+// after the number after, and whether there are more.
+func (c *usageCatalog) ListRemovedTenants(ctx context.Context, after tenancy.TenantNumber, limit uint64) (list []*RemovedTenant, more bool, err error) {
+	part := span{prefix: removedPrefix, after: fmt.Sprintf("%016x", uint64(after)), limit: limit}
+	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.RemovedTenantRecord]) error {
+		number, err := strconv.ParseUint(name, 16, 64)
+		if err != nil {
+			return fmt.Errorf("the catalog has a removed tenant without a number: %w", err)
+		}
+		list = append(list, removedTenantOf(tenancy.TenantNumber(number), r.message))
+		return nil
+	})
+	return list, more, err
+}
+
+// usageForgottenMax bounds the rows of usage that one ForgetUsage removes.
+const usageForgottenMax = 1000
+
+// ForgetUsage removes a slice of the usage of a tenant that was removed longer ago than
+// usage is kept, and last the record of the tenant. It reports whether there may be more.
+func (c *usageCatalog) ForgetUsage(ctx context.Context) (more bool, err error) {
+	before := c.now().Add(-usageHours * time.Hour).UnixMilli()
+	first, err := c.names(ctx, span{prefix: usageEndsPrefix, before: fmt.Sprintf("%016x", max(before, 0)), limit: 1})
+	if err != nil || len(first) == 0 {
+		return false, err
+	}
+	_, text, _ := strings.Cut(first[0], "-")
+	number, err := strconv.ParseUint(text, 16, 64)
+	if err != nil {
+		return false, fmt.Errorf("the catalog has an end of usage without a tenant: %w", err)
+	}
+	removed, err := c.RemovedTenant(ctx, tenancy.TenantNumber(number))
+	if err == nil {
+		for _, part := range removed.Usage.spans(0, usageHourMax) {
+			if some, err := c.forgetRows(ctx, part); some || err != nil {
+				return true, err
+			}
+		}
+	} else if !errors.Is(err, ErrRemovedTenantNotFound) {
+		return false, err
+	}
+	var t change
+	t.remove(removedTenantKey(tenancy.TenantNumber(number)))
+	t.remove(usageEndsPrefix + first[0])
+	return true, c.commit(ctx, &t)
+}
+
+// forgetRows removes the first rows of a part of the usage, and reports whether there were
+// any.
+func (c *usageCatalog) forgetRows(ctx context.Context, part usageSpan) (some bool, err error) {
+	rows := part.span()
+	rows.limit = usageForgottenMax
+	names, err := c.names(ctx, rows)
+	if err != nil || len(names) == 0 {
+		return false, err
+	}
+	first, last := rows.prefix+names[0], rows.prefix+names[len(names)-1]
+	_, err = c.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Delete{Delete: &flotillav1.DeleteRequest{
+		Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Start: []byte(first), End: []byte(last + "\x00")}},
+	}}})
+	return true, err
+}
