@@ -36,7 +36,7 @@ func (r *measuredReplica) Close() error {
 // SaveSnapshot implements statemachine.IOnDiskStateMachine. The engine calls it for what it
 // sends to others alone.
 func (r *measuredReplica) SaveSnapshot(prepared any, w io.Writer, _ <-chan struct{}) error {
-	return r.host.streams.promise(r.Replica, prepared, w)
+	return r.host.engine.Streams.Promise(r.Replica, prepared, w)
 }
 
 // Update implements statemachine.IOnDiskStateMachine.

@@ -13,6 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/fault"
+	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -111,7 +112,7 @@ func (c Config) WithDefaults() Config {
 		c.Now = fault.Now
 	}
 	if c.Transport == nil {
-		c.Transport = loneTransport{}
+		c.Transport = engine.NoPeers{}
 	}
 	return c
 }

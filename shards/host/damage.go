@@ -28,7 +28,7 @@ func (h *Host) redirect(s *shard, err error) error {
 		return nil
 	case errors.Is(err, store.ErrClosed): // it was replaced during the read
 		return notFound(s.id)
-	case s.rows.NoteDamage(err) && !s.offline && h.hasOtherReplicas(s):
+	case s.rows.NoteDamage(err) && !s.offline && h.engine.Registry.HasOtherNodes(s.id, h.cfg.NodeID):
 		return &shards.NotLeaderError{Shard: s.id}
 	default:
 		return err
@@ -48,7 +48,7 @@ func (h *Host) halt(s *shard, err error) bool {
 		return true
 	}
 	if !s.halted.Swap(true) {
-		h.guard.freeze(s)
+		h.engine.Log.Freeze(s.id, s.replicaID)
 		_ = h.node.StopReplica(uint64(s.id), s.replicaID) // it fails if the replica is already stopping
 		h.lost <- s                                       // its buffer holds all replicas
 	}
@@ -130,7 +130,7 @@ func (h *Host) ReplaceStore(ctx context.Context, replicas []shards.ReplicaSpec, 
 	defer h.changing.Unlock()
 	for _, r := range replicas {
 		h.distrust(r.Shard, r.Replica)
-		h.streams.end(replicaKey{uint64(r.Shard), r.Replica})
+		h.engine.Streams.Cancel(r.Shard, r.Replica)
 	}
 	for ; h.loaded.Load() > 0; pause(ctx, h.cfg.RTT) {
 		if ctx.Err() != nil {

@@ -122,7 +122,7 @@ func (h *Host) admitsSnapshot(chunk *raftpb.Chunk) bool {
 	if first == 0 {
 		return true
 	}
-	v, _, err := h.askVote(h.ctx, s, h.registry.node(s.id, chunk.From), first, last)
+	v, _, err := h.askVote(h.ctx, s, h.engine.Registry.Node(s.id, chunk.From), first, last)
 	if v.differs() {
 		s.compared.Store(0) // compareAll asks all voters next
 	}

@@ -54,12 +54,9 @@ func (h *Host) ReplicasStop() bool {
 // FreezeLog does to a replica's log what halt does.
 func (h *Host) FreezeLog(id shards.ShardID) {
 	if s, err := h.shard(id); err == nil {
-		h.guard.freeze(s)
+		h.engine.Log.Freeze(s.id, s.replicaID)
 	}
 }
-
-// AdoptHostname is adoptHostname.
-var AdoptHostname = adoptHostname
 
 // KnowsGroup reports whether the engine tells of a shard's group.
 func (h *Host) KnowsGroup(id shards.ShardID) bool {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
 	"runtime"
 	"slices"
 	"sync"
@@ -16,7 +15,6 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
-	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
@@ -25,6 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/raftlog"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -40,22 +39,17 @@ type Host struct {
 	cfg      Config
 	log      *slog.Logger
 	store    atomic.Pointer[store.Store]
+	engine   engine.Engine
 	node     *dragonboat.NodeHost
 	logs     raftio.ILogDB // nil for the library's own store, which it does not let others read
-	guard    *guardedLog
-	registry *registry
 	markers  Markers
 	metrics  *metrics
 	watching *watch.Metrics
 	onHalt   func(error)
-	// heartbeats are those of the replicas that lead.
-	heartbeats *heartbeats
-	streams    *streams
 
-	room     atomic.Uint32 // a Room
-	entrance *gate
-	level    atomic.Uint32
-	agreed   atomic.Uint32 // the level that SetLevel told, 0 before it
+	room   atomic.Uint32 // a Room
+	level  atomic.Uint32
+	agreed atomic.Uint32 // the level that SetLevel told, 0 before it
 	// repairedLog is what RepairedLog returns.
 	repairedLog atomic.Pointer[raftlog.DamagedError]
 	// terms is what SetTerms told.
@@ -87,6 +81,8 @@ type Host struct {
 	stopped bool
 }
 
+type replicaKey struct{ shard, replica uint64 }
+
 // Start starts a node's consensus engine over its store, without replicas. The
 // store must outlive the host. onHalt is called if a replica cannot go on: the
 // process should end.
@@ -95,50 +91,38 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	logLibraryTo(log)
 	h := &Host{
-		cfg: cfg, log: log, halted: make(map[shards.ShardID]*shard), registry: newRegistry(), markers: markers, metrics: newMetrics(reg),
+		cfg: cfg, log: log, halted: make(map[shards.ShardID]*shard), markers: markers, metrics: newMetrics(reg),
 		shards: make(map[shards.ShardID]*shard), onHalt: onHalt, waitRoom: newWaitRoom(), deposed: make(chan *shard, 1024),
 		lost: make(chan *shard, 1024), retired: make(map[replicaKey]bool), unlevelled: make(chan struct{}, 1),
 		turns: turns.New(cfg.LongReadsMax), slices: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 	h.store.Store(st)
-	h.guard = newGuardedLog()
 	h.metrics.watchTurns(h.turns)
 	h.watching = watch.NewMetrics(reg, &h.accounts)
 	h.level.Store(machine.Level)
-	h.heartbeats = &heartbeats{interval: (heartbeatTicks - 1) * h.cfg.RTT}
-	h.streams = newStreams(func(sender replicaKey) bool {
-		s, err := h.shard(shards.ShardID(sender.shard))
-		return err != nil || s.replicaID != sender.replica || h.withholdsSnapshots(s)
-	})
-	h.entrance = &gate{
-		TransportFactory: h.cfg.Transport, heartbeats: h.heartbeats, streams: h.streams,
-		refuses: h.refuses, admitsSnapshot: h.admitsSnapshot, awaitSaved: h.awaitSaved,
-	}
-	h.entrance.takeovers.lasts = electionTicks * h.cfg.RTT / 2
-	files := &failstop.FS{FS: cfg.FS, Exit: cfg.Exit}
-	logs, err := findLogs(files, cfg.Dir, log)
-	if err == nil {
-		err = removeDamagedFlags(cfg.Dir, log)
-	}
+	var err error
+	h.engine, err = engine.Start(engine.Config{
+		NodeID: cfg.NodeID, Dir: cfg.Dir, FS: &failstop.FS{FS: cfg.FS, Exit: cfg.Exit},
+		Transport: cfg.Transport, RTT: cfg.RTT, LogStores: cfg.LogStores, Listener: h,
+		HeartbeatInterval: (heartbeatTicks - 1) * cfg.RTT, TakeoverTimeout: electionTicks * cfg.RTT / 2,
+		Hooks: engine.Hooks{
+			Rejects: h.refuses, AdmitsSnapshot: h.admitsSnapshot, AwaitSaved: h.awaitSaved,
+			WithholdsSnapshots: func(id shards.ShardID, replica uint64) bool {
+				s, err := h.shard(id)
+				return err != nil || s.replicaID != replica || h.withholdsSnapshots(s)
+			},
+		},
+	}, log)
 	if err != nil {
-		return nil, fmt.Errorf("look at the Raft logs: %w", err)
+		return nil, err
 	}
-	engine := h.nodeConfig(h.entrance)
-	if logs != nil { // the library's own log store accepts no other file system
-		engine.Expert.LogDBFactory, engine.Expert.FS = guardingFactory{keepingFactory{logs, &h.logs}, h.guard}, newEngineFS(files)
-	}
-	node, err := dragonboat.NewNodeHost(engine)
-	if err != nil {
-		return nil, fmt.Errorf("start the Raft engine: %w", err)
-	}
-	h.node = node
+	h.node, h.logs = h.engine.Node, h.engine.Log.ILogDB
 	h.metrics.tornTails.Add(float64(raftlog.TornTails(h.logs)))
 	// Maintenance ends by Stop, in its turn, not with the caller's context.
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	h.ctx, h.stop = ctx, stop
-	h.entrance.open.Store(true)
+	h.engine.Gate.Open()
 	h.workers.Go(func() { h.maintain(ctx) })
 	h.workers.Go(func() { h.reclaimRoom(ctx) })
 	h.workers.Go(func() { h.expireLeases(ctx) })
@@ -149,57 +133,6 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	h.workers.Go(func() { h.repairLogs(ctx) })
 	h.workers.Go(func() { h.measureLoads(ctx) })
 	return h, nil
-}
-
-// findLogs returns what opens the Raft logs in a directory, wherever they were written.
-func findLogs(files store.FS, dir string, log *slog.Logger) (config.LogDBFactory, error) {
-	name, err := os.Hostname()
-	if err != nil {
-		return nil, err
-	}
-	if err := adoptHostname(dir, name); err != nil {
-		return nil, err
-	}
-	return raftlog.FactoryOn(files, dir, log)
-}
-
-// keepingFactory keeps a reference to the logs that the engine creates.
-type keepingFactory struct {
-	config.LogDBFactory
-	created *raftio.ILogDB
-}
-
-// Create implements config.LogDBFactory.
-func (f keepingFactory) Create(cfg config.NodeHostConfig, busy config.LogDBCallback, dirs, fastDirs []string) (_ raftio.ILogDB, err error) {
-	*f.created, err = f.LogDBFactory.Create(cfg, busy, dirs, fastDirs)
-	return *f.created, err
-}
-
-func (h *Host) nodeConfig(transport config.TransportFactory) config.NodeHostConfig {
-	logs := config.GetSmallMemLogDBConfig()
-	logs.Shards = h.cfg.LogStores
-	// This is for the library's own store. Entries are dropped soon after they are
-	// applied, so larger buffers would hold memory and little else.
-	logs.KVWriteBufferSize = 8 << 20
-	return config.NodeHostConfig{
-		NodeHostID:     h.cfg.NodeID,
-		NodeHostDir:    h.cfg.Dir,
-		RTTMillisecond: uint64(h.cfg.RTT / time.Millisecond),
-		RaftAddress:    h.cfg.NodeID,
-		// Queues are unbounded unless these are set.
-		MaxSendQueueSize:    64 << 20,
-		MaxReceiveQueueSize: 64 << 20,
-		RaftEventListener:   h,
-		Expert: config.ExpertConfig{
-			NodeRegistryFactory: h.registry,
-			TransportFactory:    transport,
-			LogDB:               logs,
-			Engine: config.EngineConfig{
-				ExecShards: h.cfg.LogStores, CommitShards: 4, ApplyShards: 4,
-				SnapshotShards: snapshotWorkers, CloseShards: 2,
-			},
-		},
-	}
 }
 
 func proposerID() uint64 {
@@ -275,7 +208,7 @@ func (h *Host) running() []*shard {
 // SetRoom tells what the disk has room for.
 func (h *Host) SetRoom(room shards.Room) {
 	h.room.Store(uint32(room))
-	h.entrance.shut.Store(room == shards.RoomForNothing)
+	h.engine.Gate.SetPaused(room == shards.RoomForNothing)
 }
 
 // Room is what SetRoom told.

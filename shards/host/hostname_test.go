@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 )
 
 // A test cannot rename the machine, so it gives the directory the name of another one.
@@ -39,7 +40,7 @@ func TestNodeStartsOnAMachineOfAnotherName(t *testing.T) {
 			revision := n.put(10, "key", "value")
 			n.stop()
 			dir := filepath.Join(n.dir, "raft")
-			require.NoError(t, host.AdoptHostname(dir, c.former))
+			require.NoError(t, engine.AdoptHostname(dir, c.former))
 			require.DirExists(t, filepath.Join(dir, c.former))
 			require.NoError(t, c.then(dir))
 

@@ -114,7 +114,7 @@ func (h *Host) settle(ctx context.Context, s *shard) {
 // notLeader says who leads instead.
 func (h *Host) notLeader(s *shard) error {
 	leader := s.leader.Load()
-	return &shards.NotLeaderError{Shard: s.id, Leader: leader, Node: h.registry.node(s.id, leader)}
+	return &shards.NotLeaderError{Shard: s.id, Leader: leader, Node: h.engine.Registry.Node(s.id, leader)}
 }
 
 // Leader is the node that leads a shard as its replica here knows it, and the
@@ -124,7 +124,7 @@ func (h *Host) Leader(id shards.ShardID) (node string, term uint64) {
 	if err != nil {
 		return "", 0
 	}
-	return h.registry.node(id, s.leader.Load()), s.term.Load()
+	return h.engine.Registry.Node(id, s.leader.Load()), s.term.Load()
 }
 
 // Leads reports whether this node leads a shard, as far as it knows.

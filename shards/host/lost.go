@@ -119,7 +119,7 @@ func (h *Host) stopReplica(s *shard) {
 // all others. A replica that hears nobody gives no vote, acknowledges nothing and is not
 // elected, unless it is the only voter. So it does no harm until it is known whether it may
 // take part.
-func (h *Host) Isolate(shards []shards.ShardID) { h.entrance.isolated.Store(&shards) }
+func (h *Host) Isolate(shards []shards.ShardID) { h.engine.Gate.Isolate(shards) }
 
 func (h *Host) isRetired(shard shards.ShardID, replica uint64) bool {
 	h.mu.RLock()

@@ -11,6 +11,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -118,7 +119,7 @@ func (h *Host) boundLog(ctx context.Context, s *shard) {
 		option.CompactionOverhead = logOverheadEntriesMore
 	}
 	// Else a replica whose snapshot takes longer than the log lasts would need another one for ever.
-	if first := h.streams.needs(s.id, applied, catchUpLogs*most); first > 0 && first+option.CompactionOverhead < index {
+	if first := h.engine.Streams.FirstNeeded(s.id, applied, engine.CatchUpLogs*most); first > 0 && first+option.CompactionOverhead < index {
 		option.CompactionOverhead, option.CompactionIndex = 0, first
 	}
 	if _, err := h.shorten(ctx, s, option); err != nil && ctx.Err() == nil {
@@ -143,7 +144,7 @@ func (h *Host) ShortenLog(ctx context.Context, id shards.ShardID) (Shortened, er
 		return Shortened{}, err
 	}
 	option := dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: logOverheadEntries}
-	first := h.streams.needs(s.id, s.replica.AppliedBytes(), catchUpLogs*h.cfg.LogBytesMax)
+	first := h.engine.Streams.FirstNeeded(s.id, s.replica.AppliedBytes(), engine.CatchUpLogs*h.cfg.LogBytesMax)
 	if first > 0 && first+option.CompactionOverhead < s.replica.AppliedIndex() {
 		option.CompactionOverhead, option.CompactionIndex = 0, first
 	}

@@ -39,7 +39,7 @@ func (h *Host) repairLogs(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-h.guard.damaged:
+		case <-h.engine.Log.Damaged():
 		}
 		if _, err := h.scrubLogs(ctx, func(int) error { return ctx.Err() }); err != nil && ctx.Err() == nil {
 			h.log.Error("a replica needs a damaged entry of the Raft log: restart the node if this persists", "err", err)
@@ -78,7 +78,7 @@ func (h *Host) dropDamaged(ctx context.Context, s *shard, found raftlog.Finding)
 	switch again := s.logUnrepaired.Swap(err != nil); {
 	case err == nil:
 		return nil
-	case ctx.Err() != nil || !again || !h.hasOtherReplicas(s):
+	case ctx.Err() != nil || !again || !h.engine.Registry.HasOtherNodes(s.id, h.cfg.NodeID):
 		return fmt.Errorf("repair the Raft log: %s: %s: %w", found.Damage.File, found.Damage.Reason, err)
 	default:
 		damage := &store.DamagedError{File: found.Damage.File, Reason: found.Damage.Reason}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/replica"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -174,7 +175,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 	if err != nil {
 		return fmt.Errorf("start shard %d: %w", spec.Shard, err)
 	}
-	h.registry.Add(uint64(spec.Shard), spec.Replica, h.cfg.NodeID)
+	h.engine.Registry.Add(uint64(spec.Shard), spec.Replica, h.cfg.NodeID)
 	// It is known before it starts: the engine tells of leaders from then on.
 	h.mu.Lock()
 	if h.ended {
@@ -261,7 +262,7 @@ func (h *Host) startReplica(s *shard, ranBefore, first bool) error {
 func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	m := h.metrics.of(id)
 	s := &shard{id: id, replicaID: replicaID, staleAfter: h.cfg.StaleAfter, examined: make(chan struct{}), rows: h.Store().Shard(uint64(id)), metrics: m}
-	_, s.alone = h.cfg.Transport.(loneTransport)
+	_, s.alone = h.cfg.Transport.(engine.NoPeers)
 	s.examine = func(ctx context.Context) error { return h.examine(ctx, s) }
 	proposer := proposerID()
 	s.clock = replica.NewClock(proposer, replica.SystemMonotonic())
@@ -310,12 +311,12 @@ func (h *Host) DropReplica(ctx context.Context, id shards.ShardID, replicaID uin
 			return fmt.Errorf("stop replica %d of shard %d: %w", replicaID, id, err)
 		}
 	}
-	h.streams.end(replicaKey{uint64(id), replicaID})
+	h.engine.Streams.Cancel(id, replicaID)
 	if err := h.node.SyncRemoveData(ctx, uint64(id), replicaID); err != nil {
 		return fmt.Errorf("remove the log of replica %d of shard %d: %w", replicaID, id, err)
 	}
 	if _, err := h.shard(id); errors.Is(err, shards.ErrShardNotFound) {
-		h.heartbeats.forget(id)
+		h.engine.Gate.Forget(id)
 		if err := h.Store().Shard(uint64(id)).Destroy(); err != nil {
 			return fmt.Errorf("remove the state of replica %d of shard %d: %w", replicaID, id, err)
 		}
@@ -355,7 +356,7 @@ func (h *Host) status(s *shard) shards.ReplicaStatus {
 	}
 	return shards.ReplicaStatus{
 		Stale: s.isStale(), Verdict: s.currentVerdict(), RowsDiffer: s.mismatch.Load() != nil, Leaderless: leaderless,
-		Shard: s.id, Replica: s.replicaID, Leader: leader, LeaderNode: h.registry.node(s.id, leader),
+		Shard: s.id, Replica: s.replicaID, Leader: leader, LeaderNode: h.engine.Registry.Node(s.id, leader),
 		Term: s.term.Load(), Applied: s.replica.AppliedIndex(), Queued: s.proposer.queued(),
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 )
 
 // A StandIn is the transport of a node whose others are lost for good. At first it reaches
@@ -38,7 +40,7 @@ func (s *StandIn) Create(_ config.NodeHostConfig, messages raftio.MessageHandler
 func (*StandIn) Validate(string) bool { return true }
 
 type standInTransport struct {
-	loneTransport
+	engine.NoPeers
 	standIn  *StandIn
 	messages raftio.MessageHandler
 }

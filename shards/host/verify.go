@@ -12,6 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/raftlog"
 	"github.com/flotillakv/flotilla/shards/store"
 )
@@ -37,7 +38,7 @@ func (d *DamagedLog) Quarantine() (string, error) { return d.reader.Quarantine()
 // it returns a *store.DamagedError.
 func Verify(cfg Config, replicas []shards.ReplicaSpec, state store.Stored, damaged func(*DamagedLog) error) error {
 	cfg = cfg.WithDefaults()
-	logs, err := findLogs(cfg.WithDefaults().FS, cfg.Dir, nil)
+	logs, err := engine.FindLogs(cfg.WithDefaults().FS, cfg.Dir, nil)
 	if err != nil {
 		return fmt.Errorf("look at the Raft logs: %w", err)
 	}
@@ -109,19 +110,15 @@ func verifyReplica(dir string, log *raftlog.Reader, r shards.ReplicaSpec, state 
 	var size int64
 	if snapshot.Index != 0 && !snapshot.Dummy { // it came from a leader, and has the state until the engine shrinks it
 		name := fmt.Sprintf("snapshot-%016X", snapshot.Index)
-		if size, err = checkSnapshotFile(dir, snapshotsPattern(r)+"/"+name+"/"+name+".gbsnap"); err != nil {
+		if size, err = engine.CheckSnapshotFile(dir, snapshotsPattern(r)+"/"+name+"/"+name+".gbsnap"); err != nil {
 			return applied < snapshot.OnDiskIndex, err
 		}
 	}
-	if size <= shrunkSnapshotBytes {
+	if size <= engine.ShrunkSnapshotBytes {
 		err = verifyState(state, shard, applied, &snapshot)
 	}
 	return false, cmp.Or(err, log.CheckEntries(shard, r.Replica))
 }
-
-// shrunkSnapshotBytes is the size of a snapshot file once the engine has removed the state from it. An empty table of
-// sessions is left.
-const shrunkSnapshotBytes = engineHeaderBytes + 16 + engineSumBytes + engineEndBytes
 
 // verifyState checks a state against a snapshot that has no state of its own. The store was flushed before that was saved.
 func verifyState(state store.Stored, shard, applied uint64, snapshot *raftpb.Snapshot) error {
@@ -149,13 +146,13 @@ func verifySnapshotFiles(dir string, replicas []shards.ReplicaSpec, state store.
 		for _, path := range found {
 			content, err := os.ReadFile(filepath.Join(dir, path, "snapshot.metadata"))
 			if errors.Is(err, fs.ErrNotExist) && path == found[len(found)-1] { // the newest came from a leader
-				_, err = checkSnapshotFile(dir, path+"/*.gbsnap")
+				_, err = engine.CheckSnapshotFile(dir, path+"/*.gbsnap")
 			}
 			if err != nil && !errors.Is(err, fs.ErrNotExist) && !raftlog.IsUnreadable(err) {
 				return err
 			}
 			var snapshot raftpb.Snapshot
-			if encoded, ok := cutStatusSum(content); !ok || snapshot.Unmarshal(encoded) != nil || !snapshot.Dummy {
+			if encoded, ok := engine.CutStatusSum(content); !ok || snapshot.Unmarshal(encoded) != nil || !snapshot.Dummy {
 				continue
 			}
 			if err := verifyState(state, uint64(r.Shard), applied, &snapshot); err != nil {

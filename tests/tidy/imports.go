@@ -42,7 +42,7 @@ func libraries() []library {
 			name:    "dragonboat",
 			imports: func(path string) bool { return under(path, "github.com/lni/dragonboat") },
 			allowed: func(dir string) bool {
-				return dir == "shards/host" || dir == "shards/replica" || dir == "shards/raftlog" || dir == "shards/transport" || dir == "shards/shardstest"
+				return under(dir, "shards/host") || dir == "shards/replica" || dir == "shards/raftlog" || dir == "shards/transport" || dir == "shards/shardstest"
 			},
 			why: "dragonboat has one maintainer: it stays behind shards, with the replica that it drives, the log that it writes and the transport that it speaks through, so that it can be replaced",
 		},

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"errors"
@@ -14,8 +14,6 @@ type engineFS struct {
 	enginevfs.FS
 	files vfs.FS
 }
-
-func newEngineFS(files vfs.FS) enginevfs.FS { return &engineFS{enginevfs.Default, files} }
 
 // Create implements enginevfs.FS.
 func (f *engineFS) Create(name string) (enginevfs.File, error) {

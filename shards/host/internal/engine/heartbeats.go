@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"slices"
@@ -47,10 +47,10 @@ type beats struct {
 
 // laggard is a replica that is behind.
 type laggard struct {
-	asked time.Time // when it was sent its last heartbeat
-	// answered is when the engine got a reply of it that it has not sent entries for yet, and rests until when it gets
+	sent time.Time // when it was sent its last heartbeat
+	// responded is when the engine got a reply of it that it has not sent entries for yet, and rests until when it gets
 	// no other one.
-	answered, rests time.Time
+	responded, pausedUntil time.Time
 }
 
 const (
@@ -82,11 +82,11 @@ func (b *heartbeats) passes(m *raftpb.Message, now time.Time) bool {
 	if m.Type == raftpb.Replicate {
 		if l != nil && len(m.Entries) > behindEntries {
 			pause := resendPause
-			if !l.answered.IsZero() {
-				pause = min(max(pause, resendShare*now.Sub(l.answered)), resendPauseMax)
-				l.answered = time.Time{}
+			if !l.responded.IsZero() {
+				pause = min(max(pause, resendShare*now.Sub(l.responded)), resendPauseMax)
+				l.responded = time.Time{}
 			}
-			l.rests = now.Add(pause)
+			l.pausedUntil = now.Add(pause)
 		}
 		return true
 	}
@@ -99,15 +99,15 @@ func (b *heartbeats) passes(m *raftpb.Message, now time.Time) bool {
 		g.behind[m.To] = l
 	}
 	ofRound := m.Hint != 0 || m.HintHigh != 0
-	if ofRound && now.Sub(l.asked) < b.interval {
+	if ofRound && now.Sub(l.sent) < b.interval {
 		return false
 	}
-	l.asked = now
+	l.sent = now
 	return true
 }
 
-// take is given what other replicas send, before the engine. It may change messages, but not those of the caller.
-func (b *heartbeats) take(messages []raftpb.Message, now time.Time) []raftpb.Message {
+// receive is given what other replicas send, before the engine. It may change messages, but not those of the caller.
+func (b *heartbeats) receive(messages []raftpb.Message, now time.Time) []raftpb.Message {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	changed := false
@@ -123,15 +123,15 @@ func (b *heartbeats) take(messages []raftpb.Message, now time.Time) []raftpb.Mes
 		l := g.behind[m.From]
 		switch {
 		case m.Type == raftpb.ReplicateResp:
-			l.rests = time.Time{}
-		case now.Before(l.rests):
+			l.pausedUntil = time.Time{}
+		case now.Before(l.pausedUntil):
 			if !changed {
 				messages, changed = slices.Clone(messages), true
 			}
 			// It says that the replica has the first entry's predecessor, which changes nothing.
 			messages[i] = raftpb.Message{Type: raftpb.ReplicateResp, From: m.From, To: m.To, ShardID: m.ShardID, Term: m.Term}
 		default:
-			l.answered = now
+			l.responded = now
 		}
 	}
 	return messages

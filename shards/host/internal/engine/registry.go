@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"context"
@@ -12,28 +12,26 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// registry tells the consensus library where replicas are. Replicas are named
+// Registry tells the consensus library where replicas are. Replicas are named
 // by their node's id, which outlives its address.
-type registry struct {
+type Registry struct {
 	mu    sync.RWMutex
 	nodes map[replicaKey]string // node id
 }
 
 type replicaKey struct{ shard, replica uint64 }
 
-func newRegistry() *registry { return &registry{nodes: make(map[replicaKey]string)} }
-
 // Create implements config.NodeRegistryFactory.
-func (r *registry) Create(string, uint64, config.TargetValidator) (raftio.INodeRegistry, error) {
+func (r *Registry) Create(string, uint64, config.TargetValidator) (raftio.INodeRegistry, error) {
 	return r, nil
 }
 
 // Close implements raftio.INodeRegistry.
-func (r *registry) Close() error { return nil }
+func (r *Registry) Close() error { return nil }
 
 // Add implements raftio.INodeRegistry. It is called for every message that comes
 // in, and mostly says what is known.
-func (r *registry) Add(shard, replica uint64, node string) {
+func (r *Registry) Add(shard, replica uint64, node string) {
 	key := replicaKey{shard, replica}
 	r.mu.RLock()
 	known := r.nodes[key]
@@ -46,19 +44,19 @@ func (r *registry) Add(shard, replica uint64, node string) {
 	r.nodes[key] = node
 }
 
-// node is the id of the node that a replica is on, "" if that is not known.
-func (r *registry) node(shard shards.ShardID, replica uint64) string {
+// Node is the id of the node that a replica is on, "" if that is not known.
+func (r *Registry) Node(shard shards.ShardID, replica uint64) string {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.nodes[replicaKey{uint64(shard), replica}]
 }
 
-// hasOtherReplicas reports whether a replica knows of members on other nodes.
-func (h *Host) hasOtherReplicas(s *shard) bool {
-	h.registry.mu.RLock()
-	defer h.registry.mu.RUnlock()
-	for key, node := range h.registry.nodes {
-		if key.shard == uint64(s.id) && node != h.cfg.NodeID {
+// HasOtherNodes reports whether a shard is known to have a member on a node other than self.
+func (r *Registry) HasOtherNodes(shard shards.ShardID, self string) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for key, node := range r.nodes {
+		if key.shard == uint64(shard) && node != self {
 			return true
 		}
 	}
@@ -66,14 +64,14 @@ func (h *Host) hasOtherReplicas(s *shard) bool {
 }
 
 // Remove implements raftio.INodeRegistry.
-func (r *registry) Remove(shard, replica uint64) {
+func (r *Registry) Remove(shard, replica uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.nodes, replicaKey{shard, replica})
 }
 
 // RemoveShard implements raftio.INodeRegistry.
-func (r *registry) RemoveShard(shard uint64) {
+func (r *Registry) RemoveShard(shard uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key := range r.nodes {
@@ -84,7 +82,7 @@ func (r *registry) RemoveShard(shard uint64) {
 }
 
 // Resolve implements raftio.INodeRegistry.
-func (r *registry) Resolve(shard, replica uint64) (address, connection string, err error) {
+func (r *Registry) Resolve(shard, replica uint64) (address, connection string, err error) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	node, ok := r.nodes[replicaKey{shard, replica}]
@@ -94,35 +92,35 @@ func (r *registry) Resolve(shard, replica uint64) (address, connection string, e
 	return node, node, nil
 }
 
-// loneTransport is the transport of a node without peers: it opens no port and
+// NoPeers is the transport of a node without peers: it opens no port and
 // reaches nobody.
-type loneTransport struct{}
+type NoPeers struct{}
 
 var errNoPeers = errors.New("this node has no peers")
 
 // Create implements config.TransportFactory.
-func (loneTransport) Create(config.NodeHostConfig, raftio.MessageHandler, raftio.ChunkHandler) raftio.ITransport {
-	return loneTransport{}
+func (NoPeers) Create(config.NodeHostConfig, raftio.MessageHandler, raftio.ChunkHandler) raftio.ITransport {
+	return NoPeers{}
 }
 
 // Validate implements config.TransportFactory.
-func (loneTransport) Validate(string) bool { return true }
+func (NoPeers) Validate(string) bool { return true }
 
 // Name implements raftio.ITransport.
-func (loneTransport) Name() string { return "none" }
+func (NoPeers) Name() string { return "none" }
 
 // Start implements raftio.ITransport.
-func (loneTransport) Start() error { return nil }
+func (NoPeers) Start() error { return nil }
 
 // Close implements raftio.ITransport.
-func (loneTransport) Close() error { return nil }
+func (NoPeers) Close() error { return nil }
 
 // GetConnection implements raftio.ITransport.
-func (loneTransport) GetConnection(context.Context, string) (raftio.IConnection, error) {
+func (NoPeers) GetConnection(context.Context, string) (raftio.IConnection, error) {
 	return nil, errNoPeers
 }
 
 // GetSnapshotConnection implements raftio.ITransport.
-func (loneTransport) GetSnapshotConnection(context.Context, string) (raftio.ISnapshotConnection, error) {
+func (NoPeers) GetSnapshotConnection(context.Context, string) (raftio.ISnapshotConnection, error) {
 	return nil, errNoPeers
 }

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"testing"
@@ -67,7 +67,7 @@ func TestRepliesOfAReplicaThatIsBehindAreAnsweredOnceAtATime(t *testing.T) {
 	alive := raftpb.Message{Type: raftpb.ReplicateResp, From: 3, To: 1, ShardID: shard, Term: 7}
 	receive := func(m raftpb.Message, at time.Duration) raftpb.Message {
 		given := []raftpb.Message{m}
-		taken := b.take(given, began.Add(at))
+		taken := b.receive(given, began.Add(at))
 		require.Equal(t, m, given[0], "it is the caller's")
 		return taken[0]
 	}

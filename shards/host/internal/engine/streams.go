@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"context"
@@ -18,12 +18,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// snapshotWorkers is how many replicas the engine starts, or has save or restore their
-// state, at a time. A replica takes one worker at most, and a node has about half as many
-// replicas: so none waits for another one's. How many take memory at a time is the store's
-// business. Sending state to others takes no worker: see streams.
-const snapshotWorkers = 128
-
 const (
 	// nodeStreamsMax is how many snapshots are sent to one node at a time, which restores as
 	// many: the first are there sooner than if all shared the way. The engine makes up to 64
@@ -32,13 +26,13 @@ const (
 	// catchUpMax is for how long after a snapshot was sent the log behind it is kept, for the
 	// replica that restores it to go on from there.
 	catchUpMax = 5 * time.Minute
-	// catchUpLogs is how many times as long as usual a log may become for that.
-	catchUpLogs = 4
+	// CatchUpLogs is how many times as long as usual a log may become for that.
+	CatchUpLogs = 4
 )
 
 var errUnknownSnapshot = errors.New("the engine sends a snapshot that no replica has made")
 
-// streams are the snapshots that this node's replicas send to others.
+// Streams are the snapshots that this node's replicas send to others.
 //
 // The engine has the workers send them that also start replicas and shorten logs, and keeps
 // a worker, and up to eight chunks of 2 MiB, for as long as the other side takes. So a
@@ -49,7 +43,7 @@ var errUnknownSnapshot = errors.New("the engine sends a snapshot that no replica
 // What is not sent for a reason of this node's own passes for sent: the other replica says
 // that it misses entries, and Raft sends a snapshot again. An error would have the engine
 // send that node no messages at all for a while.
-type streams struct {
+type Streams struct {
 	mu       sync.Mutex
 	promised map[uint64]promise // by number
 	promises uint64
@@ -60,8 +54,8 @@ type streams struct {
 	ended func(replicaKey) bool
 }
 
-func newStreams(ended func(replicaKey) bool) *streams {
-	return &streams{
+func newStreams(ended func(replicaKey) bool) *Streams {
+	return &Streams{
 		promised: make(map[uint64]promise), open: make(map[*stream]struct{}),
 		awaited: make(map[replicaKey]awaited), ended: ended,
 	}
@@ -83,8 +77,8 @@ type awaited struct {
 
 const promiseBytes = 8
 
-// promise keeps what a replica has prepared, and writes its number.
-func (s *streams) promise(r *replica.Replica, prepared any, w io.Writer) error {
+// Promise keeps what a replica has prepared, and writes its number.
+func (s *Streams) Promise(r *replica.Replica, prepared any, w io.Writer) error {
 	snapshot, ok := prepared.(*store.Snapshot)
 	if !ok {
 		return fmt.Errorf("send a snapshot: %T is not one", prepared)
@@ -101,7 +95,7 @@ func (s *streams) promise(r *replica.Replica, prepared any, w io.Writer) error {
 	return nil
 }
 
-func (s *streams) redeem(number uint64) (promise, bool) {
+func (s *Streams) redeem(number uint64) (promise, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p, ok := s.promised[number]
@@ -110,7 +104,7 @@ func (s *streams) redeem(number uint64) (promise, bool) {
 }
 
 // admit lets a stream begin, unless its node is sent enough already.
-func (s *streams) admit(c *stream) bool {
+func (s *Streams) admit(c *stream) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	same := 0
@@ -127,15 +121,15 @@ func (s *streams) admit(c *stream) bool {
 }
 
 // await notes that a replica will need the log behind a snapshot.
-func (s *streams) await(receiver replicaKey, a awaited) {
+func (s *Streams) await(receiver replicaKey, a awaited) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.awaited[receiver] = a
 }
 
-// needs is the first entry of a shard's log that a replica needs which is sent a snapshot, or
+// FirstNeeded is the first entry of a shard's log that a replica needs which is sent a snapshot, or
 // was, unless more than bytesMax have been applied since; 0 if there is none.
-func (s *streams) needs(id shards.ShardID, applied, bytesMax int64) uint64 {
+func (s *Streams) FirstNeeded(id shards.ShardID, applied, bytesMax int64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var first uint64
@@ -152,12 +146,12 @@ func (s *streams) needs(id shards.ShardID, applied, bytesMax int64) uint64 {
 	return first
 }
 
-// end ends what a replica sends that is on the host's list no more.
-func (s *streams) end(sender replicaKey) {
+// Cancel ends what a replica sends that is on the host's list no more.
+func (s *Streams) Cancel(shard shards.ShardID, replicaID uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.open {
-		if c.sender == sender {
+		if c.sender == (replicaKey{uint64(shard), replicaID}) {
 			c.cancel()
 		}
 	}
@@ -166,7 +160,7 @@ func (s *streams) end(sender replicaKey) {
 // streamTransport is a transport that sends what was promised.
 type streamTransport struct {
 	raftio.ITransport
-	streams *streams
+	streams *Streams
 }
 
 // GetSnapshotConnection implements raftio.ITransport. It connects when there is something to

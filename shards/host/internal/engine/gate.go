@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"context"
@@ -13,67 +13,71 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// gate keeps what other nodes send from the engine until it has started, and from
+// Gate keeps what other nodes send from the engine until it has started, and from
 // other nodes what harms. The engine starts its transport before the rest of itself,
 // and takes a message that comes in between, as on a busy node that starts again, for
 // the end of the world. Raft sends again what is dropped.
-type gate struct {
+type Gate struct {
 	config.TransportFactory
-	open atomic.Bool
-	// shut keeps all out while there is no room for it. To the others the node is gone
-	// for a while: were only the entries dropped, its leaders would send them again with
-	// each heartbeat.
-	shut atomic.Bool
-	// isolated are the shards whose replicas here hear nobody, nil for none: see Isolate.
+	hooks      Hooks
+	open       atomic.Bool
+	paused     atomic.Bool
 	isolated   atomic.Pointer[[]shards.ShardID]
 	heartbeats *heartbeats
-	streams    *streams
+	streams    *Streams
 	takeovers  takeovers
-	// refuses tells of a message that its replica must not be given.
-	refuses func(*raftpb.Message) bool
-	// admitsSnapshot is called with the first chunk of each snapshot, and may block.
-	admitsSnapshot func(*raftpb.Chunk) bool
-	// awaitSaved is called with each outgoing message, and may block: see Host.awaitSaved.
-	awaitSaved func(*raftpb.Message) bool
 }
 
-func (g *gate) passes() bool { return g.open.Load() && !g.shut.Load() }
+// Open starts the delivery of incoming messages.
+func (g *Gate) Open() { g.open.Store(true) }
+
+// SetPaused drops all incoming traffic while the disk is full, so that the node appears to be down. If only
+// entries were dropped, leaders would resend them after every heartbeat.
+func (g *Gate) SetPaused(paused bool) { g.paused.Store(paused) }
+
+// Isolate sets the shards whose incoming traffic is dropped.
+func (g *Gate) Isolate(ids []shards.ShardID) { g.isolated.Store(&ids) }
+
+// Forget discards the state that is kept for a shard.
+func (g *Gate) Forget(id shards.ShardID) { g.heartbeats.forget(id) }
+
+func (g *Gate) passes() bool { return g.open.Load() && !g.paused.Load() }
 
 // isolates reports whether a shard's replica here hears nobody.
-func (g *gate) isolates(shard uint64) bool {
+func (g *Gate) isolates(shard uint64) bool {
 	isolated := g.isolated.Load()
 	return isolated != nil && slices.Contains(*isolated, shards.ShardID(shard))
 }
 
 // Create implements config.TransportFactory.
-func (g *gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
+func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
 	transport := g.TransportFactory.Create(cfg,
 		func(batch raftpb.MessageBatch) {
 			if !g.passes() {
 				return
 			}
-			refused := func(m raftpb.Message) bool { return g.isolates(m.ShardID) || g.refuses(&m) }
-			if slices.ContainsFunc(batch.Requests, refused) {
-				batch.Requests = slices.DeleteFunc(slices.Clone(batch.Requests), refused)
+			rejected := func(m raftpb.Message) bool { return g.isolates(m.ShardID) || g.hooks.Rejects(&m) }
+			if slices.ContainsFunc(batch.Requests, rejected) {
+				batch.Requests = slices.DeleteFunc(slices.Clone(batch.Requests), rejected)
 			}
 			now := time.Now()
-			batch.Requests = g.heartbeats.take(batch.Requests, now)
-			again := g.takeovers.take(&batch, now)
+			batch.Requests = g.heartbeats.receive(batch.Requests, now)
+			again := g.takeovers.receive(&batch, now)
 			messages(batch)
 			for _, takeover := range again {
 				messages(takeover)
 			}
 		},
 		func(chunk raftpb.Chunk) bool {
-			return g.passes() && !g.isolates(chunk.ShardID) && (chunk.ChunkId != 0 || g.admitsSnapshot(&chunk)) && chunks(chunk)
+			return g.passes() && !g.isolates(chunk.ShardID) && (chunk.ChunkId != 0 || g.hooks.AdmitsSnapshot(&chunk)) && chunks(chunk)
 		},
 	)
 	return &streamTransport{&filterTransport{transport, g.sends}, g.streams}
 }
 
 // sends reports whether a message goes out, once it may.
-func (g *gate) sends(m *raftpb.Message) bool {
-	return g.awaitSaved(m) && g.heartbeats.passes(m, time.Now())
+func (g *Gate) sends(m *raftpb.Message) bool {
+	return g.hooks.AwaitSaved(m) && g.heartbeats.passes(m, time.Now())
 }
 
 // filterTransport is a transport that sends only the messages that a function accepts.

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"encoding/binary"
@@ -19,10 +19,10 @@ import (
 // Numbers in the end are little endian. Header, magic and the data before the promise are
 // the engine's own, so the blocks are all that is made here. Where a chunk ends does not matter.
 const (
-	engineHeaderBytes = 1024
-	engineBlockBytes  = 2 << 20
-	engineSumBytes    = crc32.Size
-	engineEndBytes    = 16
+	headerBytes  = 1024
+	blockBytes   = 2 << 20
+	sumBytes     = crc32.Size
+	trailerBytes = 16
 
 	// streamChunkBytes is how much is sent at once, and so what a stream keeps in memory.
 	streamChunkBytes = 256 << 10
@@ -32,9 +32,9 @@ var errEngineFormat = errors.New("the engine's snapshots are of an unknown form"
 
 // cutPromise splits the engine's first chunk in what it begins with and the promise's number.
 func cutPromise(data []byte) (head []byte, number uint64, ok bool) {
-	end := len(data) - engineSumBytes
+	end := len(data) - sumBytes
 	begin := end - promiseBytes
-	if begin < engineHeaderBytes {
+	if begin < headerBytes {
 		return nil, 0, false
 	}
 	return data[:begin], binary.BigEndian.Uint64(data[begin:end]), true
@@ -54,8 +54,8 @@ type snapshotChunks struct {
 // newSnapshotChunks begins with what the engine's first chunk does.
 func newSnapshotChunks(conn raftio.ISnapshotConnection, first raftpb.Chunk, head []byte) *snapshotChunks {
 	w := &snapshotChunks{conn: conn, next: first, sum: crc32.NewIEEE()}
-	w.data = append(make([]byte, 0, streamChunkBytes+engineSumBytes+engineEndBytes), head...)
-	data := head[engineHeaderBytes:]
+	w.data = append(make([]byte, 0, streamChunkBytes+sumBytes+trailerBytes), head...)
+	data := head[headerBytes:]
 	_, _ = w.sum.Write(data) // it never fails
 	w.block = len(data)
 	return w
@@ -64,12 +64,12 @@ func newSnapshotChunks(conn raftio.ISnapshotConnection, first raftpb.Chunk, head
 // Write implements io.Writer. Its error is the engine's for another side that has gone.
 func (w *snapshotChunks) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
-		n := min(len(rest), engineBlockBytes-w.block, streamChunkBytes-len(w.data))
+		n := min(len(rest), blockBytes-w.block, streamChunkBytes-len(w.data))
 		w.data = append(w.data, rest[:n]...)
 		_, _ = w.sum.Write(rest[:n])
 		w.block += n
 		rest = rest[n:]
-		if w.block == engineBlockBytes {
+		if w.block == blockBytes {
 			w.endBlock()
 		}
 		if len(w.data) >= streamChunkBytes && w.send() != nil {
@@ -81,14 +81,14 @@ func (w *snapshotChunks) Write(p []byte) (int, error) {
 
 func (w *snapshotChunks) endBlock() {
 	w.data = w.sum.Sum(w.data)
-	w.total += uint64(w.block + engineSumBytes)
+	w.total += uint64(w.block + sumBytes)
 	w.sum.Reset()
 	w.block = 0
 }
 
 // end sends the end of the file: what the engine would end it with, but for the size.
 func (w *snapshotChunks) end(engines []byte) error {
-	if len(engines) != engineEndBytes {
+	if len(engines) != trailerBytes {
 		return errEngineFormat
 	}
 	if w.block > 0 {

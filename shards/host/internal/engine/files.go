@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"encoding/binary"
@@ -32,7 +32,7 @@ func removeDamagedFlags(dir string, log *slog.Logger) error {
 			if err != nil && !raftlog.IsUnreadable(err) {
 				return err
 			}
-			if _, ok := cutStatusSum(content); ok {
+			if _, ok := CutStatusSum(content); ok {
 				continue
 			}
 			if err := os.Remove(path); err != nil {
@@ -44,9 +44,9 @@ func removeDamagedFlags(dir string, log *slog.Logger) error {
 	return nil
 }
 
-// checkSnapshotFile verifies the snapshot file that matches a pattern, and returns its size or a *raftlog.DamagedError.
+// CheckSnapshotFile verifies the snapshot file that matches a pattern, and returns its size or a *raftlog.DamagedError.
 // stream_chunks.go describes the format.
-func checkSnapshotFile(dir, pattern string) (int64, error) {
+func CheckSnapshotFile(dir, pattern string) (int64, error) {
 	found, err := fs.Glob(os.DirFS(dir), pattern)
 	if err != nil {
 		return 0, err
@@ -72,26 +72,26 @@ func checkSnapshotFile(dir, pattern string) (int64, error) {
 var errCorruptSnapshot = errors.New("the snapshot is corrupt or truncated")
 
 func readSnapshotFile(file io.Reader, size int64) error {
-	if size < shrunkSnapshotBytes {
+	if size < ShrunkSnapshotBytes {
 		return errCorruptSnapshot
 	}
-	buffer := make([]byte, min(size, engineBlockBytes+engineSumBytes))
+	buffer := make([]byte, min(size, blockBytes+sumBytes))
 	check := func(bytes int64, valid func([]byte) bool) error {
 		if _, err := io.ReadFull(file, buffer[:bytes]); err != nil || valid(buffer[:bytes]) {
 			return err
 		}
 		return errCorruptSnapshot
 	}
-	if err := check(engineHeaderBytes, isSnapshotHeader); err != nil {
+	if err := check(headerBytes, isSnapshotHeader); err != nil {
 		return err
 	}
-	blocks := size - engineHeaderBytes - engineEndBytes
+	blocks := size - headerBytes - trailerBytes
 	for left := blocks; left > 0; left -= int64(len(buffer)) {
 		if err := check(min(left, int64(len(buffer))), endsWithSum); err != nil {
 			return err
 		}
 	}
-	return check(engineEndBytes, func(end []byte) bool { return binary.LittleEndian.Uint64(end) == uint64(blocks) })
+	return check(trailerBytes, func(end []byte) bool { return binary.LittleEndian.Uint64(end) == uint64(blocks) })
 }
 
 // isSnapshotHeader checks what the engine uses of a header. The checksum is 0 in a shrunk file.
@@ -100,13 +100,17 @@ func readSnapshotFile(file io.Reader, size int64) error {
 func isSnapshotHeader(content []byte) bool {
 	size, rest := binary.LittleEndian.Uint64(content), content[8:]
 	var header raftpb.SnapshotHeader
-	return size <= uint64(len(rest)-engineSumBytes) &&
-		(binary.BigEndian.Uint32(rest[size:]) == 0 || endsWithSum(rest[:size+engineSumBytes])) &&
+	return size <= uint64(len(rest)-sumBytes) &&
+		(binary.BigEndian.Uint32(rest[size:]) == 0 || endsWithSum(rest[:size+sumBytes])) &&
 		header.Unmarshal(rest[:size]) == nil &&
 		header.Version == 2 && header.ChecksumType == raftpb.CRC32IEEE && header.CompressionType == raftpb.NoCompression
 }
 
 func endsWithSum(block []byte) bool {
-	end := len(block) - engineSumBytes
+	end := len(block) - sumBytes
 	return end > 0 && crc32.ChecksumIEEE(block[:end]) == binary.BigEndian.Uint32(block[end:])
 }
+
+// ShrunkSnapshotBytes is the size of a snapshot file once the engine has removed the state from it. An empty table of
+// sessions is left.
+const ShrunkSnapshotBytes = headerBytes + 16 + sumBytes + trailerBytes

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"slices"
@@ -9,8 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// takeoverAgain is how soon a replica is asked once more to take over.
-const takeoverAgain = 5 * time.Millisecond
+// takeoverInterval is how soon a replica is asked once more to take over.
+const takeoverInterval = 5 * time.Millisecond
 
 // takeovers are the requests to replicas here to take over a leadership. The engine asks a replica once, which then
 // does nothing if it has committed entries to apply, as it mostly has under load; and the leader takes no command
@@ -29,8 +29,8 @@ type takeover struct {
 	next, until time.Time
 }
 
-// take notes the requests that have come, and returns those to be made again.
-func (s *takeovers) take(batch *raftpb.MessageBatch, now time.Time) (again []raftpb.MessageBatch) {
+// receive notes the requests that have come, and returns those to be made again.
+func (s *takeovers) receive(batch *raftpb.MessageBatch, now time.Time) (again []raftpb.MessageBatch) {
 	at := slices.IndexFunc(batch.Requests, func(m raftpb.Message) bool { return m.Type == raftpb.TimeoutNow })
 	if at < 0 && !s.some.Load() {
 		return nil
@@ -40,7 +40,7 @@ func (s *takeovers) take(batch *raftpb.MessageBatch, now time.Time) (again []raf
 	s.open = slices.DeleteFunc(s.open, func(o takeover) bool { return now.After(o.until) })
 	for i := range s.open {
 		if o := &s.open[i]; !now.Before(o.next) {
-			o.next = now.Add(takeoverAgain)
+			o.next = now.Add(takeoverInterval)
 			again = append(again, o.batch)
 		}
 	}
@@ -48,7 +48,7 @@ func (s *takeovers) take(batch *raftpb.MessageBatch, now time.Time) (again []raf
 		if m := batch.Requests[at]; m.Type == raftpb.TimeoutNow {
 			one := *batch
 			one.Requests = []raftpb.Message{m}
-			s.open = append(s.open, takeover{one, now.Add(takeoverAgain), now.Add(s.lasts)})
+			s.open = append(s.open, takeover{one, now.Add(takeoverInterval), now.Add(s.lasts)})
 		}
 	}
 	s.some.Store(len(s.open) > 0)

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"log/slog"
@@ -14,7 +14,7 @@ func TestUnreadableFlagIsRemoved(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, statusName)
 	require.NoError(t, os.Symlink("/proc/self/mem", path)) // reading address 0 fails with EIO
-	require.NoError(t, adoptHostname(dir, "name"))
+	require.NoError(t, AdoptHostname(dir, "name"))
 	require.NoError(t, removeDamagedFlags(dir, slog.New(slog.DiscardHandler)))
 	require.NoFileExists(t, path)
 }

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"bytes"
@@ -31,23 +31,23 @@ func statusSum(status []byte) []byte {
 	return sum[md5.Size-statusSumBytes:]
 }
 
-// cutStatusSum returns what follows the checksum in one of the engine's small files, and whether the checksum matches.
-func cutStatusSum(content []byte) (encoded []byte, ok bool) {
+// CutStatusSum returns what follows the checksum in one of the engine's small files, and whether the checksum matches.
+func CutStatusSum(content []byte) (encoded []byte, ok bool) {
 	if len(content) < statusSumBytes {
 		return nil, false
 	}
 	return content[statusSumBytes:], bytes.Equal(content[:statusSumBytes], statusSum(content[statusSumBytes:]))
 }
 
-// adoptHostname makes the engine's directory that of a machine with this name. After a crash it can be called again.
-func adoptHostname(dir, name string) error {
+// AdoptHostname makes the engine's directory that of a machine with this name. After a crash it can be called again.
+func AdoptHostname(dir, name string) error {
 	path := filepath.Join(dir, statusName)
 	content, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !raftlog.IsUnreadable(err) {
 		return err
 	}
 	var status raftpb.RaftDataStatus
-	if encoded, ok := cutStatusSum(content); !ok || status.Unmarshal(encoded) != nil {
+	if encoded, ok := CutStatusSum(content); !ok || status.Unmarshal(encoded) != nil {
 		return renameEngineFiles(dir, "", name) // the engine writes a new file: see removeDamagedFlags
 	}
 	if status.Hostname == name || status.Hostname == "" {

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"testing"
@@ -29,7 +29,7 @@ func TestSummonsAreRepeated(t *testing.T) {
 		{12 * time.Millisecond, other, []raftpb.MessageBatch{again}},
 		{22 * time.Millisecond, other, nil},
 	} {
-		require.Equal(t, step.want, s.take(&step.comes, began.Add(step.after)), step.after)
+		require.Equal(t, step.want, s.receive(&step.comes, began.Add(step.after)), step.after)
 	}
 	require.False(t, s.some.Load())
 }

@@ -1,4 +1,4 @@
-package host
+package engine
 
 import (
 	"bytes"
@@ -18,14 +18,14 @@ func TestStateOfAReplicaThatHasEndedIsNotSent(t *testing.T) {
 	st, err := store.Open(store.Config{Dir: t.TempDir()})
 	require.NoError(t, err)
 	streams := newStreams(func(sender replicaKey) bool { return sender == replicaKey{2, 1} })
-	transport := &streamTransport{loneTransport{}, streams} // it would refuse to connect
+	transport := &streamTransport{NoPeers{}, streams} // it would refuse to connect
 	send := func(shard uint64) error {
 		var number bytes.Buffer
-		require.NoError(t, streams.promise(&replica.Replica{}, st.Shard(shard).Snapshot(), &number))
+		require.NoError(t, streams.Promise(&replica.Replica{}, st.Shard(shard).Snapshot(), &number))
 		conn, err := transport.GetSnapshotConnection(t.Context(), "n2")
 		require.NoError(t, err)
 		defer conn.Close()
-		data := slices.Concat(make([]byte, engineHeaderBytes), number.Bytes(), make([]byte, engineSumBytes))
+		data := slices.Concat(make([]byte, headerBytes), number.Bytes(), make([]byte, sumBytes))
 		return conn.SendChunk(raftpb.Chunk{ShardID: shard, From: 1, ReplicaID: 9, Data: data})
 	}
 	require.NoError(t, send(2))
@@ -40,9 +40,9 @@ func TestLogIsKeptWithinBounds(t *testing.T) {
 	streams := newStreams(nil)
 	streams.await(replicaKey{2, 8}, awaited{index: 70, applied: 1000})
 	streams.await(replicaKey{2, 9}, awaited{index: 50, applied: 500})
-	require.Zero(t, streams.needs(3, 1000, 600))
-	require.Equal(t, uint64(50), streams.needs(2, 1000, 600))
-	require.Equal(t, uint64(70), streams.needs(2, 1200, 600), "too much has been written since the first")
-	require.Zero(t, streams.needs(2, 2000, 600))
+	require.Zero(t, streams.FirstNeeded(3, 1000, 600))
+	require.Equal(t, uint64(50), streams.FirstNeeded(2, 1000, 600))
+	require.Equal(t, uint64(70), streams.FirstNeeded(2, 1200, 600), "too much has been written since the first")
+	require.Zero(t, streams.FirstNeeded(2, 2000, 600))
 	require.Empty(t, streams.awaited)
 }

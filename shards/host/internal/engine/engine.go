@@ -1,0 +1,135 @@
+// Package engine starts dragonboat, the Raft library, and adapts its transport, log, files and logging to
+// Flotilla. The workarounds for the library's behavior are here. The package does not track running replicas:
+// the host makes the decisions about them, through Hooks.
+package engine
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+	enginevfs "github.com/lni/vfs"
+
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+// Config configures the engine. All fields are required. See host.Config for those without a comment.
+type Config struct {
+	NodeID    string
+	Dir       string
+	FS        store.FS
+	Transport config.TransportFactory
+	RTT       time.Duration
+	LogStores uint64
+	// HeartbeatInterval is the minimum time between the ReadIndex heartbeats sent to a lagging replica.
+	HeartbeatInterval time.Duration
+	// TakeoverTimeout is how long a request to take over leadership is repeated.
+	TakeoverTimeout time.Duration
+	// Listener is notified of leader changes.
+	Listener raftio.IRaftEventListener
+	Hooks    Hooks
+}
+
+// Hooks let the host filter Raft traffic.
+type Hooks struct {
+	// Rejects reports whether an incoming message must be dropped.
+	Rejects func(*raftpb.Message) bool
+	// AdmitsSnapshot is called with the first chunk of each incoming snapshot. It may block.
+	AdmitsSnapshot func(*raftpb.Chunk) bool
+	// AwaitSaved blocks until an outgoing message may be sent. It returns false to drop the message.
+	AwaitSaved func(*raftpb.Message) bool
+	// WithholdsSnapshots reports whether a local replica must not send snapshots.
+	WithholdsSnapshots func(shard shards.ShardID, replica uint64) bool
+}
+
+// An Engine is a running dragonboat instance and its adapters.
+type Engine struct {
+	Node     *dragonboat.NodeHost
+	Gate     *Gate
+	Log      *SafeLog
+	Registry *Registry
+	Streams  *Streams
+}
+
+// Start starts an engine without replicas. Incoming messages are dropped until Gate.Open is called.
+func Start(cfg Config, log *slog.Logger) (Engine, error) {
+	logLibraryTo(log)
+	logs, err := FindLogs(cfg.FS, cfg.Dir, log)
+	if err == nil {
+		err = removeDamagedFlags(cfg.Dir, log)
+	}
+	if err != nil {
+		return Engine{}, fmt.Errorf("look at the Raft logs: %w", err)
+	}
+	e := Engine{
+		Log:      &SafeLog{damaged: make(chan struct{}, 1), frozen: make(map[replicaKey]raftpb.Snapshot)},
+		Registry: &Registry{nodes: make(map[replicaKey]string)},
+		Streams: newStreams(func(sender replicaKey) bool {
+			return cfg.Hooks.WithholdsSnapshots(shards.ShardID(sender.shard), sender.replica)
+		}),
+	}
+	e.Gate = &Gate{
+		TransportFactory: cfg.Transport, hooks: cfg.Hooks, streams: e.Streams,
+		heartbeats: &heartbeats{interval: cfg.HeartbeatInterval}, takeovers: takeovers{lasts: cfg.TakeoverTimeout},
+	}
+	node := cfg.nodeHost(e.Registry, e.Gate)
+	if logs != nil { // dragonboat's built-in log store does not accept another file system
+		node.Expert.LogDBFactory, node.Expert.FS = safeLogFactory{logs, e.Log}, &engineFS{enginevfs.Default, cfg.FS}
+	}
+	if e.Node, err = dragonboat.NewNodeHost(node); err != nil {
+		return Engine{}, fmt.Errorf("start the Raft engine: %w", err)
+	}
+	return e, nil
+}
+
+// FindLogs returns what opens the Raft logs in a directory, wherever they were written.
+func FindLogs(files store.FS, dir string, log *slog.Logger) (config.LogDBFactory, error) {
+	name, err := os.Hostname()
+	if err != nil {
+		return nil, err
+	}
+	if err := AdoptHostname(dir, name); err != nil {
+		return nil, err
+	}
+	return raftlog.FactoryOn(files, dir, log)
+}
+
+// snapshotWorkers is how many replicas the engine starts, or has save or restore their
+// state, at a time. A replica takes one worker at most, and a node has about half as many
+// replicas: so none waits for another one's. How many take memory at a time is the store's
+// business. Sending state to others takes no worker: see streams.
+const snapshotWorkers = 128
+
+func (c *Config) nodeHost(registry *Registry, transport config.TransportFactory) config.NodeHostConfig {
+	logs := config.GetSmallMemLogDBConfig()
+	logs.Shards = c.LogStores
+	// This is for the library's own store. Entries are dropped soon after they are
+	// applied, so larger buffers would hold memory and little else.
+	logs.KVWriteBufferSize = 8 << 20
+	return config.NodeHostConfig{
+		NodeHostID:     c.NodeID,
+		NodeHostDir:    c.Dir,
+		RTTMillisecond: uint64(c.RTT / time.Millisecond),
+		RaftAddress:    c.NodeID,
+		// Queues are unbounded unless these are set.
+		MaxSendQueueSize:    64 << 20,
+		MaxReceiveQueueSize: 64 << 20,
+		RaftEventListener:   c.Listener,
+		Expert: config.ExpertConfig{
+			NodeRegistryFactory: registry,
+			TransportFactory:    transport,
+			LogDB:               logs,
+			Engine: config.EngineConfig{
+				ExecShards: c.LogStores, CommitShards: 4, ApplyShards: 4,
+				SnapshotShards: snapshotWorkers, CloseShards: 2,
+			},
+		},
+	}
+}

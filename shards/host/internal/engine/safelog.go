@@ -1,0 +1,120 @@
+package engine
+
+import (
+	"errors"
+	"math"
+	"sync"
+
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/raftlog"
+)
+
+// SafeLog is the engine's view of the Raft logs. It hides damaged entries, on which the engine would panic, and keeps the
+// engine from compacting the log of a halted replica.
+type SafeLog struct {
+	raftio.ILogDB
+	damaged chan struct{}
+
+	mu sync.Mutex
+	// frozen has the halted replicas, each with the last snapshot that the engine tried to save for it.
+	frozen map[replicaKey]raftpb.Snapshot
+}
+
+// safeLogFactory puts a guardedLog in front of the logs that the engine creates.
+type safeLogFactory struct {
+	config.LogDBFactory
+	log *SafeLog
+}
+
+// Create implements config.LogDBFactory.
+func (f safeLogFactory) Create(cfg config.NodeHostConfig, busy config.LogDBCallback, dirs, fastDirs []string) (_ raftio.ILogDB, err error) {
+	if f.log.ILogDB, err = f.LogDBFactory.Create(cfg, busy, dirs, fastDirs); err != nil {
+		return nil, err
+	}
+	return f.log, nil
+}
+
+// IterateEntries implements raftio.ILogDB. It stops before a damaged entry as if it had reached the size limit, so the engine asks
+// again later. By then repairLogs has compacted the log, and a follower that needs the entry gets a snapshot. An error would not do:
+// the engine panics on it unless it is replicating and already has a snapshot.
+func (l *SafeLog) IterateEntries(entries []raftpb.Entry, size, shard, replica, low, high, sizeMax uint64) ([]raftpb.Entry, uint64, error) {
+	entries, size, err := l.ILogDB.IterateEntries(entries, size, shard, replica, low, high, sizeMax)
+	if _, damaged := errors.AsType[*raftlog.DamagedError](err); !damaged {
+		return entries, size, err
+	}
+	if sizeMax == 0 { // the engine wants only the term
+		term := raftlog.Term(l.ILogDB, shard, replica, low)
+		if term == 0 {
+			return nil, 0, err
+		}
+		return append(entries, raftpb.Entry{Index: low, Term: term}), size, nil
+	}
+	select {
+	case l.damaged <- struct{}{}:
+	default:
+	}
+	return entries, math.MaxUint64, nil
+}
+
+// Damaged returns a channel that is signaled when dragonboat needs a damaged entry.
+func (l *SafeLog) Damaged() <-chan struct{} { return l.damaged }
+
+// Freeze stops saving a replica's snapshots and compactions. The engine counts the entries that a halted replica has skipped as
+// applied, so a snapshot that is already scheduled would claim more than the state has.
+func (l *SafeLog) Freeze(shard shards.ShardID, replica uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.frozen[replicaKey{uint64(shard), replica}] = raftpb.Snapshot{}
+}
+
+func (l *SafeLog) unsaved(shard, replica uint64) (snapshot raftpb.Snapshot, frozen bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	snapshot, frozen = l.frozen[replicaKey{shard, replica}]
+	return snapshot, frozen
+}
+
+// SaveSnapshots implements raftio.ILogDB.
+func (l *SafeLog) SaveSnapshots(updates []raftpb.Update) error {
+	var saved []raftpb.Update
+	l.mu.Lock()
+	for _, u := range updates {
+		key := replicaKey{u.ShardID, u.ReplicaID}
+		if _, frozen := l.frozen[key]; frozen {
+			l.frozen[key] = u.Snapshot
+		} else {
+			saved = append(saved, u)
+		}
+	}
+	l.mu.Unlock()
+	return l.ILogDB.SaveSnapshots(saved)
+}
+
+// GetSnapshot implements raftio.ILogDB. The engine panics unless it can read back the snapshot that it has saved.
+func (l *SafeLog) GetSnapshot(shard, replica uint64) (raftpb.Snapshot, error) {
+	snapshot, err := l.ILogDB.GetSnapshot(shard, replica)
+	if unsaved, _ := l.unsaved(shard, replica); unsaved.Index > snapshot.Index {
+		return unsaved, err
+	}
+	return snapshot, err
+}
+
+// RemoveEntriesTo implements raftio.ILogDB.
+func (l *SafeLog) RemoveEntriesTo(shard, replica, index uint64) error {
+	if _, frozen := l.unsaved(shard, replica); frozen {
+		return nil
+	}
+	return l.ILogDB.RemoveEntriesTo(shard, replica, index)
+}
+
+// RemoveNodeData implements raftio.ILogDB.
+func (l *SafeLog) RemoveNodeData(shard, replica uint64) error {
+	l.mu.Lock()
+	delete(l.frozen, replicaKey{shard, replica})
+	l.mu.Unlock()
+	return l.ILogDB.RemoveNodeData(shard, replica)
+}
