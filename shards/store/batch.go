@@ -87,7 +87,7 @@ func (sh *Shard) NewBatch() *Batch {
 	}
 	b.writes = sh.store.db.NewBatch(pebble.WithMaxRetainedSizeBytes(batchBytesKept))
 	b.events = sh.store.db.NewBatch(pebble.WithMaxRetainedSizeBytes(batchBytesKept))
-	sh.newest().begun.Add(1)
+	sh.newest().Begin()
 	return b
 }
 
@@ -106,7 +106,7 @@ func (b *Batch) Commit() error {
 	if err := errors.Join(b.joinEvents(), s.checkWritable()); err != nil {
 		return err
 	}
-	s.newest.write(b.shard.newest(), b.overlay.entries)
+	b.cacheVersions()
 	bytes, err := s.recents.commit(b.overlay.entries, b.dropped, b.memTableBytes(), func() error {
 		return b.writes.Commit(pebble.NoSync)
 	})
@@ -170,7 +170,7 @@ func (b *Batch) Close() error {
 	s := b.shard.store
 	b.overlay.reset()
 	clear(b.namespaces)
-	b.shard.newest().ended.Add(1)
+	b.shard.newest().End()
 	s.batches.Put(b.batchMemory)
 	*b = Batch{shard: b.shard, err: errBatchDone}
 	s.release()
@@ -231,7 +231,7 @@ func (b *Batch) SetRow(table Table, ns tenancy.NamespaceID, key, value []byte) e
 	hash := b.hash(prefix)
 	b.overlay.setRow(hash, prefix, op.Value)
 	fresh := b.shard.store.fresh
-	fresh.keep(fresh.key(prefix, hash), op.Value)
+	fresh.Put(fresh.Key(prefix, hash), op.Value)
 	return op.Finish()
 }
 
@@ -248,7 +248,7 @@ func (b *Batch) DeleteRow(table Table, ns tenancy.NamespaceID, key []byte) error
 	hash := b.hash(prefix)
 	b.overlay.deleteRow(hash, prefix)
 	fresh := b.shard.store.fresh
-	fresh.keepGone(fresh.key(prefix, hash))
+	fresh.PutAbsent(fresh.Key(prefix, hash))
 	return op.Finish()
 }
 

@@ -99,8 +99,8 @@ func (n *namespaceBatch) Head(key []byte) (mvcc.Head, error) {
 	}
 	heads := b.shard.store.heads
 	b.key = appendRow(b.key[:0], b.shard.number, n.ns, machine.TableVersions, key)
-	known := heads.key(b.key, b.hash(b.key))
-	if head, ok := heads.find(known); ok {
+	known := heads.Key(b.key, b.hash(b.key))
+	if head, ok := heads.Find(known); ok {
 		return head, nil
 	}
 	rev, stored, ok, err := n.Version(key, math.MaxUint64)
@@ -109,7 +109,7 @@ func (n *namespaceBatch) Head(key []byte) (mvcc.Head, error) {
 	}
 	head, err := mvcc.HeadOf(rev, stored)
 	if err == nil {
-		heads.keep(known, head)
+		heads.Put(known, head)
 	}
 	return head, err
 }
@@ -173,8 +173,8 @@ func (b *Batch) committedNewest(hash uint64, prefix []byte, at mvcc.Revision) (r
 	if b.isDropped(prefix) {
 		return 0, nil, false
 	}
-	seen := b.shard.newest().see()
-	return b.shard.store.newest.find(&seen, &b.remembered, hash, prefix, at)
+	seen := b.shard.newest().Stamp()
+	return b.shard.store.newest.Find(&seen, &b.remembered, hash, prefix, at)
 }
 
 // Versions implements mvcc.Reader.
@@ -227,8 +227,8 @@ func (b *Batch) StoreVersion(ns tenancy.NamespaceID, key []byte, rev mvcc.Revisi
 	hash := b.hash(prefix)
 	b.overlay.deleteVersion(hash, prefix) // which has the index asked
 	heads := b.shard.store.heads
-	heads.remove(heads.key(prefix, hash))
-	b.shard.store.newest.remove(hash, prefix, nil)
+	heads.Remove(heads.Key(prefix, hash))
+	b.shard.store.newest.Remove(hash, prefix, nil)
 	return op.Finish()
 }
 
@@ -244,10 +244,10 @@ func (n *namespaceBatch) DeleteVersion(key []byte, rev mvcc.Revision, valueBytes
 	prefix := k[:len(k)-versionSuffixBytes]
 	hash := b.hash(prefix)
 	b.overlay.deleteVersion(hash, prefix)
-	b.shard.store.newest.deleteVersion(hash, prefix, rev)
+	b.shard.store.newest.DeleteVersion(hash, prefix, rev)
 	heads := b.shard.store.heads
-	if known := heads.key(prefix, hash); heads.isAt(known, rev) {
-		heads.remove(known)
+	if known := heads.Key(prefix, hash); heads.IsAt(known, rev) {
+		heads.Remove(known)
 	}
 	return op.Finish()
 }
@@ -259,7 +259,7 @@ func (b *Batch) noteHead(hash uint64, prefix []byte, rev mvcc.Revision, stored [
 	if err != nil {
 		head = mvcc.Head{} // whoever reads it is told
 	}
-	heads.keep(heads.key(prefix, hash), head)
+	heads.Put(heads.Key(prefix, hash), head)
 }
 
 // forgetWritten takes what the batch wrote out of the heads, fresh rows and newest versions again.
@@ -267,9 +267,9 @@ func (b *Batch) forgetWritten() {
 	heads, fresh, newest := b.shard.store.heads, b.shard.store.fresh, b.shard.store.newest
 	for i := range b.overlay.entries {
 		e := &b.overlay.entries[i]
-		heads.remove(heads.key(e.prefix, e.hash))
-		fresh.remove(fresh.key(e.prefix, e.hash))
-		newest.remove(e.hash, e.prefix, nil)
+		heads.Remove(heads.Key(e.prefix, e.hash))
+		fresh.Remove(fresh.Key(e.prefix, e.hash))
+		newest.Remove(e.hash, e.prefix, nil)
 	}
 }
 
@@ -297,4 +297,47 @@ func (n *namespaceBatch) DeleteEvent(rev mvcc.Revision, sub uint32) error {
 	op := n.b.eventWrites().DeleteDeferred(eventBytes)
 	appendEvent(op.Key[:0], n.b.shard.number, n.ns, rev, sub)
 	return op.Finish()
+}
+
+// findCommittedRow looks a plain row up that the batch did not write. Its key is
+// b.key.
+func (b *Batch) findCommittedRow(hash uint64) (value []byte, ok bool, err error) {
+	// What the batch drops with its namespace is not remembered as gone: it is back
+	// if the batch is given up, which takes out only what was written.
+	if b.isDropped(b.key) {
+		return nil, false, nil
+	}
+	fresh := b.shard.store.fresh
+	k := fresh.Key(b.key, hash)
+	if value, ok, cached := fresh.Find(&b.row, k); cached {
+		return value, ok, nil
+	}
+	it, err := b.committedState(b.key, hash)
+	if err != nil {
+		return nil, false, err
+	}
+	value, ok, err = findRow(it, b.key)
+	if err != nil || it == b.committed.flushed { // the tables are searched fast
+		return value, ok, err
+	}
+	if ok {
+		fresh.Put(k, value)
+	} else {
+		fresh.PutAbsent(k)
+	}
+	return value, ok, nil
+}
+
+// cacheVersions adds the versions that the batch has written to the cache. It runs before the commit.
+func (b *Batch) cacheVersions() {
+	newest, shard := b.shard.store.newest, b.shard.newest()
+	for i := range b.overlay.entries {
+		switch e := &b.overlay.entries[i]; {
+		case e.rev == 0: // a plain row, or a key whose versions were only deleted
+		case e.deleted:
+			newest.Remove(e.hash, e.prefix, nil)
+		default:
+			newest.Put(shard, e.hash, e.prefix, e.rev, e.value)
+		}
+	}
 }

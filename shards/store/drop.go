@@ -29,8 +29,8 @@ func (b *Batch) DropNamespace(ns tenancy.NamespaceID) error {
 		return fmt.Errorf("drop namespace %d: %w", ns, err)
 	}
 	b.dropped = append(b.dropped, droppedNamespace(start[:namespaceBytes]))
-	b.shard.newest().drop(droppedNamespace(start[:namespaceBytes]))
-	b.shard.store.fresh.clear() // also of others, which find theirs again
+	b.shard.newest().Drop(droppedNamespace(start[:namespaceBytes]))
+	b.shard.store.fresh.Clear() // also of others, which find theirs again
 	for i := range b.overlay.entries {
 		// Not those that were written to a namespace after an earlier drop.
 		if e := &b.overlay.entries[i]; isDropped(b.dropped[len(b.dropped)-1:], e.prefix) {
@@ -84,8 +84,8 @@ func (b *Batch) fewKeys(start, end []byte) (keys [][]byte, few bool, err error) 
 // ReopenNamespace has a namespace that was dropped, and is empty, be written again.
 func (b *Batch) ReopenNamespace(tenancy.NamespaceID) error {
 	if b.err == nil {
-		b.shard.store.heads.clear() // also of others, which find theirs again
-		b.shard.newest().outdate()
+		b.shard.store.heads.Clear() // also of others, which find theirs again
+		b.shard.newest().Invalidate()
 	}
 	return b.err
 }

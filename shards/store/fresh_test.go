@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/store/internal/rowcache"
 )
 
 // The row of a lock that is taken and given back is looked up each time. However
@@ -112,7 +113,7 @@ func (m *model) comeOrGo(r *rapid.T, b *Batch) {
 		require.NoError(r, b.DeleteRow(id.table, id.ns, []byte(id.key)))
 		delete(m.rows, id)
 	default:
-		value := rapid.SampledFrom([]string{"", "x", "y", strings.Repeat("z", packedValueBytesMax)}).Draw(r, "value")
+		value := rapid.SampledFrom([]string{"", "x", "y", strings.Repeat("z", rowcache.ValueBytesMax)}).Draw(r, "value")
 		require.NoError(r, b.SetRow(id.table, id.ns, []byte(id.key), []byte(value)))
 		m.rows[id] = value
 	}

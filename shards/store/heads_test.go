@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/store/internal/rowcache"
 )
 
 // Whatever is written, removed, given up and replaced, a head is that of the
@@ -22,8 +23,7 @@ func TestHeadsAreThoseOfTheNewestVersions(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		s, err := Open(testConfig(vfs.NewMem()))
 		require.NoError(r, err)
-		s.heads = newHeads(int64(rapid.SampledFrom([]int{1, 4}).Draw(r, "buckets") * packedParts * packedBucketBytes))
-		s.heads.parts = s.heads.parts[:1]
+		s.heads = rowcache.NewTinyHeads(rapid.SampledFrom([]int{1, 4}).Draw(r, "buckets"))
 		sh := s.Shard(1)
 		rev := mvcc.Revision(1)
 		stored := map[string][]mvcc.Revision{} // of each key, committed
@@ -136,25 +136,6 @@ func TestHeadOfAKnownKeyReadsNothing(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, mvcc.Head{Exists: true, ModRevision: 7, CreateRevision: 3, Version: 2, Lease: -4, ValueBytes: 5}, head)
 	require.Nil(t, b.committed.all, "no iterator was opened")
-}
-
-// A head comes back as it was kept, whatever its numbers are.
-func TestHeadsKeepAllOfAHead(t *testing.T) {
-	t.Parallel()
-	h := newHeads(1 << 20)
-	rapid.Check(t, func(r *rapid.T) {
-		mod := rapid.Uint64().Draw(r, "mod")
-		head := mvcc.Head{
-			Exists: true, ModRevision: mvcc.Revision(mod), CreateRevision: mvcc.Revision(rapid.Uint64Max(mod).Draw(r, "create")),
-			Version: rapid.Uint64().Draw(r, "version"), Lease: rapid.Int64().Draw(r, "lease"),
-			ValueBytes: rapid.IntMin(0).Draw(r, "value bytes"),
-		}
-		key := packedKey{tag: rapid.Uint64().Draw(r, "tag"), hash: rapid.Uint64().Draw(r, "hash")}
-		h.keep(key, head)
-		found, ok := h.find(key)
-		require.True(r, ok)
-		require.Equal(r, head, found)
-	})
 }
 
 const tombstoneKind = 2

@@ -51,7 +51,7 @@ func (s *Store) Metrics() Metrics {
 	return Metrics{
 		DiskBytes:           m.DiskSpaceUsage(),
 		MemTableBytes:       m.MemTable.Size + m.MemTable.ZombieSize,
-		CacheBytes:          m.BlockCache.Size + s.newest.bytes(),
+		CacheBytes:          m.BlockCache.Size + s.newest.Bytes(),
 		CacheBytesMax:       s.cfg.CacheBytes,
 		CacheHits:           m.BlockCache.Hits,
 		CacheMisses:         m.BlockCache.Misses,

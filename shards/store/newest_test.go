@@ -15,6 +15,7 @@ import (
 
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/store/internal/rowcache"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -50,7 +51,7 @@ func TestNewestVersionsAreThoseOfTheView(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, err := Open(testConfig(vfs.NewMem()))
 		require.NoError(t, err)
-		s.newest = newNewest(slotPageBytes)
+		s.newest = rowcache.NewVersions(rowcache.PageBytes)
 		sh, rev := s.Shard(1), mvcc.Revision(1)
 		stored := map[versionID]string{}
 		var views []*seenState
@@ -151,7 +152,7 @@ func TestNewestVersionsAreThoseOfTheView(t *testing.T) {
 func TestReadersDoNotBringBackOldVersions(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
-	s.newest = newNewest(slotPageBytes)
+	s.newest = rowcache.NewVersions(rowcache.PageBytes)
 	sh, key := s.Shard(1), []byte("k")
 	const writes = 2000
 	var readers sync.WaitGroup
@@ -176,7 +177,7 @@ func TestReadersDoNotBringBackOldVersions(t *testing.T) {
 	prefix := appendRow(nil, 1, 1, machine.TableVersions, key)
 	for rev := mvcc.Revision(2); rev <= writes; rev++ {
 		commit(t, sh, func(b *Batch) { putVersion(t, b, "k", rev, fmt.Sprint(rev)) })
-		s.newest.remove(s.recents.hash(prefix), prefix, nil) // as if others had needed the room
+		s.newest.Remove(s.recents.hash(prefix), prefix, nil) // as if others had needed the room
 		acknowledged.Store(uint64(rev))
 	}
 	readers.Wait()
@@ -186,13 +187,13 @@ func TestReadersDoNotBringBackOldVersions(t *testing.T) {
 func TestDroppedNamespacesAreForgotten(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, testConfig(vfs.NewMem()))
-	s.newest = newNewest(slotPageBytes)
+	s.newest = rowcache.NewVersions(rowcache.PageBytes)
 	sh := s.Shard(1)
 	known := func(ns tenancy.NamespaceID) bool {
 		prefix := appendRow(nil, 1, ns, machine.TableVersions, []byte("k"))
 		var buffer []byte
-		seen := sh.newest().see()
-		_, _, ok := s.newest.find(&seen, &buffer, s.recents.hash(prefix), prefix, 9)
+		seen := sh.newest().Stamp()
+		_, _, ok := s.newest.Find(&seen, &buffer, s.recents.hash(prefix), prefix, 9)
 		return ok
 	}
 	put := func(ns tenancy.NamespaceID) {
@@ -204,10 +205,9 @@ func TestDroppedNamespacesAreForgotten(t *testing.T) {
 	commit(t, sh, func(b *Batch) { require.NoError(t, b.DropNamespace(1)) })
 	require.False(t, known(1))
 	require.True(t, known(2))
-	for ns := range tenancy.NamespaceID(droppedMax) {
-		sh.newest().drop(droppedNamespace(appendRow(nil, 1, ns+10, machine.TableVersions, nil)[:namespaceBytes]))
+	for ns := range tenancy.NamespaceID(rowcache.DroppedMax) {
+		sh.newest().Drop(droppedNamespace(appendRow(nil, 1, ns+10, machine.TableVersions, nil)[:namespaceBytes]))
 	}
-	require.LessOrEqual(t, len(*sh.newest().dropped.Load()), droppedMax)
 	require.False(t, known(1), "it is outdated, although the namespace is not noted any more")
 	put(2)
 	require.True(t, known(2))

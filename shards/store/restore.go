@@ -89,10 +89,10 @@ func (sh *Shard) replace(tables []string) error {
 	if err := sh.store.flush(); err != nil {
 		return err
 	}
-	if err := sh.newest().replace(func() error { return sh.store.ingest(tables, sh.span()) }); err != nil {
+	if err := sh.newest().Replace(func() error { return sh.store.ingest(tables, sh.span()) }); err != nil {
 		return fmt.Errorf("replace the data: %w", err)
 	}
-	sh.store.heads.clear() // also of other shards, which find theirs again
-	sh.store.fresh.clear()
+	sh.store.heads.Clear() // also of other shards, which find theirs again
+	sh.store.fresh.Clear()
 	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/flotillakv/flotilla/shards/store/internal/rowcache"
 )
 
 // A Shard is one shard's part of the store. Safe for concurrent use, within
@@ -25,7 +27,7 @@ func (sh *Shard) valid() error {
 	return nil
 }
 
-func (sh *Shard) newest() *newestOfShard { return sh.store.newest.of(sh.number) }
+func (sh *Shard) newest() *rowcache.Shard { return sh.store.newest.Shard(sh.number) }
 
 func (sh *Shard) span() pebble.KeyRange {
 	return pebble.KeyRange{Start: sh.lower, End: sh.upper}

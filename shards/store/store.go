@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/flotillakv/flotilla/internal/failstop"
+	"github.com/flotillakv/flotilla/shards/store/internal/rowcache"
 )
 
 // A Store is the database of one node, shared by its shards. Safe for
@@ -29,9 +30,9 @@ type Store struct {
 	lock      io.Closer
 	flusher   *flusher
 	recents   *recents
-	heads     heads
-	newest    *newest
-	fresh     freshRows
+	heads     rowcache.Heads
+	newest    *rowcache.Versions
+	fresh     rowcache.Rows
 	throttle  *throttle
 	pace      *pace
 	garbage   garbage
@@ -93,9 +94,9 @@ func Open(cfg Config) (_ *Store, err error) {
 		log:        cfg.Logger,
 		flusher:    newFlusher(),
 		recents:    newRecents(cfg.MemTableBytes),
-		heads:      newHeads(cfg.HeadBytes),
-		newest:     newNewest(cfg.newestBytes()),
-		fresh:      newFreshRows(),
+		heads:      rowcache.NewHeads(cfg.HeadBytes),
+		newest:     rowcache.NewVersions(cfg.newestBytes()),
+		fresh:      rowcache.NewRows(),
 		throttle:   &throttle{bytesPerSecond: cfg.SnapshotBytesPerSecond},
 		restoring:  make(turns, restoresMax),
 		tableBytes: tableBytes,
@@ -267,7 +268,7 @@ func (s *Store) Close() error {
 	for _, sn := range s.openSnapshots() {
 		err = errors.Join(err, sn.Close())
 	}
-	s.newest.close()
+	s.newest.Close()
 	return errors.Join(err, s.db.Close(), s.lock.Close())
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/store/internal/rowcache"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -20,7 +21,7 @@ type View struct {
 	shard *Shard
 	lookups
 	idle idleScans
-	seen newestSeen
+	seen rowcache.Stamp
 	// key and newest are buffers.
 	key, newest []byte
 	err         error // why the view cannot be used
@@ -36,11 +37,11 @@ func (sh *Shard) NewView() *View {
 	if v.err = sh.store.acquire(); v.err != nil {
 		return v
 	}
-	v.seen = sh.newest().see()
+	v.seen = sh.newest().Stamp()
 	if v.lookups, v.err = sh.newLookups(); v.err != nil {
 		sh.store.release()
 	}
-	sh.newest().opened(&v.seen)
+	sh.newest().Opened(&v.seen)
 	return v
 }
 
@@ -119,7 +120,7 @@ func (n *namespaceView) Version(key []byte, at mvcc.Revision) (rev mvcc.Revision
 	prefix := v.key[:len(v.key)-versionSuffixBytes]
 	hash, newest := v.shard.store.recents.hash(prefix), v.shard.store.newest
 	if n.present > 0 {
-		if rev, value, ok = newest.find(&v.seen, &v.newest, hash, prefix, min(at, n.present)); ok {
+		if rev, value, ok = newest.Find(&v.seen, &v.newest, hash, prefix, min(at, n.present)); ok {
 			return rev, value, true, nil
 		}
 	}
@@ -134,7 +135,7 @@ func (n *namespaceView) Version(key []byte, at mvcc.Revision) (rev mvcc.Revision
 		return 0, nil, false, err
 	}
 	if n.present > 0 && at >= n.present {
-		newest.read(v.shard.newest(), &v.seen, hash, prefix, rev, value)
+		newest.Fill(v.shard.newest(), &v.seen, hash, prefix, rev, value)
 	}
 	return rev, value, true, nil
 }
@@ -142,7 +143,7 @@ func (n *namespaceView) Version(key []byte, at mvcc.Revision) (rev mvcc.Revision
 // remembered returns a version that the view has, if it is the newest one and in memory. It uses the buffer.
 func (v *View) remembered(buffer *[]byte, key []byte, rev mvcc.Revision) (value []byte, ok bool) {
 	prefix := key[:len(key)-versionSuffixBytes]
-	found, value, ok := v.shard.store.newest.find(&v.seen, buffer, v.shard.store.recents.hash(prefix), prefix, rev)
+	found, value, ok := v.shard.store.newest.Find(&v.seen, buffer, v.shard.store.recents.hash(prefix), prefix, rev)
 	return value, ok && found == rev
 }
 

@@ -1,4 +1,4 @@
-package store
+package rowcache
 
 import (
 	"encoding/binary"
@@ -15,9 +15,9 @@ func TestPackedGrowsUpToItsBound(t *testing.T) {
 	const bytes = 1 << 20
 	p := newPacked(bytes)
 	rest := rand.New(rand.NewPCG(1, 2))
-	keys := make([]packedKey, 4*bytes/20)
+	keys := make([]Key, 4*bytes/20)
 	for i := range keys {
-		keys[i] = packedKey{tag: rest.Uint64(), hash: rest.Uint64()}
+		keys[i] = Key{tag: rest.Uint64(), hash: rest.Uint64()}
 	}
 	inUse := func() (bytes, used int) {
 		for i := range p.parts {
@@ -28,7 +28,7 @@ func TestPackedGrowsUpToItsBound(t *testing.T) {
 	}
 	allocated, _ := inUse()
 	require.Equal(t, packedParts*packedBucketBytes, allocated)
-	known := func(keys []packedKey, first int) (known int) {
+	known := func(keys []Key, first int) (known int) {
 		for i, key := range keys {
 			if value, ok := p.get(nil, key); ok {
 				require.Equal(t, first+i, int(binary.LittleEndian.Uint32(value)))
@@ -49,12 +49,12 @@ func TestPackedGrowsUpToItsBound(t *testing.T) {
 	require.Greater(t, used, bytes*9/10)
 	require.Greater(t, known(keys[len(keys)-few:], len(keys)-few), few*95/100)
 	for _, key := range keys {
-		p.remove(key)
+		p.Remove(key)
 	}
 	_, used = inUse()
 	require.Zero(t, used)
 	p.set(keys[0], []byte{1})
-	p.clear()
+	p.Clear()
 	require.Zero(t, known(keys, 0))
 	allocated, used = inUse()
 	require.Equal(t, packedParts*packedBucketBytes, allocated)

@@ -1,4 +1,4 @@
-package store
+package rowcache
 
 import (
 	"bytes"
@@ -33,8 +33,8 @@ func TestSlotSizes(t *testing.T) {
 func TestSlotsAgreeWithAMap(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		s := newSlots(slotPageBytes * int64(rapid.IntRange(1, 9).Draw(t, "pages")))
-		defer s.close()
+		s := newSlots(PageBytes * int64(rapid.IntRange(1, 9).Draw(t, "pages")))
+		defer s.Close()
 		model := map[string][]byte{}
 		hashOf := func(key string) uint64 { return uint64(key[0]) % 3 }
 		check := func(key string) {
@@ -46,7 +46,7 @@ func TestSlotsAgreeWithAMap(t *testing.T) {
 		for range rapid.IntRange(1, 400).Draw(t, "steps") {
 			key := string(rapid.SliceOfN(rapid.Byte(), 1, 2).Draw(t, "key"))
 			if rapid.IntRange(0, 3).Draw(t, "remove") == 0 {
-				s.remove(hashOf(key), []byte(key), nil)
+				s.Remove(hashOf(key), []byte(key), nil)
 				delete(model, key)
 				_, ok := s.get(nil, hashOf(key), []byte(key))
 				require.False(t, ok)
@@ -73,7 +73,7 @@ func TestSlotsGrowAndShrink(t *testing.T) {
 	t.Parallel()
 	const most, valueBytes = 32 << 20, 300
 	s := newSlots(most)
-	defer s.close()
+	defer s.Close()
 	rest := rand.New(rand.NewPCG(1, 2))
 	hashes := make([]uint64, 2*most/valueBytes)
 	set := func(i int) {
@@ -96,15 +96,15 @@ func TestSlotsGrowAndShrink(t *testing.T) {
 		set(i) // takes no more
 	}
 	require.Equal(t, few, known(0, few))
-	require.Less(t, s.bytes(), int64(few*valueBytes*4/3+len(s.parts)*slotPageBytes))
+	require.Less(t, s.Bytes(), int64(few*valueBytes*4/3+len(s.parts)*PageBytes))
 	for i := range hashes {
 		set(i)
 	}
-	require.Less(t, s.bytes(), int64(most*11/10))
+	require.Less(t, s.Bytes(), int64(most*11/10))
 	require.Equal(t, few, known(len(hashes)-few, len(hashes)))
 	require.Greater(t, known(0, len(hashes)), len(hashes)*4/10)
 	for i := range hashes {
-		s.remove(hashes[i], binary.BigEndian.AppendUint32(nil, uint32(i)), nil)
+		s.Remove(hashes[i], binary.BigEndian.AppendUint32(nil, uint32(i)), nil)
 	}
 	require.Zero(t, known(0, len(hashes)))
 	for i := range s.parts {
@@ -114,13 +114,13 @@ func TestSlotsGrowAndShrink(t *testing.T) {
 
 func TestSlotsRefuseWhatIsNotAllowed(t *testing.T) {
 	t.Parallel()
-	s := newSlots(slotPageBytes)
-	defer s.close()
+	s := newSlots(PageBytes)
+	defer s.Close()
 	s.set(1, []byte("k"), []byte("v"), nil, func() bool { return false })
 	_, ok := s.get(nil, 1, []byte("k"))
 	require.False(t, ok)
 	s.set(1, []byte("k"), []byte("v"), nil, func() bool { return true })
-	s.remove(1, []byte("k"), []byte("w"))
+	s.Remove(1, []byte("k"), []byte("w"))
 	value, ok := s.get(nil, 1, []byte("k"))
 	require.True(t, ok, "its value begins differently")
 	require.Equal(t, "v", string(value))
@@ -131,7 +131,7 @@ func TestSlotsHoldRowsOfAllSizes(t *testing.T) {
 	t.Parallel()
 	const most = 85 << 20
 	s := newSlots(most)
-	defer s.close()
+	defer s.Close()
 	rest := rand.New(rand.NewPCG(3, 4))
 	var sizes []int
 	for written := 0; written < 2*most; written += sizes[len(sizes)-1] {

@@ -1,6 +1,6 @@
 //go:build !unix
 
-package store
+package rowcache
 
 // reserve returns memory, and a function that gives it back.
 func reserve(bytes int) ([]byte, func()) { return make([]byte, bytes), func() {} }

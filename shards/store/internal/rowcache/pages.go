@@ -1,17 +1,17 @@
-package store
+package rowcache
 
 import "sync"
 
 const (
-	// supplyBytes is fetched from the system at once. It takes no memory before it is used.
-	supplyBytes = 32 << 20
+	// poolChunkBytes is fetched from the system at once. It takes no memory before it is used.
+	poolChunkBytes = 32 << 20
 	// sparePagesMax is how many pages that nobody needs stay in memory for the next ones who do.
 	sparePagesMax = 256
 )
 
-// pageSupply has the memory of slots' pages. Parts share it, so that pages which are used one after the other lie side by
+// pagePool has the memory of slots' pages. Parts share it, so that pages which are used one after the other lie side by
 // side: the system can then give memory in large pieces. In small ones it took a tenth of the time of writing new keys.
-type pageSupply struct {
+type pagePool struct {
 	mu    sync.Mutex
 	rest  []byte // of what was fetched last
 	spare [][]byte
@@ -21,7 +21,7 @@ type pageSupply struct {
 }
 
 // take returns a page's memory; what it holds is not known.
-func (s *pageSupply) take() []byte {
+func (s *pagePool) take() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, from := range []*[][]byte{&s.spare, &s.released} {
@@ -32,17 +32,17 @@ func (s *pageSupply) take() []byte {
 		}
 	}
 	if len(s.rest) == 0 {
-		memory, free := reserve(supplyBytes)
+		memory, free := reserve(poolChunkBytes)
 		preferLargePages(memory)
 		s.rest, s.free = memory, append(s.free, free)
 	}
-	page := s.rest[:slotPageBytes:slotPageBytes]
-	s.rest = s.rest[slotPageBytes:]
+	page := s.rest[:PageBytes:PageBytes]
+	s.rest = s.rest[PageBytes:]
 	return page
 }
 
 // put gives a page back.
-func (s *pageSupply) put(page []byte) {
+func (s *pagePool) put(page []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.spare) < sparePagesMax {
@@ -53,7 +53,7 @@ func (s *pageSupply) put(page []byte) {
 	s.released = append(s.released, page)
 }
 
-func (s *pageSupply) close() {
+func (s *pagePool) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, free := range s.free {

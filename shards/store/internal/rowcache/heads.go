@@ -1,4 +1,4 @@
-package store
+package rowcache
 
 import (
 	"encoding/binary"
@@ -6,7 +6,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// heads remembers the heads of the keys that were written or looked up last, so
+// Heads remembers the heads of the keys that were written or looked up last, so
 // that a put of a key that it knows reads nothing. Finding the version that a
 // put replaces was three fifths of applying one: a seek through all levels, and
 // mostly a block from disk, for a dozen bytes. A key takes 20 to 25 bytes, mostly.
@@ -15,13 +15,21 @@ import (
 // changes or asks it (S4): a batch that is given up takes its keys out again.
 // So it cannot serve views. A version that is written is its key's head, because
 // versions are written in the order of their revisions (see mvcc.Writer).
-type heads struct{ *packed }
+type Heads struct{ *packed }
 
-func newHeads(bytes int64) heads { return heads{newPacked(bytes)} }
+// NewHeads returns a cache that grows to at most the given size.
+func NewHeads(bytes int64) Heads { return Heads{newPacked(bytes)} }
 
-// find returns a key's head, if it is known.
-func (h heads) find(k packedKey) (mvcc.Head, bool) {
-	var buffer [packedValueBytesMax]byte
+// NewTinyHeads returns a cache with only a few buckets, for tests that need evictions.
+func NewTinyHeads(buckets int) Heads {
+	h := NewHeads(int64(buckets * packedParts * packedBucketBytes))
+	h.parts = h.parts[:1]
+	return h
+}
+
+// Find returns a key's head, if it is known.
+func (h Heads) Find(k Key) (mvcc.Head, bool) {
+	var buffer [ValueBytesMax]byte
 	b, ok := h.get(buffer[:0], k)
 	if !ok {
 		return mvcc.Head{}, false
@@ -29,20 +37,20 @@ func (h heads) find(k packedKey) (mvcc.Head, bool) {
 	return decodeHead(b), true
 }
 
-// isAt reports whether a key's head is known to be of the revision.
-func (h heads) isAt(k packedKey, rev mvcc.Revision) bool {
-	head, ok := h.find(k)
+// IsAt reports whether a key's head is known to be of the revision.
+func (h Heads) IsAt(k Key, rev mvcc.Revision) bool {
+	head, ok := h.Find(k)
 	return ok && head.ModRevision == rev
 }
 
-// keep remembers a key's head. A key that does not exist is forgotten: it is
+// Put remembers a key's head. A key that does not exist is forgotten: it is
 // found in no table, which the filters tell without reading any.
-func (h heads) keep(k packedKey, head mvcc.Head) {
+func (h Heads) Put(k Key, head mvcc.Head) {
 	if !head.Exists {
-		h.remove(k)
+		h.Remove(k)
 		return
 	}
-	var buffer [packedValueBytesMax]byte
+	var buffer [ValueBytesMax]byte
 	h.set(k, appendHead(buffer[:0], head))
 }
 

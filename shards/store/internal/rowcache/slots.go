@@ -1,4 +1,4 @@
-package store
+package rowcache
 
 import (
 	"bytes"
@@ -18,7 +18,7 @@ import (
 // Safe for concurrent use: shards share it.
 type slots struct {
 	parts []slotsPart
-	pages pageSupply
+	pages pagePool
 }
 
 const (
@@ -27,9 +27,9 @@ const (
 	slotsPartsMax  = 64
 	slotsPartPages = 160
 
-	slotPageBytes = 64 << 10
-	slotBytesMin  = 64
-	slotBytesMax  = 16 << 10
+	PageBytes    = 64 << 10
+	slotBytesMin = 64
+	slotBytesMax = 16 << 10
 	// slotSizes is how many there are: eight from each power of two to the next.
 	slotSizes = 65
 
@@ -50,7 +50,7 @@ type slotsPart struct {
 	rows      int
 	freeIndex func()
 
-	supply   *pageSupply
+	pool     *pagePool
 	pages    []slotPage
 	pagesMax int
 	// open is the first page of each size that has free slots. They are linked.
@@ -71,15 +71,15 @@ type slotPage struct {
 }
 
 // slotPlaces bounds the slots of a page.
-const slotPlaces = slotPageBytes / slotBytesMin
+const slotPlaces = PageBytes / slotBytesMin
 
 // newSlots makes one that takes about so many bytes at most.
 func newSlots(bytes int64) *slots {
-	pages := bytes / slotPageBytes
+	pages := bytes / PageBytes
 	s := &slots{parts: make([]slotsPart, min(max(pages/slotsPartPages, 1), slotsPartsMax))}
 	for i := range s.parts {
 		p := &s.parts[i]
-		p.supply, p.pagesMax = &s.pages, int(min(pages/int64(len(s.parts)), 1<<31/slotPlaces))
+		p.pool, p.pagesMax = &s.pages, int(min(pages/int64(len(s.parts)), 1<<31/slotPlaces))
 		p.reset()
 	}
 	return s
@@ -122,8 +122,8 @@ func (s *slots) set(hash uint64, key, first, rest []byte, allowed func() bool) {
 	slot.write(uint32(hash), key, first, rest)
 }
 
-// remove forgets a row, if its value begins so.
-func (s *slots) remove(hash uint64, key, first []byte) {
+// Remove forgets a row, if its value begins so.
+func (s *slots) Remove(hash uint64, key, first []byte) {
 	p := s.part(hash)
 	p.Lock()
 	defer p.Unlock()
@@ -132,8 +132,8 @@ func (s *slots) remove(hash uint64, key, first []byte) {
 	}
 }
 
-// close gives the memory back. Nothing is remembered then.
-func (s *slots) close() {
+// Close gives the memory back. Nothing is remembered then.
+func (s *slots) Close() {
 	for i := range s.parts {
 		p := &s.parts[i]
 		p.Lock()
@@ -145,12 +145,12 @@ func (s *slots) close() {
 	s.pages.close()
 }
 
-// bytes is what the rows take.
-func (s *slots) bytes() (sum int64) {
+// Bytes is what the rows take.
+func (s *slots) Bytes() (sum int64) {
 	for i := range s.parts {
 		p := &s.parts[i]
 		p.Lock()
-		sum += int64(len(p.pages)-len(p.unused))*slotPageBytes + int64(len(p.index))
+		sum += int64(len(p.pages)-len(p.unused))*PageBytes + int64(len(p.index))
 		p.Unlock()
 	}
 	return sum
@@ -272,7 +272,7 @@ func (p *slotsPart) add(hash uint32, size int) slot {
 		of.free = uint16(p.slot(int(page), int(number)).valueBytes())
 	}
 	of.rows++
-	if of.free == noSlot && int(of.begun) == slotPageBytes/slotBytes(size) {
+	if of.free == noSlot && int(of.begun) == PageBytes/slotBytes(size) {
 		p.unlink(page)
 	}
 	if 4*p.rows >= 3*p.index.mask() {
@@ -309,7 +309,7 @@ func (p *slotsPart) remove(cell int) {
 	page, number := p.place(cell)
 	p.clearCell(cell)
 	of := &p.pages[page]
-	if of.free == noSlot && int(of.begun) == slotPageBytes/slotBytes(int(of.size)) { // it was full
+	if of.free == noSlot && int(of.begun) == PageBytes/slotBytes(int(of.size)) { // it was full
 		p.link(int32(page))
 	}
 	p.slot(page, number).setFree(of.free)
@@ -318,7 +318,7 @@ func (p *slotsPart) remove(cell int) {
 	// The only page of a size stays, for the next row.
 	if of.rows == 0 && (of.next != noPage || of.before != noPage) {
 		p.unlink(int32(page))
-		p.supply.put(of.memory)
+		p.pool.put(of.memory)
 		of.memory = nil
 		p.unused = append(p.unused, int32(page))
 	}
@@ -345,11 +345,11 @@ func (p *slotsPart) newPage(size int) int32 {
 	switch n := len(p.unused); {
 	case n > 0:
 		page, p.unused = p.unused[n-1], p.unused[:n-1]
-		memory = p.supply.take()
+		memory = p.pool.take()
 	case len(p.pages) < p.pagesMax:
 		page = int32(len(p.pages))
 		p.pages = append(p.pages, slotPage{})
-		memory = p.supply.take()
+		memory = p.pool.take()
 	default:
 		page = int32(p.hand)
 		p.hand = (p.hand + 1) % len(p.pages)
@@ -364,7 +364,7 @@ func (p *slotsPart) newPage(size int) int32 {
 // empty forgets all rows of a page.
 func (p *slotsPart) empty(page int32) {
 	of := &p.pages[page]
-	if of.free != noSlot || int(of.begun) < slotPageBytes/slotBytes(int(of.size)) {
+	if of.free != noSlot || int(of.begun) < PageBytes/slotBytes(int(of.size)) {
 		p.unlink(page)
 	}
 	for number := range int(of.begun) {

@@ -1,4 +1,4 @@
-package store
+package rowcache
 
 import (
 	"encoding/binary"
@@ -38,8 +38,8 @@ const (
 	packedKeyBytes = 2 + 8
 	// packedEntryBytes is what an entry takes beside what it remembers.
 	packedEntryBytes = 1 + packedKeyBytes
-	// packedValueBytesMax leaves room for others in a bucket.
-	packedValueBytesMax = 100
+	// ValueBytesMax leaves room for others in a bucket.
+	ValueBytesMax = 100
 )
 
 type packedPart struct {
@@ -75,16 +75,16 @@ func newPacked(bytes int64) *packed {
 	return p
 }
 
-// packedKey is what a key is known by. Its hash tells its bucket.
-type packedKey struct{ tag, hash uint64 }
+// Key is what a key is known by. Its hash tells its bucket.
+type Key struct{ tag, hash uint64 }
 
-// key makes a key's packedKey of its prefix, and of recents' hash of that.
-func (p *packed) key(prefix []byte, hash uint64) packedKey {
-	return packedKey{tag: maphash.Bytes(p.seed, prefix), hash: hash}
+// Key makes a key's packedKey of its prefix, and of recents' hash of that.
+func (p *packed) Key(prefix []byte, hash uint64) Key {
+	return Key{tag: maphash.Bytes(p.seed, prefix), hash: hash}
 }
 
 // get appends what is remembered of a key to b.
-func (p *packed) get(b []byte, k packedKey) ([]byte, bool) {
+func (p *packed) get(b []byte, k Key) ([]byte, bool) {
 	part := p.part(k)
 	part.Lock()
 	defer part.Unlock()
@@ -97,8 +97,8 @@ func (p *packed) get(b []byte, k packedKey) ([]byte, bool) {
 }
 
 // set remembers up to packedValueBytesMax bytes of a key, in the place of what was there.
-func (p *packed) set(k packedKey, value []byte) {
-	var b [packedEntryBytes + packedValueBytesMax]byte
+func (p *packed) set(k Key, value []byte) {
+	var b [packedEntryBytes + ValueBytesMax]byte
 	b[0] = byte(packedEntryBytes + len(value))
 	binary.LittleEndian.PutUint16(b[1:], uint16(k.hash))
 	binary.LittleEndian.PutUint64(b[3:], k.tag)
@@ -106,10 +106,10 @@ func (p *packed) set(k packedKey, value []byte) {
 	p.replace(k, b[:b[0]])
 }
 
-// remove forgets a key.
-func (p *packed) remove(k packedKey) { p.replace(k, nil) }
+// Remove forgets a key.
+func (p *packed) Remove(k Key) { p.replace(k, nil) }
 
-func (p *packed) replace(k packedKey, entry []byte) {
+func (p *packed) replace(k Key, entry []byte) {
 	part := p.part(k)
 	part.Lock()
 	defer part.Unlock()
@@ -125,8 +125,8 @@ func (p *packed) replace(k packedKey, entry []byte) {
 	}
 }
 
-// clear forgets all keys, and gives the memory back.
-func (p *packed) clear() {
+// Clear forgets all keys, and gives the memory back.
+func (p *packed) Clear() {
 	for i := range p.parts {
 		part := &p.parts[i]
 		part.Lock()
@@ -139,7 +139,7 @@ func (p *packed) clear() {
 	}
 }
 
-func (p *packed) part(k packedKey) *packedPart {
+func (p *packed) part(k Key) *packedPart {
 	i, _ := bits.Mul64(k.hash, uint64(len(p.parts))) // as evenly as the hashes
 	return &p.parts[i]
 }
@@ -148,7 +148,7 @@ func (p *packedPart) at(i int) packedBucket {
 	return packedBucket(p.memory[i*packedBucketBytes : (i+1)*packedBucketBytes])
 }
 
-func (p *packedPart) bucket(k packedKey) packedBucket {
+func (p *packedPart) bucket(k Key) packedBucket {
 	return p.at(int(uint16(k.hash)) & (p.buckets - 1))
 }
 
@@ -173,7 +173,7 @@ func (p *packedPart) grow() {
 func (b packedBucket) used() int { return int(b[0]) }
 
 // place is where a key is, or -1.
-func (b packedBucket) place(k packedKey) int {
+func (b packedBucket) place(k Key) int {
 	for at := 1; at < 1+b.used(); at += int(b[at]) {
 		if binary.LittleEndian.Uint64(b[at+3:]) == k.tag && binary.LittleEndian.Uint16(b[at+1:]) == uint16(k.hash) {
 			return at
