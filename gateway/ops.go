@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"slices"
 	"strconv"
 
 	"connectrpc.com/grpcreflect"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/console"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/internal/connectapi"
+	"github.com/flotillakv/flotilla/gateway/rest"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
@@ -77,11 +80,11 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 	mux.Handle("GET /debug/pprof/profile", fromHere(pprof.Profile))
 	mux.Handle("GET /debug/pprof/symbol", fromHere(pprof.Symbol))
 	mux.Handle("GET /debug/pprof/trace", fromHere(pprof.Trace))
-	mux.Handle("/"+adminv1connect.AdminServiceName+"/", intercept.NotStored(checkCallQuery(admin)))
+	mux.Handle("/"+adminv1connect.AdminServiceName+"/", intercept.NotStored(connectapi.CheckQuery(admin)))
 	console.Mount(mux, console.Operators)
-	known := newChecker(health.Ready, "flotilla.admin.v1", "flotilla.v1")
-	mux.Handle(healthHandler(known))
-	reflector := grpcreflect.NewStaticReflector(known.services...)
+	services := connectapi.Services("flotilla.admin.v1", "flotilla.v1")
+	mux.Handle(connectapi.HealthHandler(health.Ready, services))
+	reflector := grpcreflect.NewStaticReflector(services...)
 	mux.Handle(grpcreflect.NewHandlerV1(reflector))
 	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector))
 	return proxies.Handler(mux)
@@ -105,5 +108,24 @@ func fromHere(serve http.HandlerFunc) http.Handler {
 			return
 		}
 		checked.ServeHTTP(w, r)
+	})
+}
+
+// checkTextQuery refuses a request for text whose query cannot be read, or has a
+// parameter that must be a number and is none: it would count as left out.
+func checkTextQuery(next http.Handler, numbers ...string) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		query, err := rest.QueryOf(r)
+		if err != nil {
+			writeText(w, http.StatusBadRequest, err.Error())
+			return
+		}
+		for name, values := range query {
+			if _, err := strconv.ParseFloat(values[0], 64); err != nil && slices.Contains(numbers, name) {
+				writeText(w, http.StatusBadRequest, name+" must be a number, or be left out")
+				return
+			}
+		}
+		next.ServeHTTP(w, r)
 	})
 }

@@ -4,21 +4,17 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
-	"fmt"
 	stdlog "log"
 	"log/slog"
 	"net"
 	"net/http"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
-	"github.com/flotillakv/flotilla/gateway/admin"
 	"github.com/flotillakv/flotilla/gateway/console"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/internal/connectapi"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/openapi"
 	"github.com/flotillakv/flotilla/gateway/rest"
@@ -27,14 +23,9 @@ import (
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/gateway/watching"
-	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
 )
-
-// jsonBytesMax is how much of the largest message may be the names, quotes and brackets of
-// JSON.
-const jsonBytesMax = 64 << 10
 
 // Config is how the gateway serves. Zero fields take the defaults.
 type Config struct {
@@ -80,10 +71,9 @@ type Config struct {
 
 // A Server serves the API.
 type Server struct {
-	http    *http.Server
-	log     *slog.Logger
-	stop    context.CancelFunc // begins to stop
-	watches watching.Open
+	http       *http.Server
+	middleware *intercept.Middleware
+	watches    watching.Open
 }
 
 // New makes the API's server.
@@ -91,107 +81,63 @@ func New(
 	cfg Config, kv *route.KV, cat *catalog.Catalog, authenticator *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
 ) *Server {
 	cfg.RequestBytesMax = cmp.Or(cfg.RequestBytesMax, 4<<20)
-	cfg.StallMax = cmp.Or(cfg.StallMax, 30*time.Second)
+	cfg.StallMax = cmp.Or(cfg.StallMax, intercept.StallDefault)
 	cfg.PingAfter = cmp.Or(cfg.PingAfter, 25*time.Second)
 	cfg.WatchSilenceMax = cmp.Or(cfg.WatchSilenceMax, watch.SilenceMax)
 	if cfg.Unread == nil {
 		cfg.Unread = unread.New(unread.BytesMax)
 	}
-	stopping, stop := context.WithCancel(context.Background()) //nolint:forbidigo // the server outlives every call; Stop ends it
-	s := &Server{log: log, stop: stop}
-	waits := patient{auth: authenticator, whenStopping: func(f func()) func() bool { return context.AfterFunc(stopping, f) }}
-	streams := &waitingStreams{}
-	options := connect.WithHandlerOptions(
-		connect.WithInterceptors(traceCalls(cfg.Tracing)...),
-		connect.WithInterceptors(connect.UnaryInterceptorFunc(tellCost)), // streams tell none
-		intercept.Chain(intercept.Config{Authenticator: authenticator, Meter: kv.Meter(), Metrics: metrics, Log: log}),
-		connect.WithInterceptors(connect.UnaryInterceptorFunc(holdAnswers), connect.UnaryInterceptorFunc(waits.intercept)),
-		connect.WithReadMaxBytes(cfg.RequestBytesMax/3*4+jsonBytesMax),
-		// Most messages are small, and on a busy stream compressing costs more
-		// than it saves: answers are compressed only from this size on.
-		connect.WithCompressMinBytes(16<<10),
-		intercept.StrictJSON(),
-	)
-	mux := http.NewServeMux()
-	mux.Handle(flotillav1connect.NewKVServiceHandler(&kvHandler{
-		kv: kv, auth: authenticator, log: log, stopping: stopping.Done(), stallMax: cfg.StallMax, unread: cfg.Unread, apiURL: cfg.APIURL,
-	}, options))
-	mux.Handle(flotillav1connect.NewLeaseServiceHandler(&leaseHandler{kv: kv, auth: authenticator, stopping: stopping.Done(), stallMax: cfg.StallMax}, options))
-	serveRequests(mux, kv, options)
-	observers := &observers{kv: kv, patient: waits, streams: streams, stallMax: cfg.StallMax}
-	mux.Handle(flotillav1connect.NewElectionServiceHandler(observers, options))
-	mux.Handle(flotillav1connect.NewRegistryServiceHandler(observers, options))
-	mux.Handle(flotillav1connect.NewConfigServiceHandler(observers, options))
-	mux.Handle(flotillav1connect.NewWorkGroupServiceHandler(observers, options))
-	mux.Handle(flotillav1connect.NewWaitServiceHandler(&waitHandler{
-		kv: kv, auth: authenticator, log: log, streams: streams, stopping: stopping.Done(), stallMax: cfg.StallMax, unread: cfg.Unread,
-	}, options))
-	mux.Handle(flotillav1connect.NewWatchServiceHandler(&watchHandler{
-		kv: kv, auth: authenticator, log: log, open: &s.watches,
-		progress: cfg.WatchProgressInterval, silenceMax: cfg.WatchSilenceMax, stallMax: cfg.StallMax,
-	}, options))
-	mux.Handle(flotillav1connect.NewAuthServiceHandler(&authHandler{catalog: cat, kv: kv, clusterID: cfg.ClusterID, now: time.Now}, options))
-	mux.Handle(jwksPath, newJWKS(cat, time.Now, log))
-	mux.Handle(admin.TenantHandler(kv, cat, authenticator, options))
 	if cfg.Ready == nil {
 		cfg.Ready = func() error { return nil }
 	}
-	mux.Handle(healthHandler(newChecker(cfg.Ready, "flotilla.v1")))
+	s := &Server{middleware: intercept.NewMiddleware(intercept.Config{
+		Authenticator: authenticator, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing,
+	})}
+	mux := http.NewServeMux()
 	console.Mount(mux, console.Tenants)
 	openapi.Mount(mux)
 	mux.HandleFunc("/", rest.NotFound)
-	calls := limitBodyTime(intercept.KeepCertificate(checkCallQuery(tellRefusals(mux, log))), intercept.TimeoutMax+intercept.ReadSlack, log)
-	plain := tracePlain(rest.New(kv, scrape.New(kv, cat, time.Now), authenticator, metrics, log, &s.watches, cfg.StallMax, cfg.WatchSilenceMax), cfg.Tracing)
+	calls := (&connectapi.API{
+		Middleware: s.middleware, Exec: kv, Catalog: cat, Unread: cfg.Unread, Watches: &s.watches,
+		ClusterID: cfg.ClusterID, RequestBytesMax: cfg.RequestBytesMax, APIURL: cfg.APIURL, Ready: cfg.Ready,
+		StallMax: cfg.StallMax, WatchProgressInterval: cfg.WatchProgressInterval, WatchSilenceMax: cfg.WatchSilenceMax,
+	}).Handler(mux)
+	plain := rest.NewHandler(s.middleware, kv, scrape.New(kv, cat, time.Now), &s.watches, cfg.StallMax, cfg.WatchSilenceMax)
 
-	protocols := new(http.Protocols)
-	protocols.SetHTTP1(true)
-	protocols.SetUnencryptedHTTP2(true)
-	protocols.SetHTTP2(true)
-	s.http = &http.Server{
-		TLSConfig:         cfg.TLS,
-		Protocols:         protocols,
-		ReadHeaderTimeout: 10 * time.Second,
-		// Streams, and calls whose callers wait, have more: see intercept.HaveRead.
-		WriteTimeout:   intercept.TimeoutMax + takenWithin,
-		IdleTimeout:    3 * time.Minute,
-		MaxHeaderBytes: 64 << 10,
-		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams:          1000,
-			MaxReceiveBufferPerConnection: 4 << 20,
-			MaxReceiveBufferPerStream:     2 << 20,
-			MaxReadFrameSize:              256 << 10,
-			// A frozen client with an open stream is never idle. It is recognized by not responding to a ping.
-			SendPingTimeout: cfg.PingAfter,
-			PingTimeout:     cfg.PingAfter,
-		},
-		ConnContext: meter.ConnContext,
-		ErrorLog:    cmp.Or(cfg.ErrorLog, slog.NewLogLogger(log.Handler(), slog.LevelDebug)),
-		Handler: meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(cfg.Origins.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if rest.Serves(r.URL.Path) {
-				plain.ServeHTTP(w, r)
-				return
-			}
-			calls.ServeHTTP(w, r)
-		}))))))),
+	s.http = intercept.NewHTTPServer(intercept.HTTPConfig{
+		TLS: cfg.TLS, Proxies: cfg.Proxies, Access: cfg.Access, Unread: cfg.Unread, ErrorLog: cfg.ErrorLog, Log: log,
+	}, cfg.Origins.Handler(intercept.NotStored(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if rest.Serves(r.URL.Path) {
+			plain.ServeHTTP(w, r)
+			return
+		}
+		calls.ServeHTTP(w, r)
+	}))))
+	s.http.Protocols = new(http.Protocols)
+	s.http.Protocols.SetHTTP1(true)
+	s.http.Protocols.SetUnencryptedHTTP2(true)
+	s.http.Protocols.SetHTTP2(true)
+	s.http.HTTP2 = &http.HTTP2Config{
+		MaxConcurrentStreams:          1000,
+		MaxReceiveBufferPerConnection: 4 << 20,
+		MaxReceiveBufferPerStream:     2 << 20,
+		MaxReadFrameSize:              256 << 10,
+		// A frozen client with an open stream is never idle. It is recognized by not responding to a ping.
+		SendPingTimeout: cfg.PingAfter,
+		PingTimeout:     cfg.PingAfter,
 	}
 	return s
 }
 
 // Serve serves on a listener until Stop.
 func (s *Server) Serve(listener net.Listener) error {
-	if err := ServeHTTP(s.http, meter.Listener(listener)); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("serve the API: %w", err)
-	}
-	return nil
+	return intercept.Serve(s.http, meter.Listener(listener))
 }
 
 // ServeHTTP serves on a listener, encrypted if the server has a TLS configuration.
 // Its error is never nil; it is http.ErrServerClosed once the server was stopped.
 func ServeHTTP(server *http.Server, listener net.Listener) error {
-	if server.TLSConfig != nil {
-		return server.ServeTLS(listener, "", "")
-	}
-	return server.Serve(listener)
+	return cmp.Or(intercept.Serve(server, listener), http.ErrServerClosed)
 }
 
 // Stop lets the requests that were begun come to their end, for at most as
@@ -199,10 +145,6 @@ func ServeHTTP(server *http.Server, listener net.Listener) error {
 // retryable error once those that were taken are answered. Watches end with one
 // at once.
 func (s *Server) Stop(ctx context.Context) error {
-	s.stop()
 	s.watches.End(shards.ErrStopping)
-	if err := s.http.Shutdown(ctx); err != nil {
-		return errors.Join(fmt.Errorf("stop serving the API: %w", err), s.http.Close())
-	}
-	return nil
+	return s.middleware.Shutdown(ctx, s.http)
 }

@@ -12,13 +12,9 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/proto/gen/etcd/v3electionpb"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
-
-// freeAnswerBytes is the size up to which an answer is not counted, so that the
-// many small ones cost nothing. How many there can be is bounded by
-// Config.StreamsMax.
-const freeAnswerBytes = 32 << 10
 
 // hold is what one answer has of what its tenant's callers may leave unread: while it
 // is gathered, and until it was taken. While an answer is encoded it is in memory
@@ -46,7 +42,7 @@ func (h *hold) weigh(bytes int) int {
 // bytes does not include the parts that are complete.
 func (h *hold) resize(bytes int) error {
 	bytes = h.weigh(h.whole + bytes)
-	if bytes <= freeAnswerBytes {
+	if bytes <= intercept.SmallAnswerBytes {
 		h.Release()
 		return nil
 	}
@@ -56,22 +52,29 @@ func (h *hold) resize(bytes int) error {
 	return nil
 }
 
-// keep returns an answer that is complete such that it counts until it is taken.
-func (h *hold) keep(response any) (any, error) {
-	if err := h.resize(answerBytes(response)); err != nil {
-		return nil, err
+// reserve counts a complete response. If it does not fit, the error says whether the request may have been applied.
+func (h *hold) reserve(request, response any) error {
+	err := h.resize(answerBytes(response))
+	if err == nil {
+		return nil
 	}
-	if message, ok := response.(proto.Message); ok && h.Bytes() > 0 {
-		return h.attach(message), nil
+	switch r := request.(type) {
+	case *pb.PutRequest, *pb.DeleteRangeRequest:
+		return intercept.ErrResponseDropped
+	case *pb.TxnRequest:
+		if !onlyReads(r) {
+			return intercept.ErrResponseDropped
+		}
 	}
-	return response, nil
+	return err
 }
 
 // attach returns the message such that the hold lasts until the message was
 // written to the connection, or dropped with it. The hold is empty then.
-func (h *hold) attach(message proto.Message) any {
-	if h.Bytes() == 0 {
-		return message
+func (h *hold) attach(response any) any {
+	message, ok := response.(proto.Message)
+	if !ok || h.Bytes() == 0 {
+		return response
 	}
 	held := &heldBuffer{BufferPool: mem.DefaultBufferPool(), release: sync.OnceFunc(h.Pass().Release)}
 	return heldMessage{message: message, buffer: held}
@@ -126,6 +129,12 @@ func answerBytes(answer any) int {
 			bytes += operationBytes(op)
 		}
 		return bytes
+	case *pb.LeaseTimeToLiveResponse:
+		return proto.Size(a)
+	case *pb.LeaseLeasesResponse:
+		return proto.Size(a)
+	case *v3electionpb.LeaderResponse:
+		return keyValueBytes(a.GetKv())
 	}
 	return 0
 }

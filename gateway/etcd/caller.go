@@ -62,28 +62,15 @@ type door struct {
 	namespaces Namespaces
 }
 
-// enter returns a context with the caller in it.
-func (d *door) enter(ctx context.Context) (context.Context, *caller, error) {
-	principal, namespace, err := d.identify(ctx)
-	if err != nil {
-		return nil, nil, err
+// arrive resolves the namespace of an authenticated caller, and returns a context that carries the caller.
+func (d *door) arrive(ctx context.Context, c *caller) (_ context.Context, err error) {
+	c.namespace = d.namespaces.of(ctx, c.namespace)
+	if c.place, err = d.placeOf(ctx, c.principal, c.namespace); err != nil {
+		return nil, err
 	}
-	if ctx, err = d.auth.Enter(ctx, principal, d.kv.Meter(), connectionOf(ctx)); err != nil {
-		return nil, nil, err
-	}
-	return d.arrive(ctx, principal, namespace)
-}
-
-// arrive returns a context with a caller who was let in, and whose credential names a namespace.
-func (d *door) arrive(ctx context.Context, principal *tenancy.Principal, named string) (context.Context, *caller, error) {
-	namespace := d.namespaces.of(ctx, named)
-	place, err := d.placeOf(ctx, principal, namespace)
-	if err != nil {
-		return nil, nil, err
-	}
-	c := &caller{principal: principal, namespace: namespace, place: place, answer: d.newHold(principal)}
+	c.answer = d.newHold(c.principal)
 	_, c.answer.asJSON = ctx.Value(requestKey{}).(*http.Request)
-	return context.WithValue(ctx, callerKey{}, c), c, nil
+	return context.WithValue(ctx, callerKey{}, c), nil
 }
 
 // connectionOf is the connection that a request came on; nil if it is not counted.
@@ -114,7 +101,7 @@ func (d *door) newHold(principal *tenancy.Principal) hold {
 
 // identify takes the first that there is: a token, a certificate of the client,
 // or, where that is allowed, nobody on this machine.
-func (d *door) identify(ctx context.Context) (*tenancy.Principal, string, error) {
+func (d *door) identify(ctx context.Context, address string) (*tenancy.Principal, string, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return nil, "", rpctypes.ErrGRPCUserEmpty
@@ -124,7 +111,7 @@ func (d *door) identify(ctx context.Context) (*tenancy.Principal, string, error)
 		if err != nil {
 			return nil, "", err
 		}
-		principal, err := d.auth.Credential(ctx, t.credential, d.address(ctx))
+		principal, err := d.auth.Credential(ctx, t.credential, address)
 		return principal, t.namespace, err
 	}
 	request, _ := ctx.Value(requestKey{}).(*http.Request)
@@ -135,7 +122,7 @@ func (d *door) identify(ctx context.Context) (*tenancy.Principal, string, error)
 		principal, namespace, err := d.vouched(ctx, name)
 		return principal, namespace, authFailed(err)
 	}
-	if d.anonymous != nil && isLoopback(d.address(ctx)) && (request == nil || namesThisMachine(request)) {
+	if d.anonymous != nil && isLoopback(address) && (request == nil || namesThisMachine(request)) {
 		permissions := d.anonymous.Permissions
 		if permissions == nil {
 			permissions = tenancy.FullAccess()

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"context"
 
+	"connectrpc.com/connect"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
 
+	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3electionpb"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -38,8 +41,8 @@ func electionService() *grpc.ServiceDesc {
 				ctx, _ := meter.WithCall(stream.Context())
 				server := srv.(*electionServer) //nolint:forcetypeassert,errcheck // it was registered as such
 				return server.queues.guard(ctx, "the election", func(g *guard) error {
-					return withoutCode(server.observe(ctx, request, func(r *v3electionpb.LeaderResponse) error {
-						return g.send(stream, r)
+					return withoutCode(intercept.Interruptible(ctx, func(ctx context.Context) error {
+						return server.observe(ctx, request, func(r *v3electionpb.LeaderResponse) error { return g.send(stream, r) })
 					}))
 				})
 			},
@@ -71,7 +74,8 @@ func (s *electionServer) win(ctx context.Context, r *v3electionpb.CampaignReques
 		}
 	}
 	if err := s.queues.wait(ctx, p); err != nil {
-		if ctx.Err() != nil {
+		// Only a caller that is expected to retry, for example on another node, keeps its position.
+		if code := apierr.CodeOf(err); ctx.Err() != nil || code == connect.CodeUnauthenticated || code == connect.CodePermissionDenied || code == connect.CodeResourceExhausted {
 			_, _ = s.giveUp(context.WithoutCancel(ctx), leader)
 		}
 		return nil, err

@@ -51,8 +51,8 @@ func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHa
 	if err != nil {
 		return nil, err
 	}
-	ctx, c, err := s.door.arrive(tenancy.NewContext(ctx, principal), principal, tenancy.DefaultNamespace)
-	if err != nil {
+	c := &caller{principal: principal, namespace: tenancy.DefaultNamespace}
+	if ctx, err = s.door.arrive(tenancy.NewContext(ctx, principal), c); err != nil {
 		return nil, err
 	}
 	defer c.answer.Release()
@@ -61,14 +61,19 @@ func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHa
 	if deletes {
 		defer s.cfg.Catalog.ReleaseEtcdTenant(ctx, tenant.ID) // these may be the last keys of a deleted user
 	}
+	var response any
 	if len(deletion.GetRangeEnd()) > 0 {
-		return s.deleteInHome(ctx, deletion)
+		response, err = s.deleteInHome(ctx, deletion)
+	} else {
+		response, err = patiently(ctx, func() (any, error) { return handler(ctx, req) })
 	}
-	response, err := patiently(ctx, func() (any, error) { return handler(ctx, req) })
+	if err == nil {
+		err = c.answer.reserve(req, response)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return c.answer.keep(response)
+	return c.answer.attach(response), nil
 }
 
 // homeOf is the home that has all keys of a request.
@@ -135,7 +140,7 @@ func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (an
 		deleted.Deleted += total.GetDeleted()
 		total = deleted
 	}
-	return c.answer.keep(total)
+	return total, nil
 }
 
 // patiently waits for the tenant's rates instead of failing: tools that copy keys as root do not try again.

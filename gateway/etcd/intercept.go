@@ -6,82 +6,143 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/gateway/access"
+	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// unary is all that runs around a unary procedure, in one function because it
-// is on the way of every request: measure, trace, error table, recover, authenticate.
+// The metadata keys that report a call's cost.
+const (
+	readUnitsKey  = "flotilla-read-units"
+	writeUnitsKey = "flotilla-write-units"
+)
+
+// call is the intercept.Protocol of one call, over gRPC or JSON. It has no timeout of its own, because Lock and
+// Campaign block indefinitely and a Range may read many pages. Each operation has one.
+type call struct {
+	intercept.Call
+	server   *Server
+	caller   caller
+	operator *catalog.Operator // nil unless the caller is one
+
+	handler           grpc.UnaryHandler
+	request, response any
+	err               error
+}
+
+// unary is the grpc.UnaryServerInterceptor.
 func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	start := time.Now()
-	connection := connectionOf(ctx)
-	connection.Begin()
-	defer connection.End()
-	ctx, traced := s.tracing.begin(ctx, info.FullMethod)
-	response, err := s.answer(ctx, req, info.FullMethod, handler)
-	if err != nil {
-		err = s.tell(ctx, info.FullMethod, err)
-	}
-	if traced {
-		s.tracing.end(ctx, start, err)
-	}
-	s.metrics.observe(info.FullMethod, status.Code(err), time.Since(start))
-	s.logged(ctx, info.FullMethod, err)
-	return response, err
+	return s.run(ctx, &call{Call: intercept.Call{Procedure: info.FullMethod}, request: req, handler: handler})
 }
 
-// logged notes a call for the access log, which would not know it if it came as JSON.
-func (s *Server) logged(ctx context.Context, method string, err error) {
-	if s.cfg.Access != nil {
-		call := access.From(ctx)
-		call.Is(method, "")
-		call.Ended(access.CodeOf(err))
-	}
+// stream is the grpc.StreamServerInterceptor.
+func (s *Server) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	_, err := s.run(stream.Context(), &call{
+		Call: intercept.Call{Procedure: info.FullMethod, Stream: true},
+		handler: func(ctx context.Context, _ any) (any, error) {
+			return nil, handler(srv, &enteredStream{ServerStream: stream, ctx: ctx})
+		},
+	})
+	return err
 }
 
-func (s *Server) answer(ctx context.Context, req any, method string, handler grpc.UnaryHandler) (response any, err error) {
-	defer intercept.Recovered(&err)
+func (s *Server) run(ctx context.Context, c *call) (any, error) {
+	c.server, c.Peer, c.Connection = s, s.door.address(ctx), connectionOf(ctx)
 	answerPlainly(ctx)
-	if isPublic(method) {
-		return handler(ctx, req)
+	ctx, traced := s.tracing.begin(ctx, c.Procedure)
+	if traced {
+		defer func(start time.Time) { s.tracing.end(ctx, start, c.err) }(time.Now())
 	}
-	operator, err := s.door.operator(ctx)
+	s.middleware.Run(ctx, &c.Call, c)
+	return c.response, c.err
+}
+
+func (c *call) Authenticate(ctx context.Context) (_ *tenancy.Principal, err error) {
+	if isPublic(c.Procedure) {
+		return nil, nil
+	}
+	if c.operator, err = c.server.door.operator(ctx); err != nil || c.operator != nil {
+		return nil, err
+	}
+	if err := checkVersion(ctx); err != nil {
+		return nil, err
+	}
+	c.caller.principal, c.caller.namespace, err = c.server.door.identify(ctx, c.Peer)
+	return c.caller.principal, err
+}
+
+func (c *call) Handle(ctx context.Context) (err error) {
+	switch {
+	case c.operator != nil:
+		c.response, err = c.server.answerOperator(ctx, c)
+	case c.caller.principal != nil:
+		c.response, err = c.handleTenant(ctx)
+	default:
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		if c.Stream { // a health watch would otherwise delay the shutdown
+			defer context.AfterFunc(c.server.middleware.Running(), cancel)()
+		}
+		c.response, err = c.handler(ctx, c.request)
+	}
+	return err
+}
+
+func (c *call) handleTenant(ctx context.Context) (any, error) {
+	s := c.server
+	ctx, err := s.door.arrive(ctx, &c.caller)
 	if err != nil {
 		return nil, err
 	}
-	if operator != nil {
-		return s.answerOperator(ctx, operator, req, method, handler)
+	if requiresLeader(ctx) && s.leaderlessFor(c.caller.place.Shard) > 0 {
+		return nil, rpctypes.ErrGRPCNoLeader
 	}
-	if ctx, err = s.enter(ctx); err != nil {
-		return nil, err
+	if c.Stream {
+		// The HTTP/2 stream limit would make clients wait silently, even for unary calls. Streams do pile up: clientv3
+		// leaks one for each watch whose context is canceled before the watch is created.
+		end, ok := s.streams.Open(c.caller.principal.Tenant, s.cfg.StreamsMax)
+		if !ok {
+			return nil, rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		defer end()
+		return c.handler(ctx, nil)
 	}
-	hold := &callerFrom(ctx).answer
-	defer hold.Release()
-	ctx, call := meter.WithCall(ctx)
-	if response, err = handler(ctx, req); err == nil {
-		err = hold.resize(answerBytes(response))
+	c.Hold = c.caller.answer.Hold
+	defer c.Hold.Release()
+	response, err := c.handler(ctx, c.request)
+	if err == nil {
+		err = c.caller.answer.reserve(c.request, response)
 	}
+	units := make([]string, 2)
+	units[0], units[1] = c.Units()
+	cost := metadata.MD{readUnitsKey: units[:1:1], writeUnitsKey: units[1:]}
 	if err != nil {
-		_ = tellCost(ctx, call, grpc.SetTrailer) // why the call failed is told in any case
+		_ = grpc.SetTrailer(ctx, cost) // the call's own error matters more
 		return nil, err
 	}
-	if err := tellCost(ctx, call, grpc.SetHeader); err != nil {
+	if err := grpc.SetHeader(ctx, cost); err != nil {
 		return nil, err
 	}
-	if hold.Bytes() == 0 {
-		return response, nil
+	return c.caller.answer.attach(response), nil
+}
+
+func (c *call) Fail(ctx context.Context, err error) (_ connect.Code, internal bool) {
+	if c.err, internal = toStatus(err); c.Stream {
+		c.err = streamEnd(ctx, c.Procedure, c.err)
 	}
-	return hold.attach(response.(proto.Message)), nil //nolint:forcetypeassert,errcheck // only such are large
+	if t, ok := grpc.ServerTransportStreamFromContext(ctx).(*told); ok {
+		t.tellWait(err)
+	}
+	return connect.Code(status.Code(c.err)), internal && ctx.Err() == nil
 }
 
 // answerPlainly keeps grpc from compressing the answers to requests that were compressed. What
@@ -92,43 +153,6 @@ func answerPlainly(ctx context.Context) {
 	if ok && stream.RecvCompress() != "" {
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // everybody takes that
 	}
-}
-
-// tellCost tells the cost of a call with its answer, of which set sets a part.
-func tellCost(ctx context.Context, call *meter.Call, set func(context.Context, metadata.MD) error) error {
-	read, write := call.Units()
-	return set(ctx, metadata.MD{readUnitsKey: {read}, writeUnitsKey: {write}})
-}
-
-// The keys of the cost, in lower case as metadata has them.
-const (
-	readUnitsKey  = "flotilla-read-units"
-	writeUnitsKey = "flotilla-write-units"
-)
-
-// stream is all that runs around a stream.
-func (s *Server) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	start := time.Now()
-	connection := connectionOf(stream.Context())
-	connection.Begin()
-	defer connection.End()
-	open := s.metrics.streams.WithLabelValues(info.FullMethod)
-	open.Inc()
-	defer open.Dec()
-	ctx, traced := s.tracing.begin(stream.Context(), info.FullMethod)
-	if traced {
-		stream = &enteredStream{ServerStream: stream, ctx: ctx}
-	}
-	err := s.answerStream(srv, stream, info.FullMethod, handler)
-	if err != nil {
-		err = streamEnd(ctx, info.FullMethod, s.tell(ctx, info.FullMethod, err))
-	}
-	if traced {
-		s.tracing.end(ctx, start, err)
-	}
-	s.metrics.observe(info.FullMethod, status.Code(err), time.Since(start))
-	s.logged(stream.Context(), info.FullMethod, err)
-	return err
 }
 
 // streamEnd is how a stream's caller is told of its end. Clients give up for good what a
@@ -147,66 +171,6 @@ func streamEnd(ctx context.Context, method string, err error) error {
 	return err
 }
 
-func (s *Server) answerStream(srv any, stream grpc.ServerStream, method string, handler grpc.StreamHandler) (err error) {
-	defer intercept.Recovered(&err)
-	answerPlainly(stream.Context())
-	if isPublic(method) {
-		ctx, cancel := s.untilStop(stream.Context())
-		defer cancel()
-		return handler(srv, &enteredStream{ServerStream: stream, ctx: ctx})
-	}
-	if err := s.door.refuseOperator(stream.Context(), method); err != nil {
-		return err
-	}
-	ctx, err := s.enter(stream.Context())
-	if err != nil {
-		return err
-	}
-	// A bound of HTTP/2's own would have clients wait for a free stream without a word, also with requests that are none.
-	// They do come to many: clientv3 leaves a stream open for each context that began a watch and left before it stood.
-	end, ok := s.streams.Open(callerFrom(ctx).principal.Tenant, s.cfg.StreamsMax)
-	if !ok {
-		return rpctypes.ErrGRPCRequestTooManyRequests
-	}
-	defer end()
-	return handler(srv, &enteredStream{ServerStream: stream, ctx: ctx})
-}
-
-// untilStop returns a context that ends when the server begins to stop. Streams
-// of health checks would stay open for ever.
-func (s *Server) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	go func() {
-		select {
-		case <-s.stopping:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, cancel
-}
-
-// enter lets a caller in, and refuses one that wants a leader where none is.
-func (s *Server) enter(ctx context.Context) (context.Context, error) {
-	if err := checkVersion(ctx); err != nil {
-		return nil, err
-	}
-	if s.cfg.Access != nil {
-		access.From(ctx).At(s.door.address(ctx))
-	}
-	ctx, c, err := s.door.enter(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if s.cfg.Access != nil {
-		access.From(ctx).By(c.principal.Tenant, c.principal.Actor())
-	}
-	if requiresLeader(ctx) && s.leaderlessFor(c.place.Shard) > 0 {
-		return nil, rpctypes.ErrGRPCNoLeader
-	}
-	return ctx, nil
-}
-
 // stillLed ends the streams of those that would rather be told than wait, once the
 // shard has had no leader for a while. Others keep theirs.
 func (s *Server) stillLed(ctx context.Context, shard shards.ShardID) error {
@@ -221,18 +185,6 @@ func (s *Server) stillLed(ctx context.Context, shard shards.ShardID) error {
 func (s *Server) leaderlessFor(shard shards.ShardID) time.Duration {
 	replica, _ := s.node.ShardStatus(shard)
 	return replica.Leaderless
-}
-
-// tell turns an error into etcd's, and logs what is the platform's fault.
-func (s *Server) tell(ctx context.Context, method string, err error) error {
-	status, fault := toStatus(err)
-	if fault && ctx.Err() == nil {
-		s.log.Error("request failed", "procedure", method, "err", err)
-	}
-	if t, ok := grpc.ServerTransportStreamFromContext(ctx).(*told); ok {
-		t.tellWait(err)
-	}
-	return status
 }
 
 // enteredStream is a stream whose caller is known.

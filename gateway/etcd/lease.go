@@ -124,18 +124,17 @@ const renewalsMax = 1000
 // LeaseKeepAlive implements Lease. The renewals that wait are made together, and
 // are answered in their order.
 func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]) error {
+	return s.guard(stream.Context(), "the keep-alive stream", func(g *guard) error { return s.renewAll(stream, g) })
+}
+
+func (s *leaseServer) renewAll(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse], g *guard) error {
+	send := func(r *pb.LeaseKeepAliveResponse) error { return g.send(stream, r) }
 	ctx := stream.Context()
 	c := callerFrom(ctx)
 	requests, failed := make(chan int64, renewalsMax), make(chan error, 1)
 	go func() { failed <- receiveRenewals(stream, requests) }()
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
 	for {
 		select {
-		case <-ticker.C: // of a caller that sends nothing
-			if err := s.door.auth.StillValid(ctx); err != nil {
-				return err
-			}
 		case id, ok := <-requests:
 			if !ok { // receiving ended: what came before was answered
 				if err := <-failed; !errors.Is(err, io.EOF) {
@@ -146,7 +145,7 @@ func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKee
 			if err := s.door.auth.StillValid(ctx); err != nil {
 				return err
 			}
-			if err := s.renew(ctx, c, waitingIDs(id, requests), stream.Send); err != nil {
+			if err := s.renew(ctx, c, waitingIDs(id, requests), send); err != nil {
 				return err
 			}
 		case <-s.stopping:

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -90,13 +89,12 @@ func (d *door) operatorByKey(ctx context.Context, text string) (*catalog.Operato
 }
 
 // answerOperator answers the call of an operator whose role allows it.
-func (s *Server) answerOperator(ctx context.Context, o *catalog.Operator, req any, method string, handler grpc.UnaryHandler) (any, error) {
-	actor, address, procedure := "operator:"+o.Name, s.door.address(ctx), strings.TrimPrefix(method, "/etcdserverpb.")
-	access.From(ctx).At(address)
+func (s *Server) answerOperator(ctx context.Context, c *call) (any, error) {
+	o, actor, procedure := c.operator, "operator:"+c.operator.Name, strings.TrimPrefix(c.Procedure, "/etcdserverpb.")
 	access.From(ctx).By("", actor)
 	least, ok := operatorCalls[procedure]
 	if !ok {
-		return nil, notForOperators(method)
+		return nil, notForOperators(c.Procedure)
 	}
 	if o.Role < least {
 		return nil, status.Errorf(codes.PermissionDenied, "flotilla: %s needs the role %s, and the operator %s has the role %s",
@@ -104,11 +102,11 @@ func (s *Server) answerOperator(ctx context.Context, o *catalog.Operator, req an
 	}
 	ctx, cancel := context.WithTimeout(ctx, intercept.TimeoutMax)
 	defer cancel()
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: actor, Address: address, Procedure: "etcd." + strings.ReplaceAll(procedure, "/", ".")})
+	ctx = catalog.WithAct(ctx, catalog.Act{Actor: actor, Address: c.Peer, RequestID: c.ID(), Procedure: "etcd." + strings.ReplaceAll(procedure, "/", ".")})
 	if strings.HasPrefix(procedure, "KV/") {
-		return s.answerInHome(ctx, req, handler)
+		return s.answerInHome(ctx, c.request, c.handler)
 	}
-	return handler(context.WithValue(ctx, callerKey{}, &caller{operator: true}), req)
+	return c.handler(context.WithValue(ctx, callerKey{}, &caller{operator: true}), c.request)
 }
 
 // notForOperators refuses a procedure that is about one namespace.
@@ -116,15 +114,6 @@ func notForOperators(method string) error {
 	return status.Errorf(codes.Unimplemented,
 		"flotilla: %s is not served to operators, who manage users and roles, and get, put and delete keys under /NAME/: call it as a user",
 		method[strings.LastIndexByte(method, '/')+1:])
-}
-
-// refuseOperator returns an error if an operator asks for a stream.
-func (d *door) refuseOperator(ctx context.Context, method string) error {
-	operator, err := d.operator(ctx)
-	if err == nil && operator != nil {
-		err = notForOperators(method)
-	}
-	return err
 }
 
 // authFailed is etcd's error for a login that is wrong, which does not say in what.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/flotillakv/flotilla/gateway/intercept"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
@@ -132,11 +132,13 @@ func (q queues) first(ctx context.Context, name []byte) (*mvccpb.KeyValue, *pb.R
 	return response.GetKvs()[0], response.GetHeader(), nil
 }
 
-// waitDeleted returns when a key is deleted at a revision or later.
+// waitDeleted blocks until the key is deleted at or after a revision.
 func (q queues) waitDeleted(ctx context.Context, key []byte, from int64) error {
-	return q.follow(ctx, &flotillav1.WatchCreate{
-		Target: &flotillav1.WatchCreate_Key{Key: key}, StartRevision: uint64(from), NoPut: true,
-	}, func(*watch.Event) (bool, error) { return true, nil })
+	return intercept.Block(ctx, len(key), func(ctx context.Context) error {
+		return q.follow(ctx, &flotillav1.WatchCreate{
+			Target: &flotillav1.WatchCreate_Key{Key: key}, StartRevision: uint64(from), NoPut: true,
+		}, func(*watch.Event) (bool, error) { return true, nil })
+	})
 }
 
 // follow calls visit with each event of a watch until it is done.
@@ -144,19 +146,10 @@ func (q queues) follow(ctx context.Context, create *flotillav1.WatchCreate, visi
 	c := callerFrom(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watches := q.Server.kv.NewWatches(ctx, watch.StreamConfig{
-		StillValid: q.door.auth.StillValid,
-	})
+	watches := q.Server.kv.NewWatches(ctx, watch.StreamConfig{})
 	defer watches.Close()
 	create.Namespace = c.namespace
 	watches.Create(ctx, create)
-	go func() { // ends with this function, by cancel
-		select {
-		case <-q.stopping:
-			watches.End(shards.ErrStopping)
-		case <-ctx.Done():
-		}
-	}()
 	var answers []watch.Answer
 	for {
 		var err error

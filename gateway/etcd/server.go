@@ -14,9 +14,11 @@ import (
 	"sync"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	_ "google.golang.org/grpc/encoding/gzip" // compressed requests are taken
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -52,7 +54,7 @@ type Config struct {
 	SilenceMax time.Duration
 	// StallMax is how long an answer of a watch, or of another stream that
 	// may be large or silent for long, may be on its way before the stream is
-	// ended, which frees what it holds. Default 1 min.
+	// ended, which frees what it holds. Default 30 s.
 	StallMax time.Duration
 	// StreamsMax is the streams that a tenant may have open on this node, which hold
 	// memory also while nothing happens on them. More are refused. Default 100,000. One
@@ -60,7 +62,7 @@ type Config struct {
 	// themselves, without a word.
 	StreamsMax int
 	// Unread bounds the answers that this node gathers or keeps until they are
-	// taken, of more than 32 KiB each; more are refused. Default one of the
+	// taken, of more than 8 KiB each; more are refused. Default one of the
 	// server's own, of unread.BytesMax.
 	Unread *unread.Answers
 	// TLS encrypts the port if it is set. Clients with a verified certificate
@@ -98,7 +100,7 @@ func (c Config) withDefaults() Config {
 	}
 	c.ProgressInterval = max(cmp.Or(c.ProgressInterval, 10*time.Minute), 100*time.Millisecond)
 	c.SilenceMax = cmp.Or(c.SilenceMax, watch.SilenceMax)
-	c.StallMax = cmp.Or(c.StallMax, time.Minute)
+	c.StallMax = cmp.Or(c.StallMax, intercept.StallDefault)
 	if c.Unread == nil {
 		c.Unread = unread.New(unread.BytesMax)
 	}
@@ -132,15 +134,15 @@ const (
 
 // A Server serves the etcd v3 API.
 type Server struct {
-	cfg      Config
-	kv       *route.KV
-	node     Node
-	door     *door
-	identity identity
-	metrics  *metrics
-	tracing  tracing
-	log      *slog.Logger
-	grpc     *grpc.Server
+	cfg        Config
+	kv         *route.KV
+	node       Node
+	door       *door
+	identity   identity
+	middleware *intercept.Middleware
+	tracing    tracing
+	log        *slog.Logger
+	grpc       *grpc.Server
 	// grpcInHTTP serves gRPC on connections that went to the HTTP server.
 	grpcInHTTP *grpc.Server
 	split      *split.Splitter
@@ -151,13 +153,15 @@ type Server struct {
 	streams    intercept.Streams
 	// stopping ends the streams and waits that would not end by themselves.
 	stopping <-chan struct{}
-	stop     context.CancelFunc
 }
 
 // New makes the server.
 func New(cfg Config, kv *route.KV, node Node, authenticator *intercept.Authenticator, reg prometheus.Registerer, log *slog.Logger) *Server {
 	cfg = cfg.withDefaults()
-	life, stop := context.WithCancel(context.Background()) //nolint:forbidigo // the server outlives every call; Stop ends it
+	metrics := intercept.NewNamedMetrics(reg, "flotilla_etcd_request_duration_seconds", "flotilla_etcd_open_streams",
+		func(code connect.Code) string { return codes.Code(code).String() })
+	middleware := intercept.NewMiddleware(intercept.Config{Authenticator: authenticator, Meter: kv.Meter(), Metrics: metrics, Log: log})
+	life := middleware.Running()
 	s := &Server{
 		cfg: cfg, kv: kv, node: node, log: log, identity: newIdentity(cfg.ClusterID, cfg.NodeID),
 		door: &door{
@@ -165,7 +169,7 @@ func New(cfg Config, kv *route.KV, node Node, authenticator *intercept.Authentic
 			anonymous: cfg.Anonymous, answers: cfg.Unread,
 			catalog: cfg.Catalog, operators: cfg.Operators, namespaces: cfg.Namespaces,
 		},
-		metrics: newMetrics(reg), tracing: newTracing(cfg.Tracing), stopping: life.Done(), stop: stop, split: split.New(life, cfg.TLS, cfg.HandshakeFailed),
+		middleware: middleware, tracing: newTracing(cfg.Tracing), stopping: life.Done(), split: split.New(life, cfg.TLS, cfg.HandshakeFailed),
 		snapshots: newSnapshots(),
 	}
 	if err := removeSnapshots(cfg.TempDir); err != nil {
@@ -233,7 +237,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	others.Go(func() { s.health.follow(s.stopping) })
 	err := s.grpc.Serve(grpcListener)
 	if err != nil {
-		s.stop()
+		s.middleware.Stop()
 		s.grpc.Stop()
 		s.http.Close() //nolint:errcheck,gosec // why it ends is known
 	}
@@ -255,16 +259,14 @@ const drainMax = 5 * time.Second
 // streams that a client holds open without need do not hold up the stop.
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
-	s.stop()
+	s.middleware.Stop()
 	ctx, cancel := context.WithTimeout(ctx, drainMax)
 	defer cancel()
 	end := context.AfterFunc(ctx, s.grpc.Stop)
 	defer end()
 	var others sync.WaitGroup
 	others.Go(func() {
-		if err := s.http.Shutdown(ctx); err != nil {
-			s.http.Close() //nolint:errcheck,gosec // what is open was given its time
-		}
+		_ = s.middleware.Shutdown(ctx, s.http) // clients may hold idle streams open
 		s.grpcInHTTP.Stop()
 		s.calls.open.Wait()
 	})

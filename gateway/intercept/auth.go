@@ -77,31 +77,6 @@ type Caller struct {
 // if the credential is right, and its tenant is not let in, and a *tenancy.QuotaError
 // if too many logins have failed.
 func (a *Authenticator) Authenticate(ctx context.Context, c Caller) (*tenancy.Principal, error) {
-	principal, err := a.identify(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	if logged := access.From(ctx); logged != nil {
-		logged.By(principal.Tenant, principal.Actor())
-	}
-	return principal, nil
-}
-
-// Enter lets a caller in whose principal is known. It counts the connection of the request
-// against the limits of the tenant, and returns a context with the principal. Every request
-// of a tenant passes here, whichever API it uses.
-func (a *Authenticator) Enter(ctx context.Context, principal *tenancy.Principal, m *meter.Meter, connection *meter.Connection) (context.Context, error) {
-	if err := a.keepFromOthers(ctx, principal.Tenant); err != nil {
-		return nil, err
-	}
-	if err := m.Enter(connection, principal); err != nil {
-		return nil, err
-	}
-	noteTenant(ctx, principal.Tenant)
-	return tenancy.NewContext(ctx, principal), nil
-}
-
-func (a *Authenticator) identify(ctx context.Context, c Caller) (*tenancy.Principal, error) {
 	credential, err := auth.Bearer(c.Authorization)
 	if err == nil {
 		return a.Credential(ctx, credential, c.Address)
@@ -117,6 +92,23 @@ func (a *Authenticator) identify(ctx context.Context, c Caller) (*tenancy.Princi
 		return a.Vouched(ctx, user)
 	}
 	return guarded(a.guard, c.Address, "", func() (*tenancy.Principal, error) { return nil, err })
+}
+
+// Enter lets a caller in whose principal is known. It counts the connection of the request
+// against the limits of the tenant, and returns a context with the principal. Every request
+// of a tenant passes here, whichever API it uses.
+func (a *Authenticator) Enter(ctx context.Context, principal *tenancy.Principal, m *meter.Meter, connection *meter.Connection) (context.Context, error) {
+	if logged := access.From(ctx); logged != nil {
+		logged.By(principal.Tenant, principal.Actor())
+	}
+	if err := a.keepFromOthers(ctx, principal.Tenant); err != nil {
+		return nil, err
+	}
+	if err := m.Enter(connection, principal); err != nil {
+		return nil, err
+	}
+	noteTenant(ctx, principal.Tenant)
+	return tenancy.NewContext(ctx, principal), nil
 }
 
 // Credential finds the principal of an API key or a token that was sent from an
@@ -257,21 +249,4 @@ func (a *Authenticator) StillValid(ctx context.Context) error {
 		tenancy.Renew(ctx, &renewed)
 	}
 	return nil
-}
-
-// authenticate lets only known principals through.
-func authenticate(a *Authenticator, m *meter.Meter) layer {
-	return func(ctx context.Context, c call, next func(context.Context) error) error {
-		principal, err := a.Authenticate(ctx, Caller{Authorization: c.header.Get("Authorization"), Address: c.peer, CommonName: commonName(ctx)})
-		if err != nil {
-			return err
-		}
-		if ctx, err = a.Enter(ctx, principal, m, meter.ConnectionFrom(ctx)); err != nil {
-			return err
-		}
-		if mayAct(c, principal) {
-			ctx = withAct(ctx, c, principal.Actor())
-		}
-		return next(ctx)
-	}
 }

@@ -2,11 +2,13 @@ package intercept
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -17,6 +19,10 @@ import (
 func TestWhoWaitsHasTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		chain := &interceptor{timeout: TimeoutDefault, middleware: NewMiddleware(Config{
+			Authenticator: f.Authenticator, Metrics: NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
+		})}
 		for _, tt := range []struct{ wait, own, want time.Duration }{
 			{want: 10 * time.Second},
 			{own: time.Hour, want: time.Minute},
@@ -32,13 +38,15 @@ func TestWhoWaitsHasTime(t *testing.T) {
 				defer cancel()
 				ctx = limited
 			}
-			called := deadline(10*time.Second, time.Minute).WrapUnary(func(ctx context.Context, _ connect.AnyRequest) (connect.AnyResponse, error) {
+			called := chain.WrapUnary(func(ctx context.Context, _ connect.AnyRequest) (connect.AnyResponse, error) {
 				until, ok := ctx.Deadline()
 				require.True(t, ok)
 				require.Equal(t, tt.want, time.Until(until), "%+v", tt)
 				return connect.NewResponse(&flotillav1.AwaitLockResponse{}), nil
 			})
-			_, err := called(ctx, connect.NewRequest(&flotillav1.AwaitLockRequest{Wait: durationpb.New(tt.wait)}))
+			request := connect.NewRequest(&flotillav1.AwaitLockRequest{Wait: durationpb.New(tt.wait)})
+			request.Header().Set("Authorization", "Bearer "+f.text)
+			_, err := called(ctx, request)
 			require.NoError(t, err)
 		}
 	})

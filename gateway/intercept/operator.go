@@ -43,34 +43,25 @@ type OperatorConfig struct {
 // operatorTimeout is the deadline of an operator's call that brings none.
 const operatorTimeout = 30 * time.Second
 
-// OperatorChain is the layers around operators' calls, in their order.
+// OperatorChain returns an option that runs a Connect service for operators through a new Middleware.
 func OperatorChain(cfg OperatorConfig) connect.Option {
-	return connect.WithInterceptors(
-		observe(cfg.Metrics, cfg.Log),
-		errorTable(cfg.Log),
-		recovering(),
-		deadline(operatorTimeout, TimeoutMax),
-		operate(cfg),
-	)
+	return connect.WithInterceptors(&interceptor{NewMiddleware(Config{Metrics: cfg.Metrics, Log: cfg.Log}), operatorTimeout, &cfg})
 }
 
-// operate lets only operators through whose role suffices.
-func operate(cfg OperatorConfig) layer {
-	return func(ctx context.Context, c call, next func(context.Context) error) error {
-		operator, err := callingOperator(ctx, cfg, c)
-		if errors.Is(err, tenancy.ErrUnauthenticated) {
-			return fmt.Errorf("%w: %w", catalog.ErrNoOperator, err)
-		}
-		if err != nil {
-			return err
-		}
-		access.From(ctx).By("", "operator:"+operator.Name)
-		if least := cfg.Role(c.procedure); least == 0 || operator.Role < least {
-			return &catalog.RoleError{Least: least}
-		}
-		ctx = context.WithValue(ctx, operatorKey{}, operator)
-		return next(withAct(ctx, c, "operator:"+operator.Name))
+// authorizeOperator returns the calling operator if their role allows the procedure.
+func authorizeOperator(ctx context.Context, cfg OperatorConfig, c Caller, procedure string) (*Operator, error) {
+	operator, err := callingOperator(ctx, cfg, c)
+	if errors.Is(err, tenancy.ErrUnauthenticated) {
+		return nil, fmt.Errorf("%w: %w", catalog.ErrNoOperator, err)
 	}
+	if err != nil {
+		return nil, err
+	}
+	access.From(ctx).By("", "operator:"+operator.Name)
+	if least := cfg.Role(procedure); least == 0 || operator.Role < least {
+		return nil, &catalog.RoleError{Least: least}
+	}
+	return &operator, nil
 }
 
 // An Operator is who makes a call, with the role that holds for it.
@@ -93,14 +84,13 @@ func OperatorFrom(ctx context.Context) Operator {
 func RoleFrom(ctx context.Context) catalog.Role { return OperatorFrom(ctx).Role }
 
 // callingOperator finds who makes a call, by a credential or by a token for one.
-func callingOperator(ctx context.Context, cfg OperatorConfig, c call) (Operator, error) {
-	header := c.header.Get("Authorization")
-	if text, _ := auth.Bearer(header); auth.IsToken(text) {
+func callingOperator(ctx context.Context, cfg OperatorConfig, c Caller) (Operator, error) {
+	if text, _ := auth.Bearer(c.Authorization); auth.IsToken(text) {
 		hash := sha256.Sum256([]byte(text))
-		return guarded(cfg.Guard, c.peer, string(hash[:]), func() (Operator, error) { return operatorOfToken(ctx, cfg, text) })
+		return guarded(cfg.Guard, c.Address, string(hash[:]), func() (Operator, error) { return operatorOfToken(ctx, cfg, text) })
 	}
-	key, malformed := auth.ParseOperatorBearer(header)
-	return guarded(cfg.Guard, c.peer, key.Name(), func() (Operator, error) {
+	key, malformed := auth.ParseOperatorBearer(c.Authorization)
+	return guarded(cfg.Guard, c.Address, key.Name(), func() (Operator, error) {
 		if malformed != nil {
 			return Operator{}, malformed
 		}

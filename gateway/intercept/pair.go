@@ -3,7 +3,6 @@ package intercept
 import (
 	"context"
 
-	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -17,7 +16,7 @@ type PairKeys interface {
 // such a key. Its error is returned, and counts as a failed login if it wraps tenancy.ErrUnauthenticated. Other errors are as those of Authenticate.
 func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, address string, verify func(secret string) error) (*tenancy.Principal, error) {
 	id, ok := auth.ParseAccessKeyID(accessKeyID)
-	principal, err := guarded(a.guard, address, id, func() (*tenancy.Principal, error) {
+	return guarded(a.guard, address, id, func() (*tenancy.Principal, error) {
 		if !ok {
 			return nil, tenancy.ErrUnauthenticated
 		}
@@ -38,8 +37,4 @@ func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, 
 		}
 		return a.principalOf(ctx, record)
 	})
-	if logged := access.From(ctx); logged != nil && err == nil {
-		logged.By(principal.Tenant, principal.Actor())
-	}
-	return principal, err
 }

@@ -64,12 +64,9 @@ func (h *Handler) list(w http.ResponseWriter, r *http.Request, t target) error {
 	if ended, err := notModified(w, r, response.GetReadRevision(), errListChanged); ended || err != nil {
 		return err
 	}
-	if bytes := proto.Size(response); bytes > intercept.SmallAnswerBytes {
-		hold := intercept.HoldOf(r.Context())
-		hold.Copies(intercept.CopiesOfJSON)
-		if err := hold.AtLeast(bytes); err != nil {
-			return err
-		}
+	intercept.HoldOf(r.Context()).Copies(intercept.CopiesOfJSON)
+	if err := intercept.ReserveResponse(r.Context(), proto.Size(response)); err != nil {
+		return err
 	}
 	list := keyList{
 		Revision: strconv.FormatUint(response.GetReadRevision(), 10),

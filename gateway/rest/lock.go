@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/lock"
@@ -115,9 +114,6 @@ func (h *Handler) takenBefore(r *http.Request, t target, req *flotillav1.Acquire
 // acquire keeps the lease alive while it waits, which may be for longer than the lease lasts.
 func (h *Handler) acquire(ctx context.Context, req *flotillav1.AcquireLockRequest, ttl time.Duration) (*flotillav1.AcquireLockResponse, error) {
 	if req.GetWait().AsDuration() > 0 {
-		if err := intercept.HoldOf(ctx).Resize(intercept.CallBytes); err != nil {
-			return nil, err
-		}
 		waiting, end := context.WithCancel(ctx)
 		var keeper sync.WaitGroup
 		defer keeper.Wait()

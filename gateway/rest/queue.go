@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/intercept"
@@ -64,11 +65,6 @@ func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t target) erro
 	if query.err != nil {
 		return query.err
 	}
-	if req.GetWait().AsDuration() > 0 {
-		if err := intercept.HoldOf(r.Context()).Resize(intercept.CallBytes); err != nil {
-			return err
-		}
-	}
 	response, err := route.Do[*flotillav1.ReceiveMessagesResponse](r.Context(), h.kv, req)
 	if err != nil {
 		return err
@@ -78,6 +74,9 @@ func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t target) erro
 		return nil
 	}
 	m := response.GetMessages()[0]
+	if intercept.ReserveResponse(r.Context(), proto.Size(m)) != nil {
+		return intercept.ErrResponseDropped
+	}
 	w.Header().Set("Flotilla-Receipt", m.GetReceipt())
 	writeMessage(w, m)
 	return nil
@@ -111,6 +110,9 @@ func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t target) error
 	}
 	if response.GetMessage() == nil {
 		return errNoMessage
+	}
+	if err := intercept.ReserveResponse(r.Context(), proto.Size(response)); err != nil {
+		return err
 	}
 	w.Header().Set("Flotilla-Message-State", map[flotillav1.MessageState]string{
 		flotillav1.MessageState_MESSAGE_STATE_READY:     "ready",

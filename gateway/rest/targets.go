@@ -70,10 +70,8 @@ func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request, t target) 
 			return &mvcc.InvalidError{Field: "prefix", Message: "selects more than 16 MiB of instances: give Prometheus one URL for each of several prefixes or services"}
 		}
 	}
-	if bytes > intercept.SmallAnswerBytes {
-		if err := intercept.HoldOf(r.Context()).AtLeast(bytes); err != nil {
-			return err
-		}
+	if err := intercept.ReserveResponse(r.Context(), bytes); err != nil {
+		return err
 	}
 	return writeJSON(w, groups)
 }

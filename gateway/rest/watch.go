@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -65,7 +64,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request, t target) error 
 	if err != nil {
 		return err
 	}
-	watches := h.kv.NewWatches(r.Context(), watch.StreamConfig{SilenceMax: h.silenceMax, StillValid: h.auth.StillValid})
+	watches := h.kv.NewWatches(r.Context(), watch.StreamConfig{SilenceMax: h.silenceMax, StillValid: h.middleware.Authenticator.StillValid})
 	defer watches.Close()
 	defer h.open.Add(watches.Watches)()
 	if err := watches.CreateOne(r.Context(), request); err != nil {
@@ -179,10 +178,7 @@ func comesBack(r *http.Request, err error) bool {
 const returnAfter = time.Second
 
 // askBack answers with a stream that has an error alone, and says when to try again.
-func (h *Handler) askBack(w http.ResponseWriter, id string, err error) {
-	if apierr.IsInternal(err) {
-		h.log.Error("request failed", "procedure", "watch /v1/kv", "request_id", id, "err", err)
-	}
+func askBack(w http.ResponseWriter, id string, err error) {
 	told := apierr.ToProto(err, id)
 	encoded, encodeErr := protojson.Marshal(told)
 	if encodeErr != nil {
@@ -270,6 +266,3 @@ func writeEvent(out *bytes.Buffer, name string, data any) error {
 	out.WriteString("\n\n")
 	return nil
 }
-
-// isEnded reports whether an error came too late to be answered.
-func isEnded(err error) bool { return errors.As(err, new(endedError)) }

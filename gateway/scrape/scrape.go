@@ -116,9 +116,7 @@ func (s *Scraper) Scrape(ctx context.Context, selected Selection) ([]byte, error
 	r.now = s.now()
 	r.cutQueues()
 	text := r.text()
-	if len(text) <= intercept.SmallAnswerBytes {
-		intercept.AnswerSmall(ctx, len(text))
-	} else if err := intercept.HoldOf(ctx).AtLeast(len(text)); err != nil {
+	if err := intercept.ReserveResponse(ctx, len(text)); err != nil {
 		return nil, err
 	}
 	counted.Answered(meter.Cost{Bytes: len(text)})

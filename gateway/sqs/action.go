@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -67,15 +67,16 @@ func onQueue(do queueAction) func(*call, context.Context, *request) (result, err
 // A call is one request on its way.
 type call struct {
 	*Server
+	intercept.HTTPCall
 	request *http.Request
 	form    form
-	id      string
 	began   time.Time
 	// What follows is known once the signature was found right.
 	principal *tenancy.Principal
 	namespace string
 	action    string
 	params    request
+	malformed error
 }
 
 func (c *call) run(ctx context.Context, req *request) (result, error) {
@@ -86,13 +87,12 @@ func (c *call) run(ctx context.Context, req *request) (result, error) {
 	case !ok:
 		return nil, invalidAction.with("The action %s is not valid for this endpoint.", c.action)
 	}
-	limit := timeout
+	limit := intercept.TimeoutDefault
 	if c.action == receiveAction || c.action == "StartMessageMoveTask" {
 		limit += waitMax
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	ctx, _ = meter.WithCall(ctx) // all steps of the action are admitted together, as one request
 	return do(c, ctx, req)
 }
 

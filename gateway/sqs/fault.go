@@ -115,9 +115,9 @@ func (c *call) faultOf(err error) *faultError {
 		return f
 	}
 	if apierr.IsInternal(err) {
-		c.log.Error("request failed", "procedure", "sqs "+c.action, "request_id", c.id, "err", err)
+		c.LogInternal(err)
 	}
-	told := apierr.ToConnect(err, c.id)
+	told := apierr.ToConnect(err, c.ID())
 	k := kindOf(apierr.ReasonOf(err), told)
 	if k == unknownKey {
 		return k.with("The security token included in the request is invalid.")

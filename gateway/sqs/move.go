@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
@@ -98,9 +99,9 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 	default:
 		m.Status, m.FailureReason = "FAILED", c.faultOf(err).message
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), timeout) // who leaves now has moved them all the same
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), intercept.TimeoutDefault) // who leaves now has moved them all the same
 	defer cancel()
-	handle, _ := json.Marshal(task{c.id, m.SourceArn}) // it cannot fail
+	handle, _ := json.Marshal(task{c.ID(), m.SourceArn}) // it cannot fail
 	err = c.change(ctx, source.name, func(q *queue) error {
 		moves := slices.Insert(q.moves(), 0, m)
 		text, err := json.Marshal(moves[:min(len(moves), movesMax)])

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -70,32 +71,29 @@ func (c *call) receiveMessage(ctx context.Context, name string, req *request) (r
 	var answer receiveResult
 	begin := time.Now()
 	err := c.admitReceive(ctx, name, req)
+	if err == nil {
+		err = c.withQueue(ctx, name, tenancy.ActionQueueReceive, func(q known, _ bool) error {
+			wait := max(0, secondsOr(req.WaitTimeSeconds, q.wait)-time.Since(begin).Truncate(time.Second)) // the queue may have changed in the middle of it
+			receive := func(ctx context.Context) error {
+				messages, err := c.receive(ctx, name, q, req, wait)
+				for _, m := range messages {
+					answer.Messages = append(answer.Messages, c.tell(name, q, m, req))
+				}
+				return err
+			}
+			if wait == 0 {
+				return receive(ctx)
+			}
+			return intercept.Block(ctx, c.RequestBytes, receive)
+		})
+	}
 	if errors.Is(err, shards.ErrStopping) {
 		return answer, nil // the client polls again, and reaches another node
 	}
-	if err != nil {
-		return nil, err
-	}
-	err = c.withQueue(ctx, name, tenancy.ActionQueueReceive, func(q known, _ bool) error {
-		wait := max(0, secondsOr(req.WaitTimeSeconds, q.wait)-time.Since(begin).Truncate(time.Second)) // the queue may have changed in the middle of it
-		messages, err := c.receive(ctx, name, q, req, wait)
-		for _, m := range messages {
-			answer.Messages = append(answer.Messages, c.tell(name, q, m, req))
-		}
-		return err
-	})
 	return answer, err
 }
 
 func (c *call) receive(ctx context.Context, name string, q known, req *request, wait time.Duration) ([]*flotillav1.Message, error) {
-	if wait > 0 {
-		waiting, cancel, err := c.beginWait(ctx)
-		if err != nil {
-			return nil, err
-		}
-		defer cancel()
-		ctx = waiting
-	}
 	limit, visibility := 1, secondsOr(req.VisibilityTimeout, q.visibility)
 	if req.MaxNumberOfMessages != nil {
 		limit = *req.MaxNumberOfMessages
@@ -121,11 +119,6 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 		})
 	} else {
 		messages, err = ask(c.requestID(q.version), wait)
-	}
-	if err != nil && ctx.Err() != nil {
-		if err = context.Cause(ctx); errors.Is(err, shards.ErrStopping) {
-			return nil, nil // the caller asks again, and reaches another node
-		}
 	}
 	// Messages that were only looked at must be there for the next call, even before their timer has run. A repeated attempt
 	// restarts their visibility. If this call fails, they only come back a little later, or sooner.

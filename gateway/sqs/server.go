@@ -1,29 +1,29 @@
 package sqs
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
-	"fmt"
 	stdlog "log"
 	"log/slog"
 	"net"
 	"net/http"
 	"time"
 
+	"connectrpc.com/connect"
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 const (
 	// RegionDefault is the region that clients sign for, unless the operator names another.
 	RegionDefault = "us-east-1"
-	// timeout is how long a call may take, besides the longest wait for messages.
-	timeout = 10 * time.Second
 	// transferMax is how long sending a request, or taking an answer, may take.
 	transferMax = 30 * time.Second
 )
@@ -46,134 +46,103 @@ type Config struct {
 	Access *access.Log
 	// Unread bounds the answers that were not taken, and the callers who wait.
 	Unread *unread.Answers
+	// Tracing creates a span for each sampled call. It may be nil.
+	Tracing *traces.Tracer
 }
 
 // A Server serves the protocol on one port.
 type Server struct {
-	cfg     Config
-	kv      *route.KV
-	keys    intercept.PairKeys
-	auth    *intercept.Authenticator
-	metrics *intercept.Metrics
-	log     *slog.Logger
-	known   *knownQueues
+	cfg        Config
+	kv         *route.KV
+	keys       intercept.PairKeys
+	middleware *intercept.Middleware
+	known      *knownQueues
 	// unverified bounds the bodies whose signatures are not checked yet.
 	unverified *unread.Answers
 	http       *http.Server
-	// whenStopping has a function called when the server begins to stop, and stop begins that.
-	whenStopping func(func()) (takeBack func() bool)
-	stop         context.CancelFunc
 }
 
 // New makes the server.
 func New(cfg Config, kv *route.KV, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
-	stopping, stop := context.WithCancel(context.Background()) //nolint:forbidigo // the server outlives every call; Stop ends it
 	s := &Server{
-		cfg: cfg, kv: kv, keys: keys, auth: auth, metrics: metrics, log: log, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
-		whenStopping: func(f func()) func() bool { return context.AfterFunc(stopping, f) }, stop: stop,
+		cfg: cfg, kv: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
+		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing}),
 	}
-	s.http = &http.Server{
-		TLSConfig:         cfg.TLS,
-		ReadHeaderTimeout: 10 * time.Second,
-		ReadTimeout:       transferMax,
-		WriteTimeout:      transferMax + waitMax + timeout + transferMax,
-		IdleTimeout:       3 * time.Minute,
-		MaxHeaderBytes:    64 << 10,
-		ConnContext:       meter.ConnContext,
-		ConnState:         cfg.ConnState,
-		ErrorLog:          cmp.Or(cfg.ErrorLog, slog.NewLogLogger(log.Handler(), slog.LevelDebug)),
-		Handler:           meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(intercept.NotStored(intercept.KeepResponse(cfg.Unread, http.HandlerFunc(s.serveHTTP)))))),
-	}
+	s.http = intercept.NewHTTPServer(intercept.HTTPConfig{
+		TLS: cfg.TLS, Proxies: cfg.Proxies, Access: cfg.Access, Unread: cfg.Unread, ErrorLog: cfg.ErrorLog, Log: log,
+	}, intercept.NotStored(http.HandlerFunc(s.serveHTTP)))
+	s.http.ReadTimeout, s.http.ConnState = transferMax, cfg.ConnState
 	return s
 }
 
 // Serve serves on a listener until Stop.
 func (s *Server) Serve(listener net.Listener) error {
-	var err error
-	if s.cfg.TLS != nil {
-		err = s.http.ServeTLS(meter.Listener(listener), "", "")
-	} else {
-		err = s.http.Serve(meter.Listener(listener))
-	}
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return fmt.Errorf("serve SQS's protocol: %w", err)
+	return intercept.Serve(s.http, meter.Listener(listener))
 }
 
-// Stop answers those who wait for messages with none, and lets other calls come to their end for at most as long as ctx lasts.
+// Stop ends long polls with an empty response, and waits for other calls until ctx is done.
 func (s *Server) Stop(ctx context.Context) {
-	s.stop()
-	if err := s.http.Shutdown(ctx); err != nil {
-		s.log.Warn("calls of SQS's protocol were cut off that were not answered in time", "err", errors.Join(err, s.http.Close()))
+	if err := s.middleware.Shutdown(ctx, s.http); err != nil {
+		s.middleware.Log.Warn("canceled SQS calls that did not finish before the shutdown", "err", err)
 	}
 }
 
 func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
-	begin := time.Now()
-	ctx, id := intercept.WithRequestID(r.Context())
-	ctx, cancel := context.WithTimeout(ctx, transferMax+waitMax+timeout)
-	defer cancel()
-	w.Header().Set("X-Amzn-Requestid", id)
-	w.Header().Set(intercept.RequestIDHeader, id)
-	c := &call{Server: s, request: r, form: formOf(r), id: id, began: begin}
-	code := "ok"
-	if err := c.serve(ctx, w); err != nil {
-		f := c.faultOf(err)
-		code = f.outcome.String()
-		if result, ok := c.throttledResult(err); ok {
-			c.respondThrottled(ctx, w, result)
-		} else {
-			c.form.writeFault(w, f, id)
-		}
-	}
-	procedure := "sqs other" // callers may write what they like
-	if _, ok := actions[c.action]; ok {
-		procedure = "sqs " + c.action
-	}
-	logged := access.From(ctx)
-	logged.Is(procedure, id)
-	logged.Ended(code)
-	s.metrics.Observe(procedure, code, time.Since(begin))
+	c := &call{Server: s, request: r, form: formOf(r), began: time.Now()}
+	c.Procedure, c.Timeout = "sqs other", transferMax+waitMax+intercept.TimeoutDefault
+	s.middleware.RunHTTP(w, r, &c.HTTPCall, c, func(string) string { return "" })
 }
 
-// serve answers a call, unless it returns an error.
-func (c *call) serve(ctx context.Context, w http.ResponseWriter) (err error) {
-	defer intercept.Recovered(&err)
+// Authenticate implements intercept.Protocol. The signature covers the body, so this also reads and decodes the request.
+func (c *call) Authenticate(ctx context.Context) (*tenancy.Principal, error) {
+	c.Header().Set("X-Amzn-Requestid", c.ID())
 	signed, err := signatureOf(c.request, c.cfg.Region, time.Now())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var body []byte
-	principal, err := c.auth.Signed(ctx, c.keys, signed.accessKeyID, c.request.RemoteAddr, func(secret string) (err error) {
-		body, err = c.readSigned(w, signed, secret) // only for a key that exists
+	c.principal, err = c.middleware.Authenticator.Signed(ctx, c.keys, signed.accessKeyID, c.Peer, func(secret string) (err error) {
+		body, err = c.readSigned(c.ResponseWriter, signed, secret) // only for a key that exists
 		return err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	c.principal, c.namespace = principal, namespaceOf(principal)
-	var malformed error
-	c.action, malformed = c.form.read(c.request, body, &c.params) // the response to a connection over the limit depends on the action
-	if ctx, err = c.auth.Enter(ctx, principal, c.kv.Meter(), meter.ConnectionFrom(ctx)); err != nil {
-		return err
+	c.namespace, c.RequestBytes = namespaceOf(c.principal), len(body)
+	if c.action, c.malformed = c.form.read(c.request, body, &c.params); actions[c.action] != nil {
+		c.Procedure = "sqs " + c.action
+		trace.SpanFromContext(ctx).SetName(c.Procedure)
 	}
-	if malformed != nil {
-		return malformed
+	return c.principal, nil
+}
+
+// Handle implements intercept.Protocol.
+func (c *call) Handle(ctx context.Context) error {
+	if c.malformed != nil {
+		return c.malformed
 	}
 	result, err := c.run(ctx, &c.params)
 	if err != nil {
 		return err
 	}
-	answer, err := c.form.encode(c.action, result, c.id)
+	response, err := c.form.encode(c.action, result, c.ID())
 	if err != nil {
 		return err
 	}
-	if len(answer) <= intercept.SmallAnswerBytes {
-		intercept.AnswerSmall(ctx, len(answer))
-	} else if err := intercept.HoldOf(ctx).AtLeast(len(answer)); err != nil {
-		return err // what was received comes back when its time is over
+	if err := intercept.ReserveResponse(ctx, len(response)); err != nil {
+		return err // received messages are redelivered after their visibility timeout
 	}
-	c.form.write(w, http.StatusOK, answer)
+	c.form.write(c, http.StatusOK, response)
 	return nil
+}
+
+// Fail implements intercept.Protocol.
+func (c *call) Fail(ctx context.Context, err error) (connect.Code, bool) {
+	f := c.faultOf(err) // logs internal errors, because batch entries need that too
+	if result, ok := c.throttledResult(err); ok {
+		c.respondThrottled(ctx, result)
+	} else {
+		c.form.writeFault(c, f, c.ID())
+	}
+	return f.outcome, false
 }

@@ -18,15 +18,6 @@ import (
 // throttledWaitMin is the minimum time that a throttled poll waits. It keeps a client that uses short polls from spinning.
 const throttledWaitMin = time.Second
 
-// beginWait reserves the memory for a waiting call. The returned context ends when the key is revoked or the node stops.
-func (c *call) beginWait(ctx context.Context) (context.Context, context.CancelFunc, error) {
-	if err := intercept.HoldOf(ctx).Resize(intercept.CallBytes + int(max(c.request.ContentLength, 0))); err != nil {
-		return nil, nil, err
-	}
-	ctx, cancel := c.auth.WhileServed(ctx, c.whenStopping)
-	return ctx, cancel, nil
-}
-
 // admitReceive admits a receive, waiting for the tenant's rates for as long as the call would wait for messages.
 func (c *call) admitReceive(ctx context.Context, name string, req *request) error {
 	if err := c.principal.Check(tenancy.ActionQueueReceive, c.namespace, tenancy.OneKey([]byte(name))); err != nil {
@@ -43,12 +34,9 @@ func (c *call) admitWithin(ctx context.Context, wait time.Duration) error {
 	if !ok {
 		return err
 	}
-	ctx, cancel, err := c.beginWait(ctx)
-	if err != nil {
-		return err
-	}
-	defer cancel()
-	return c.kv.Meter().Readmit(ctx, c.principal, throttled, wait)
+	return intercept.Block(ctx, c.RequestBytes, func(ctx context.Context) error {
+		return c.kv.Meter().Readmit(ctx, c.principal, throttled, wait)
+	})
 }
 
 // throttledResult returns the result of a poll that was rejected for a limit, or false if the call must fail.
@@ -68,14 +56,14 @@ func (c *call) throttledResult(err error) (result, bool) {
 }
 
 // respondThrottled sends the result of a throttled poll after throttledWaitMin, or at once if the tenant has no memory left for waits.
-func (c *call) respondThrottled(ctx context.Context, w http.ResponseWriter, result result) {
-	if waiting, cancel, err := c.beginWait(tenancy.NewContext(ctx, c.principal)); err == nil {
+func (c *call) respondThrottled(ctx context.Context, result result) {
+	_ = intercept.Block(tenancy.NewContext(ctx, c.principal), c.RequestBytes, func(ctx context.Context) error {
 		select {
 		case <-time.After(throttledWaitMin - time.Since(c.began)):
-		case <-waiting.Done():
+		case <-ctx.Done():
 		}
-		cancel()
-	}
-	answer, _ := c.form.encode(c.action, result, c.id) // these results always encode
-	c.form.write(w, http.StatusOK, answer)
+		return nil
+	})
+	answer, _ := c.form.encode(c.action, result, c.ID()) // these results always encode
+	c.form.write(c, http.StatusOK, answer)
 }

@@ -19,6 +19,9 @@ import (
 // Context.
 const ParentKey = "traceparent"
 
+// ParentHeader is ParentKey in canonical form, which http.Header looks up without allocating.
+const ParentHeader = "Traceparent"
+
 // A Tracer makes the spans of what is to be traced. A nil one makes none. Safe for concurrent use.
 type Tracer struct {
 	provider trace.TracerProvider

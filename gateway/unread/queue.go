@@ -99,17 +99,33 @@ func (q *Queue[T]) Add(answer T, size, count, bytes int) bool {
 	if q.ended != nil {
 		return true
 	}
-	q.full = q.full || q.unsentBytes.Load()+int64(size) > q.bytesMax || q.part != nil && !q.part.Take(size)
-	if !q.full {
-		q.ready = append(q.ready, answer)
-		q.sizes = append(q.sizes, size)
-		q.load.Unsent++
-		q.unsentBytes.Add(int64(size))
-	}
-	if len(q.ready) == 1 || q.load.Begun == 0 {
+	q.full = q.full || !q.push(answer, size)
+	if q.load.Begun == 0 {
 		q.changed.Broadcast()
 	}
 	return !q.full
+}
+
+// Offer queues a response if it fits, which one of size 0 always does. Unlike with Add, a response that does not fit
+// has no effect on later ones.
+func (q *Queue[T]) Offer(response T, size int) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.ended != nil || q.push(response, size)
+}
+
+// push requires mu.
+func (q *Queue[T]) push(response T, size int) bool {
+	if q.unsentBytes.Load()+int64(size) > q.bytesMax || q.part != nil && size > 0 && !q.part.Take(size) {
+		return false
+	}
+	q.ready, q.sizes = append(q.ready, response), append(q.sizes, size)
+	q.load.Unsent++
+	q.unsentBytes.Add(int64(size))
+	if len(q.ready) == 1 {
+		q.changed.Broadcast()
+	}
+	return true
 }
 
 // Sign has Send send a message even if there are no answers, as a sign of life.

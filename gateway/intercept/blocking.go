@@ -11,6 +11,28 @@ import (
 // StillValidEvery is how often streams and waiting calls check their credential again.
 const StillValidEvery = time.Second
 
+// Block runs wait, which blocks until something happens, such as a lock becoming free. It is Interruptible, and
+// counts the waiting call's memory toward the tenant's response buffer.
+func Block(ctx context.Context, requestBytes int, wait func(context.Context) error) error {
+	if err := HoldOf(ctx).Resize(CallBytes + requestBytes); err != nil {
+		return err
+	}
+	return Interruptible(ctx, wait)
+}
+
+// Interruptible runs work, and cancels it when the caller's credential is no longer valid or the node stops.
+// It then returns that cause instead of the error of work. ctx must belong to a tenant's call.
+func Interruptible(ctx context.Context, work func(context.Context) error) error {
+	m := callFrom(ctx).middleware
+	served, cancel := m.Authenticator.WhileServed(ctx, func(f func()) func() bool { return context.AfterFunc(m.running, f) })
+	defer cancel()
+	err := work(served)
+	if err != nil && served.Err() != nil && ctx.Err() == nil {
+		return context.Cause(served)
+	}
+	return err
+}
+
 // WhileServed returns a context that ends, with the reason as its cause, when the caller's
 // credential does or the node begins to stop. It takes no goroutine: there are many callers.
 // whenStopping has a function called at that stop, unless it is taken back before. If it is nil, the call outlasts the stop.

@@ -1,4 +1,4 @@
-package gateway
+package connectapi
 
 import (
 	"context"
@@ -29,14 +29,11 @@ type wanted struct {
 	tracer *traces.Tracer
 }
 
-// parentHeader is traces.ParentKey as http.Header has it.
-const parentHeader = "Traceparent"
-
 // WrapUnary implements connect.Interceptor.
 func (w wanted) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	traced := w.Interceptor.WrapUnary(next)
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		if w.tracer.Wants(ctx, req.Header().Get(parentHeader)) {
+		if w.tracer.Wants(ctx, req.Header().Get(traces.ParentHeader)) {
 			return traced(ctx, req)
 		}
 		return next(ctx, req)
@@ -47,7 +44,7 @@ func (w wanted) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 func (w wanted) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	traced := w.Interceptor.WrapStreamingHandler(next)
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
-		if w.tracer.Wants(ctx, conn.RequestHeader().Get(parentHeader)) {
+		if w.tracer.Wants(ctx, conn.RequestHeader().Get(traces.ParentHeader)) {
 			return traced(ctx, conn)
 		}
 		return next(ctx, conn)

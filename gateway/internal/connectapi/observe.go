@@ -1,6 +1,7 @@
-package gateway
+package connectapi
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -23,11 +24,7 @@ type observers struct {
 	flotillav1connect.UnimplementedRegistryServiceHandler
 	flotillav1connect.UnimplementedConfigServiceHandler
 	flotillav1connect.UnimplementedWorkGroupServiceHandler
-	kv      *route.KV
-	patient patient
-	streams *waitingStreams
-	// stallMax is how long a caller may take to take one answer.
-	stallMax time.Duration
+	*API
 }
 
 // observe sends answers until the caller leaves. next waits for the next one; it is nil if nothing has
@@ -36,32 +33,26 @@ func observe[A any, M interface {
 	*A
 	proto.Message
 }](ctx context.Context, o *observers, stream *connect.ServerStream[A], next func(context.Context) (M, error)) error {
-	end, err := o.streams.open(ctx)
+	end, err := o.openWaitStream(ctx)
 	if err != nil {
 		return err
 	}
 	defer end()
 	stream.ResponseHeader().Set("X-Accel-Buffering", "no") // nginx would keep answers back until they fill a buffer
-	stall := intercept.NewStall(ctx, o.stallMax)
+	stall := intercept.NewStall(ctx, o.StallMax)
 	defer stall.Close()
 	hold := intercept.HoldOf(ctx)
-	ctx, cancel := o.patient.whileServed(ctx)
-	defer cancel()
-	for {
-		answer, err := next(ctx)
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
+	return intercept.Interruptible(ctx, func(ctx context.Context) error {
+		for {
+			response, err := next(ctx)
+			if err = cmp.Or(context.Cause(ctx), err); err == nil && response != nil {
+				err = sendHeld(hold, stall, response, func() error { return stream.Send(response) })
+			}
+			if err != nil {
+				return err
+			}
 		}
-		if err != nil {
-			return err
-		}
-		if answer == nil {
-			continue
-		}
-		if err := sendHeld(hold, stall, answer, func() error { return stream.Send(answer) }); err != nil {
-			return err
-		}
-	}
+	})
 }
 
 // Observe implements ElectionService.
@@ -70,7 +61,7 @@ func (o *observers) Observe(ctx context.Context, req *flotillav1.ObserveRequest,
 		Namespace: req.GetNamespace(), Name: req.GetName(), KnownVersion: req.KnownVersion, Wait: durationpb.New(observeWait),
 	}
 	return observe(ctx, o, stream, func(ctx context.Context) (*flotillav1.ObserveResponse, error) {
-		state, err := route.Do[*flotillav1.LeaderResponse](ctx, o.kv, ask)
+		state, err := route.Do[*flotillav1.LeaderResponse](ctx, o.Exec, ask)
 		if err != nil || ask.KnownVersion != nil && ask.GetKnownVersion() == state.GetVersion() {
 			return nil, err
 		}
@@ -85,7 +76,7 @@ func (o *observers) ObserveService(ctx context.Context, req *flotillav1.ObserveS
 		Namespace: req.GetNamespace(), Service: req.GetService(), KnownVersion: req.KnownVersion, Wait: durationpb.New(observeWait),
 	}
 	return observe(ctx, o, stream, func(ctx context.Context) (*flotillav1.ObserveServiceResponse, error) {
-		state, err := route.Do[*flotillav1.ResolveServiceResponse](ctx, o.kv, ask)
+		state, err := route.Do[*flotillav1.ResolveServiceResponse](ctx, o.Exec, ask)
 		if err != nil || ask.KnownVersion != nil && ask.GetKnownVersion() == state.GetVersion() {
 			return nil, err
 		}
@@ -101,7 +92,7 @@ func (o *observers) ObserveConfigs(ctx context.Context, req *flotillav1.ObserveC
 		Wait: durationpb.New(observeWait),
 	}
 	return observe(ctx, o, stream, func(ctx context.Context) (*flotillav1.ObserveConfigsResponse, error) {
-		served, err := route.Do[*flotillav1.FetchConfigsResponse](ctx, o.kv, ask)
+		served, err := route.Do[*flotillav1.FetchConfigsResponse](ctx, o.Exec, ask)
 		if err != nil || len(served.GetDocuments()) == 0 {
 			return nil, err
 		}
@@ -130,7 +121,7 @@ func (o *observers) ObserveAssignment(ctx context.Context, req *flotillav1.Obser
 		Namespace: req.GetNamespace(), Name: req.GetName(), Token: req.GetToken(), KnownVersion: req.KnownVersion, Wait: durationpb.New(observeWait),
 	}
 	return observe(ctx, o, stream, func(ctx context.Context) (*flotillav1.ObserveAssignmentResponse, error) {
-		state, err := route.Do[*flotillav1.AwaitAssignmentResponse](ctx, o.kv, ask)
+		state, err := route.Do[*flotillav1.AwaitAssignmentResponse](ctx, o.Exec, ask)
 		if err != nil || ask.KnownVersion != nil && ask.GetKnownVersion() == state.GetVersion() {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-package gateway
+package connectapi
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -22,10 +21,7 @@ const signingKeyKept = time.Minute
 
 // authHandler serves flotilla.v1.AuthService.
 type authHandler struct {
-	catalog   *catalog.Catalog
-	kv        *route.KV
-	clusterID string
-	now       func() time.Time
+	*API
 
 	mu     sync.Mutex
 	key    *catalog.TokenKey
@@ -34,14 +30,11 @@ type authHandler struct {
 
 // ExchangeToken implements AuthService.
 func (h *authHandler) ExchangeToken(ctx context.Context, req *flotillav1.ExchangeTokenRequest) (*flotillav1.ExchangeTokenResponse, error) {
-	principal, ok := tenancy.FromContext(ctx)
-	if !ok {
-		return nil, tenancy.ErrUnauthenticated
-	}
+	principal := principalOf(ctx)
 	if principal.KeyID == "" || principal.FromToken && !req.GetEventStream() {
 		return nil, tenancy.ErrPermissionDenied
 	}
-	if _, err := h.kv.Meter().Admit(ctx, principal, 1, 0); err != nil {
+	if _, err := h.Exec.Meter().Admit(ctx, principal, 1, 0); err != nil {
 		return nil, err
 	}
 	ttl := auth.TokenTTLMax
@@ -51,7 +44,7 @@ func (h *authHandler) ExchangeToken(ctx context.Context, req *flotillav1.Exchang
 	if ttl < time.Second || ttl > auth.TokenTTLMax {
 		return nil, &mvcc.InvalidError{Field: "ttl", Message: "takes 1 s to 15 min"}
 	}
-	now := h.now().Truncate(time.Second) // the precision of a token
+	now := time.Now().Truncate(time.Second) // the precision of a token
 	claims := auth.Claims{Tenant: principal.Tenant, KeyID: principal.KeyID, Events: req.GetEventStream(), Issued: now, Expire: now.Add(ttl)}
 	if !principal.Expire.IsZero() && principal.Expire.Before(claims.Expire) {
 		claims.Expire = principal.Expire
@@ -67,7 +60,7 @@ func (h *authHandler) ExchangeToken(ctx context.Context, req *flotillav1.Exchang
 		if !permissions.Within(principal.Permissions) {
 			return nil, tenancy.ErrPermissionDenied
 		}
-		if err := h.kv.CheckActions(permissions); err != nil {
+		if err := h.Exec.CheckActions(permissions); err != nil {
 			return nil, err
 		}
 		claims.Permissions = permissions
@@ -76,7 +69,7 @@ func (h *authHandler) ExchangeToken(ctx context.Context, req *flotillav1.Exchang
 	if err != nil {
 		return nil, err
 	}
-	token, err := auth.SignToken(key.TokenKey, intercept.TokenIssuer(h.clusterID), claims)
+	token, err := auth.SignToken(key.TokenKey, intercept.TokenIssuer(h.ClusterID), claims)
 	if err != nil {
 		return nil, err
 	}
@@ -85,11 +78,8 @@ func (h *authHandler) ExchangeToken(ctx context.Context, req *flotillav1.Exchang
 
 // WhoAmI implements AuthService.
 func (h *authHandler) WhoAmI(ctx context.Context, _ *flotillav1.WhoAmIRequest) (*flotillav1.WhoAmIResponse, error) {
-	principal, ok := tenancy.FromContext(ctx)
-	if !ok {
-		return nil, tenancy.ErrUnauthenticated
-	}
-	if _, err := h.kv.Meter().Admit(ctx, principal, 1, 0); err != nil {
+	principal := principalOf(ctx)
+	if _, err := h.Exec.Meter().Admit(ctx, principal, 1, 0); err != nil {
 		return nil, err
 	}
 	told := &flotillav1.WhoAmIResponse{Tenant: string(principal.Tenant), Actor: principal.Actor(), Permissions: principal.Permissions.Proto()}
@@ -104,11 +94,11 @@ func (h *authHandler) signingKey(ctx context.Context) (*catalog.TokenKey, error)
 	h.mu.Lock()
 	key, had := h.key, h.keyHad
 	h.mu.Unlock()
-	now := h.now()
+	now := time.Now()
 	if key != nil && now.Sub(had) < signingKeyKept {
 		return key, nil
 	}
-	key, err := h.catalog.SigningKey(ctx)
+	key, err := h.Catalog.SigningKey(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package gateway
+package connectapi
 
 import (
 	"context"
@@ -19,9 +19,9 @@ import (
 // healthBytesMax is more than any question about health has.
 const healthBytesMax = 4 << 10
 
-// healthHandler serves gRPC's health checks, without a credential.
-func healthHandler(c *checker) (string, http.Handler) {
-	return grpchealth.NewHandler(c, connect.WithReadMaxBytes(healthBytesMax))
+// HealthHandler serves gRPC health checks for the node and its services. They need no credential.
+func HealthHandler(ready func() error, services []string) (string, http.Handler) {
+	return grpchealth.NewHandler(&checker{ready, services}, connect.WithReadMaxBytes(healthBytesMax))
 }
 
 // checker answers gRPC's health checks as /readyz does, of the node and of each service alike. It
@@ -29,10 +29,6 @@ func healthHandler(c *checker) (string, http.Handler) {
 type checker struct {
 	ready    func() error
 	services []string
-}
-
-func newChecker(ready func() error, packages ...protoreflect.FullName) *checker {
-	return &checker{ready: ready, services: servicesOf(packages...)}
 }
 
 // Check implements grpchealth.Checker.
@@ -47,8 +43,8 @@ func (c *checker) Check(_ context.Context, req *grpchealth.CheckRequest) (*grpch
 	return &grpchealth.CheckResponse{Status: status}, nil
 }
 
-// servicesOf are the names of all services of some packages.
-func servicesOf(packages ...protoreflect.FullName) (names []string) {
+// Services are the names of all services of some packages.
+func Services(packages ...protoreflect.FullName) (names []string) {
 	for _, name := range packages {
 		protoregistry.GlobalFiles.RangeFilesByPackage(name, func(file protoreflect.FileDescriptor) bool {
 			for i := range file.Services().Len() {

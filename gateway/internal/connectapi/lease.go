@@ -1,9 +1,8 @@
-package gateway
+package connectapi
 
 import (
 	"context"
 	"errors"
-	"time"
 
 	"connectrpc.com/connect"
 
@@ -17,12 +16,7 @@ import (
 // leaseHandler serves flotilla.v1.LeaseService.
 type leaseHandler struct {
 	flotillav1connect.UnimplementedLeaseServiceHandler // serveRequests serves the rest
-	kv                                                 *route.KV
-	auth                                               *intercept.Authenticator
-	// stopping is closed when the node begins to stop.
-	stopping <-chan struct{}
-	// stallMax is how long a caller may take to take one answer.
-	stallMax time.Duration
+	*API
 }
 
 // renewalsOfStreamMax bounds the requests of one stream that are on their way. A
@@ -39,7 +33,7 @@ func (h *leaseHandler) KeepAliveStream(
 	defer cancel(nil)
 	renewals := make(chan *renewal, renewalsOfStreamMax)
 	sent := make(chan error, 1)
-	stall := intercept.NewStall(ctx, h.stallMax)
+	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
 	go func() {
 		err := sendRenewals(renewals, func(answer *flotillav1.KeepAliveStreamResponse) error {
@@ -82,7 +76,7 @@ func sendRenewals(renewals <-chan *renewal, send func(*flotillav1.KeepAliveStrea
 func (h *leaseHandler) startRenewals(
 	ctx context.Context, receive func() (*flotillav1.KeepAliveStreamRequest, error), renewals chan<- *renewal,
 ) error {
-	return receiveEach(ctx, receive, h.auth, h.stopping, func(message *flotillav1.KeepAliveStreamRequest) error {
+	return intercept.ReceiveEach(ctx, receive, func(message *flotillav1.KeepAliveStreamRequest) error {
 		r := &renewal{done: make(chan struct{})}
 		select {
 		case renewals <- r:
@@ -104,5 +98,5 @@ func (h *leaseHandler) renew(ctx context.Context, req *flotillav1.KeepAliveReque
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	r.response, r.err = route.Do[*flotillav1.KeepAliveResponse](ctx, h.kv, req)
+	r.response, r.err = route.Do[*flotillav1.KeepAliveResponse](ctx, h.Exec, req)
 }

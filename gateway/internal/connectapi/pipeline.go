@@ -1,4 +1,4 @@
-package gateway
+package connectapi
 
 import (
 	"context"
@@ -44,15 +44,12 @@ const (
 func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse]) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	principal, ok := tenancy.FromContext(ctx)
-	if !ok {
-		return tenancy.ErrUnauthenticated
-	}
-	ofTenant := h.unread.Open(principal.Tenant)
+	principal := principalOf(ctx)
+	ofTenant := h.Unread.Open(principal.Tenant)
 	defer ofTenant.Close()
 	answers := newAnswerQueue(ofTenant)
 	defer answers.giveUp()
-	stall := intercept.NewStall(ctx, h.stallMax)
+	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
 	sent := make(chan error, 1)
 	go func() {
@@ -64,15 +61,15 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 		}
 		sent <- err
 	}()
-	pipeline := h.kv.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
+	pipeline := h.Exec.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
 		if !answers.add(h.resultOf(ctx, op, response, err), operationBytes(op)) {
 			cancel(fmt.Errorf("%w: its answers are not taken", shards.ErrOutcomeUnknown))
 		}
 	}, answers.room)
 	pipeline.TraceEach()
-	if h.apiURL != nil {
+	if h.APIURL != nil {
 		pipeline.Elsewhere(func(namespace, node string) {
-			if url := h.apiURL(node); url != "" {
+			if url := h.APIURL(node); url != "" {
 				answers.tell(&flotillav1.NamespaceLeader{Namespace: namespace, ApiUrl: url})
 			}
 		})
@@ -89,7 +86,7 @@ func (h *kvHandler) receive(
 	ctx context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse],
 	answers *answerQueue, start func([]*flotillav1.Operation),
 ) error {
-	return receiveEach(ctx, stream.Receive, h.auth, h.stopping, func(message *flotillav1.PipelineRequest) error {
+	return intercept.ReceiveEach(ctx, stream.Receive, func(message *flotillav1.PipelineRequest) error {
 		if n := len(message.GetOperations()); n > pipelineOperationsMax {
 			return &tenancy.TooLargeError{Limit: "operations of a message", Value: uint64(n), Max: pipelineOperationsMax}
 		}
@@ -213,7 +210,7 @@ func (q *answerQueue) takeLeaders() []*flotillav1.NamespaceLeader {
 }
 
 // errOver is why nothing is queued once its pipeline has ended.
-var errOver = errors.New("the pipeline has ended")
+var errOver = errors.New("the stream has ended")
 
 // giveUp drops what is not sent, when nothing is added or sent any more.
 func (q *answerQueue) giveUp() { q.End(errOver) }

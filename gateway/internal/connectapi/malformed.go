@@ -1,4 +1,4 @@
-package gateway
+package connectapi
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/rest"
 )
 
 // The RPC library reads the message of a unary call before any interceptor runs. What it
@@ -23,7 +24,7 @@ import (
 // reason and, if it is too large, with a code that tells clients to try again.
 
 // tellRefusals has those answers told as all others are. It holds an answer back until
-// tellCost has seen the call, or the handler has ended without it.
+// releaseResponse has seen the call, or the handler has ended without it.
 func tellRefusals(next http.Handler, log *slog.Logger) http.Handler {
 	unary, writer := procedures(isUnary), connect.NewErrorWriter()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -54,10 +55,13 @@ func tellRefusals(next http.Handler, log *slog.Logger) http.Handler {
 
 type heldKey struct{}
 
-// letAnswer lets the answer of a call go out as it is written.
-func letAnswer(ctx context.Context) {
-	if held, ok := ctx.Value(heldKey{}).(*heldAnswer); ok {
-		held.release()
+// releaseResponse is the first interceptor. The request was decoded, so the response needs no rewriting.
+func releaseResponse(next connect.UnaryFunc) connect.UnaryFunc {
+	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+		if held, ok := ctx.Value(heldKey{}).(*heldAnswer); ok {
+			held.release()
+		}
+		return next(ctx, req)
 	}
 }
 
@@ -130,4 +134,21 @@ func (h *heldAnswer) refusal() error {
 		return connect.NewError(told.Code, errors.New(told.Message))
 	}
 	return nil
+}
+
+// CheckQuery refuses a call by GET whose query cannot be read. It has the request in
+// it, and the library goes on with what it can decode.
+func CheckQuery(next http.Handler) http.Handler {
+	errors := connect.NewErrorWriter()
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && r.URL.RawQuery != "" {
+			if _, err := rest.QueryOf(r); err != nil {
+				_, id := intercept.WithRequestID(r.Context())
+				w.Header().Set(intercept.RequestIDHeader, id)
+				_ = errors.Write(w, r, apierr.ToConnect(err, id)) // a caller that went away is not our error
+				return
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
 }

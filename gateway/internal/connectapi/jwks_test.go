@@ -1,4 +1,4 @@
-package gateway
+package connectapi
 
 import (
 	"context"

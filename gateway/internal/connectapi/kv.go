@@ -1,23 +1,19 @@
-package gateway
+package connectapi
 
 import (
 	"context"
-	"log/slog"
 	"sync/atomic"
-	"time"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards/mvcc"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // batchAnswerBytesMax is after how many bytes of answers a batch reads no more.
@@ -26,26 +22,17 @@ const batchAnswerBytesMax = 16 << 20
 // kvHandler serves flotilla.v1.KVService.
 type kvHandler struct {
 	flotillav1connect.UnimplementedKVServiceHandler // serveRequests serves the rest
-	kv                                              *route.KV
-	auth                                            *intercept.Authenticator
-	log                                             *slog.Logger
-	// stopping is closed when the node begins to stop.
-	stopping <-chan struct{}
-	// stallMax is how long a caller of a stream may take nothing.
-	stallMax time.Duration
-	// apiURL finds other nodes; nil if callers are not told of them.
-	apiURL func(node string) string
-	unread *unread.Answers
+	*API
 }
 
 // Get implements KVService.
 func (h *kvHandler) Get(ctx context.Context, req *flotillav1.GetRequest) (*flotillav1.GetResponse, error) {
-	return route.Do[*flotillav1.GetResponse](ctx, h.kv, req)
+	return route.Do[*flotillav1.GetResponse](ctx, h.Exec, req)
 }
 
 // Put implements KVService.
 func (h *kvHandler) Put(ctx context.Context, req *flotillav1.PutRequest) (*flotillav1.PutResponse, error) {
-	return route.Do[*flotillav1.PutResponse](ctx, h.kv, req)
+	return route.Do[*flotillav1.PutResponse](ctx, h.Exec, req)
 }
 
 // RangeStream implements KVService.
@@ -54,11 +41,11 @@ func (h *kvHandler) RangeStream(ctx context.Context, req *flotillav1.RangeStream
 	if keys == nil {
 		return &mvcc.InvalidError{Field: "range", Message: "must be set"}
 	}
-	stall := intercept.NewStall(ctx, h.stallMax)
+	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
 	hold := intercept.HoldOf(ctx)
-	return h.kv.RangeStream(ctx, keys, func(part *flotillav1.RangeResponse) error {
-		if err := h.auth.StillValid(ctx); err != nil {
+	return h.Exec.RangeStream(ctx, keys, func(part *flotillav1.RangeResponse) error {
+		if err := h.Authenticator.StillValid(ctx); err != nil {
 			return err
 		}
 		message := &flotillav1.RangeStreamResponse{Range: part}
@@ -68,10 +55,7 @@ func (h *kvHandler) RangeStream(ctx context.Context, req *flotillav1.RangeStream
 
 // Batch implements KVService.
 func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
-	principal, ok := tenancy.FromContext(ctx)
-	if !ok {
-		return nil, tenancy.ErrUnauthenticated
-	}
+	principal := principalOf(ctx)
 	if err := principal.Limits.CheckBatch(len(req.GetOperations())); err != nil {
 		return nil, err
 	}
@@ -82,7 +66,7 @@ func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*f
 	// Each operation has its own place, so the answers need no lock.
 	results := make([]*flotillav1.OperationResult, len(place))
 	room := &batchRoom{hold: intercept.HoldOf(ctx)}
-	pipeline := h.kv.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
+	pipeline := h.Exec.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
 		result := h.resultOf(ctx, op, response, err)
 		if err == nil {
 			if err = room.take(op, resultBytes(result)); err != nil {
@@ -124,7 +108,7 @@ func (r *batchRoom) take(op *flotillav1.Operation, bytes int) error {
 	case err == nil:
 		r.answered.Add(int64(bytes))
 	case !route.Reads(op):
-		err = errAnswerNotKept
+		err = intercept.ErrResponseDropped
 	}
 	return err
 }
@@ -137,10 +121,7 @@ func (h *kvHandler) resultOf(ctx context.Context, op *flotillav1.Operation, resp
 		called, err = anypb.New(response)
 	}
 	if err != nil {
-		if apierr.IsInternal(err) {
-			h.log.Error("operation failed", "procedure", "batch or pipeline", "request_id", intercept.RequestID(ctx), "err", err)
-		}
-		result.Result = &flotillav1.OperationResult_Error{Error: apierr.ToProto(err, intercept.RequestID(ctx))}
+		result.Result = &flotillav1.OperationResult_Error{Error: intercept.OperationError(ctx, err)}
 		return result
 	}
 	if called != nil {

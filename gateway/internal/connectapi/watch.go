@@ -1,40 +1,24 @@
-package gateway
+package connectapi
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"strconv"
-	"time"
 
 	"connectrpc.com/connect"
 
-	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
-	"github.com/flotillakv/flotilla/gateway/watching"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
 // watchHandler serves flotilla.v1.WatchService.
-type watchHandler struct {
-	kv   *route.KV
-	auth *intercept.Authenticator
-	log  *slog.Logger
-	// open is the streams of watches, which end when the node begins to stop.
-	open *watching.Open
-	// progress is watch.StreamConfig.ProgressInterval.
-	progress time.Duration
-	// silenceMax is watch.StreamConfig.SilenceMax.
-	silenceMax time.Duration
-	// stallMax is how long a caller may take to take one answer.
-	stallMax time.Duration
-}
+type watchHandler struct{ *API }
 
 // Watch implements WatchService.
 func (h *watchHandler) Watch(ctx context.Context, stream *connect.BidiStream[flotillav1.WatchRequest, flotillav1.WatchResponse]) error {
@@ -71,7 +55,7 @@ func (h *watchHandler) watchAll(ctx context.Context, receive func() (*flotillav1
 	defer cancel(nil)
 	watches := h.newWatches(ctx)
 	defer watches.Close()
-	defer h.open.Add(watches.Watches)()
+	defer h.Watches.Add(watches.Watches)()
 	go func() { // ends when the RPC ends, which ends receive
 		if err := receiveWatches(ctx, receive, watches); errors.Is(err, io.EOF) {
 			watches.EndAfter(io.EOF)
@@ -115,7 +99,7 @@ func (h *watchHandler) WatchOne(ctx context.Context, req *flotillav1.WatchOneReq
 	h.tellStream(stream.ResponseHeader())
 	watches := h.newWatches(ctx)
 	defer watches.Close()
-	defer h.open.Add(watches.Watches)()
+	defer h.Watches.Add(watches.Watches)()
 	create := req.GetWatch()
 	if create == nil {
 		create = &flotillav1.WatchCreate{}
@@ -146,18 +130,18 @@ const silenceHeader = "Flotilla-Silence-Max"
 // would keep events back until they fill a buffer.
 func (h *watchHandler) tellStream(header http.Header) {
 	header.Set("X-Accel-Buffering", "no")
-	header.Set(silenceHeader, strconv.FormatFloat(h.silenceMax.Seconds(), 'f', -1, 64))
+	header.Set(silenceHeader, strconv.FormatFloat(h.WatchSilenceMax.Seconds(), 'f', -1, 64))
 }
 
 func (h *watchHandler) newWatches(ctx context.Context) *route.Watches {
-	return h.kv.NewWatches(ctx, watch.StreamConfig{
-		ProgressInterval: h.progress, SilenceMax: h.silenceMax, Unasked: true, StillValid: h.auth.StillValid,
+	return h.Exec.NewWatches(ctx, watch.StreamConfig{
+		ProgressInterval: h.WatchProgressInterval, SilenceMax: h.WatchSilenceMax, Unasked: true, StillValid: h.Authenticator.StillValid,
 	})
 }
 
 // send sends what the watches have to tell, until they or the caller end.
 func (h *watchHandler) send(ctx context.Context, watches *route.Watches, send func(*flotillav1.WatchResponse) error) error {
-	stall := intercept.NewStall(ctx, h.stallMax)
+	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
 	var answers []watch.Answer
 	for {
@@ -182,10 +166,7 @@ func (h *watchHandler) responseOf(ctx context.Context, a *watch.Answer) *flotill
 		Canceled: a.Canceled, ResumeRevision: uint64(a.Resume), Fragment: a.Fragment,
 	}
 	if a.Err != nil {
-		if apierr.IsInternal(a.Err) {
-			h.log.Error("watch failed", "request_id", intercept.RequestID(ctx), "err", a.Err)
-		}
-		response.Error = apierr.ToProto(a.Err, intercept.RequestID(ctx))
+		response.Error = intercept.OperationError(ctx, a.Err)
 	}
 	if len(a.Events) > 0 {
 		response.Events = make([]*flotillav1.Event, len(a.Events))

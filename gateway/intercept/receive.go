@@ -1,4 +1,4 @@
-package gateway
+package intercept
 
 import (
 	"context"
@@ -6,21 +6,18 @@ import (
 	"io"
 	"time"
 
-	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// receiveEach handles the messages of a stream one by one, until the caller
-// closes its side, one cannot be handled, the caller's credential ends, the RPC
-// does, or the node begins to stop.
-func receiveEach[M any](
-	ctx context.Context, receive func() (*M, error), auth *intercept.Authenticator, stopping <-chan struct{},
-	handle func(*M) error,
-) error {
+// ReceiveEach handles the messages of a stream in order. It returns when the caller closes its side, handle fails,
+// the credential is no longer valid, or the node stops. It does not cancel ctx, so started operations can finish.
+func ReceiveEach[M any](ctx context.Context, receive func() (*M, error), handle func(*M) error) error {
+	m := callFrom(ctx).middleware
+	auth, stopping := m.Authenticator, m.running.Done()
 	messages, failed := make(chan *M), make(chan error, 1)
 	// It ends when the RPC does, which ends receive.
 	go func() { failed <- passOn(ctx, receive, messages) }()
-	ticker := time.NewTicker(intercept.StillValidEvery)
+	ticker := time.NewTicker(StillValidEvery)
 	defer ticker.Stop()
 	for {
 		select {
@@ -50,7 +47,7 @@ func receiveEach[M any](
 
 // passOn hands messages over until one cannot be received.
 func passOn[M any](ctx context.Context, receive func() (*M, error), received chan<- *M) (err error) {
-	defer intercept.Recovered(&err)
+	defer Recovered(&err)
 	for {
 		message, err := receive()
 		if err != nil {
