@@ -120,6 +120,7 @@ func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests
 		a.command.Asked = a.said
 	}
 	a.chooseLease()
+	a.fence()
 	return a, nil
 }
 
@@ -286,4 +287,15 @@ func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 		a.command.Level = max(a.command.GetLevel(), op.LevelFor(part), machine.LevelQueues)
 	}
 	return nil
+}
+
+// fence has all replicas look at a fence, or none, also while some are of a version that
+// knows no fences of such requests: see machine.LevelFences.
+func (a *admitted) fence() {
+	if a.op.FenceLevel == 0 {
+		return
+	}
+	if req, ok := a.request.(interface{ GetFence() *flotillav1.Fence }); ok && req.GetFence() != nil {
+		a.command.Level = a.op.FenceLevel
+	}
 }

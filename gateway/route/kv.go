@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog"
@@ -16,10 +15,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
-	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
-	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // Catalog finds namespaces.
@@ -114,13 +111,8 @@ func (kv *KV) doOnce(ctx context.Context, req Request, requests int) (*admitted,
 		kv.tellIfSlow(ctx, req, &a, nil, err, shards.Now())
 		return nil, nil, err
 	}
-	a.fence()
-	response, err := a.opened(kv.perform(ctx, &a))
-	kv.tellIfSlow(ctx, req, &a, response, err, shards.Now())
-	a.answered(response, err)
-	if err == nil {
-		err = a.allowAnswer(response)
-	}
+	response, err := kv.perform(ctx, &a)
+	response, err = kv.finish(ctx, &a, response, err, shards.Now())
 	if _, again := errors.AsType[*machine.AlreadyAppliedError](err); again {
 		err = cmp.Or(kv.note(ctx, &a, nil), err) // the first attempt may have failed to
 	}
@@ -133,15 +125,22 @@ func (kv *KV) doOnce(ctx context.Context, req Request, requests int) (*admitted,
 	return &a, response, nil
 }
 
-// fence has all replicas look at a fence, or none, also while some are of a version that
-// knows no fences of such requests: see machine.LevelFences.
-func (a *admitted) fence() {
-	if a.op.FenceLevel == 0 {
-		return
+// finish turns the result of the last attempt into the caller's, for single and pipelined operations alike. It decodes
+// the response, logs a slow operation, bills it, and checks that the caller may see the response. It does not block.
+func (kv *KV) finish(ctx context.Context, a *admitted, response proto.Message, err error, now shards.Moment) (proto.Message, error) {
+	if a.timing.unknown != nil && retry.OldRoute(err) {
+		err = a.timing.unknown // a shard rejects a stale route without looking up the request ID
 	}
-	if req, ok := a.request.(interface{ GetFence() *flotillav1.Fence }); ok && req.GetFence() != nil {
-		a.command.Level = a.op.FenceLevel
+	response, err = a.opened(response, retry.Conclude(err, a.timing.unknown))
+	kv.tellIfSlow(ctx, a.request, a, response, err, now)
+	a.answered(response, err)
+	if err == nil {
+		err = a.allowAnswer(response)
 	}
+	if err != nil {
+		return nil, err
+	}
+	return response, nil
 }
 
 // note has the audit log tell what an operation did; the response is nil if it was too large to
@@ -171,18 +170,6 @@ func (kv *KV) perform(ctx context.Context, a *admitted) (proto.Message, error) {
 	ctx, cancel := retry.Within(ctx, a.patience()+retry.TimeoutDefault)
 	defer cancel()
 	return kv.follow(ctx, a, func(ctx context.Context) (proto.Message, error) { return kv.run(ctx, a) })
-}
-
-// follow asks a shard, and whichever the namespace has moved to meanwhile, while there is time.
-func (kv *KV) follow(ctx context.Context, a *admitted, ask func(context.Context) (proto.Message, error)) (response proto.Message, err error) {
-	err = retry.Do(ctx, func(ctx context.Context) (next retry.Next, err error) {
-		if response, err = ask(ctx); !retry.OldRoute(err) {
-			return retry.Done, err
-		}
-		next, routeErr := kv.reroute(ctx, a)
-		return next, cmp.Or(retry.Conclude(routeErr, a.timing.unknown), err) // another cluster does not know the request's id
-	})
-	return response, err
 }
 
 // run runs an admitted request where its route says.
@@ -218,63 +205,8 @@ func (kv *KV) query(ctx context.Context, a *admitted) (proto.Message, error) {
 	return response, refused
 }
 
-// readAfter has the next attempt of a read be current, if the last one was refused: a replica that lags may not have
-// a namespace yet that has just moved there.
-func (a *admitted) readAfter(refused error) {
-	if retry.OldRoute(refused) {
-		a.consistency = shards.Linearizable
-	}
-}
-
 func (kv *KV) propose(ctx context.Context, a *admitted) (proto.Message, error) {
 	return kv.router.propose(ctx, a.route.Shard, a.tenant, a.command, &a.timing)
-}
-
-// reroute finds the route anew after the shard refused it as old, which changed
-// nothing. If there is another one it can be asked at once.
-func (kv *KV) reroute(ctx context.Context, a *admitted) (retry.Next, error) {
-	found, err := kv.routeAfter(ctx, a.tenant, a.namespace, func(r catalog.Route) bool { return r == a.route })
-	if err != nil {
-		return retry.Done, err
-	}
-	next := retry.Later
-	if found != a.route {
-		next = retry.AtOnce
-	}
-	a.route = found
-	a.address()
-	return next, nil
-}
-
-// routeAfter finds the route of a namespace whose shard has refused an old one. One that others have found meanwhile is
-// not looked up again.
-func (kv *KV) routeAfter(ctx context.Context, tenant tenancy.TenantID, namespace string, isOld func(catalog.Route) bool) (catalog.Route, error) {
-	route, err := kv.catalog.Route(ctx, tenant, namespace)
-	if err == nil && isOld(route) {
-		kv.catalog.Forget(tenant, namespace, route)
-		route, err = kv.catalog.Route(ctx, tenant, namespace)
-	}
-	return route, err
-}
-
-// errReplaced ends what waits in a namespace when one that was restored from a backup has taken its place. Who asks again
-// asks that one.
-var errReplaced = &refusal.Error{
-	Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
-	What: "the namespace was restored from a backup", Advice: "nothing was applied, try again",
-}
-
-// finder finds the shard of a namespace that has left the one where it was known to be, or is about to.
-func (kv *KV) finder(tenant tenancy.TenantID, namespace string, id tenancy.NamespaceID) func(context.Context, shards.ShardID) (shards.ShardID, error) {
-	return func(ctx context.Context, left shards.ShardID) (shards.ShardID, error) {
-		ctx, cancel := retry.WithDeadline(ctx)
-		defer cancel()
-		route, err := kv.routeAfter(ctx, tenant, namespace, func(r catalog.Route) bool { return r.Shard == left })
-		if err == nil && route.Namespace != id {
-			err = errReplaced
-		}
-		return route.Shard, err
-	}
 }
 
 // query is an admitted read as its shard understands it.
@@ -286,66 +218,4 @@ func (a *admitted) query() shards.Query {
 		q.Request = a.call
 	}
 	return q
-}
-
-// RangeStream reads a range of any size at one revision, part by part.
-func (kv *KV) RangeStream(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
-	if req.GetCountOnly() || req.GetSortTarget() > flotillav1.SortTarget_SORT_TARGET_KEY {
-		return &mvcc.InvalidError{Field: "range", Message: "a streamed range is ordered by key and has keys: use Range to count or to sort"}
-	}
-	return kv.Pages(ctx, req, send)
-}
-
-// Pages reads a range in key order, or counts it, at one revision: page by
-// page until the range or its limit ends. The request is changed. A compaction
-// may drop the revision between two pages, which ends them with
-// *mvcc.CompactedError. All of them are one request; after the first they come no
-// faster than the tenant's bytes.
-func (kv *KV) Pages(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
-	ctx, _ = meter.WithCall(ctx)
-	for first := true; ; first = false {
-		if !first {
-			if err := kv.pace(ctx); err != nil {
-				return err
-			}
-		}
-		response, err := Do[*flotillav1.RangeResponse](ctx, kv, proto.CloneOf(req))
-		if err != nil {
-			return err
-		}
-		if err := send(response); err != nil || !response.GetMore() {
-			return err
-		}
-		if req.GetLimit() != 0 {
-			req.Limit -= uint64(len(response.GetKvs()))
-			if req.GetLimit() == 0 {
-				return nil
-			}
-		}
-		continueAt(req, response.GetNextKey(), response.GetReadRevision())
-	}
-}
-
-// pace waits until the caller's tenant owes no bytes.
-func (kv *KV) pace(ctx context.Context) error {
-	principal, ok := tenancy.FromContext(ctx)
-	if !ok {
-		return tenancy.ErrUnauthenticated
-	}
-	return kv.meter.Pace(ctx, principal)
-}
-
-// continueAt moves a range on to what is left of it, at the revision of its
-// first part.
-func continueAt(req *flotillav1.RangeRequest, next []byte, revision uint64) {
-	if req.GetKeys() == nil {
-		req.Keys = &flotillav1.KeyRange{}
-	}
-	if req.GetDescending() {
-		req.Keys.End = next
-	} else {
-		req.Keys.Start = next
-	}
-	req.Revision = revision
-	req.CountTotal = false // the first part counted
 }

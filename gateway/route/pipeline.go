@@ -1,9 +1,7 @@
 package route
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -100,7 +98,6 @@ type operation struct {
 	node    string
 	encoded []byte
 	next    retry.Next // after the last attempt
-	unknown error      // of an attempt that may have been applied
 
 	// place and again are the order's: its place among all operations, and whether
 	// it was refused before.
@@ -266,10 +263,9 @@ func (p *Pipeline) submit(ctx context.Context, op *operation) {
 	}
 	call := &shards.Call{
 		Tenant: op.tenant, Weight: op.weight, Command: op.encoded, Deadline: op.deadline,
-		Done: func(r machine.Result) { p.answered(ctx, op, r) }, TellsSlow: p.kv.router.cfg.Slow != nil,
+		Done: func(r machine.Result) { p.answered(ctx, op, r) },
 	}
-	op.timing.try(op.node, call)
-	if err := p.kv.router.submit(op.node, op.route.Shard, call, op.span); err != nil {
+	if err := p.kv.router.attempt(op.node, op.route.Shard, call, &op.timing, op.span); err != nil {
 		p.answered(ctx, op, machine.Result{Err: err})
 	}
 }
@@ -277,17 +273,10 @@ func (p *Pipeline) submit(ctx context.Context, op *operation) {
 // answered takes the outcome of an attempt. One that was refused, and may be tried
 // again, is, when those that run of its key are answered.
 func (p *Pipeline) answered(ctx context.Context, op *operation, r machine.Result) {
-	if retry.Unknown(r.Err) {
-		op.unknown = r.Err
-	}
-	old := retry.OldRoute(r.Err)
-	if r.Err == nil || !old && !p.kv.router.mayRepeat(op.command, r.Err) {
-		p.finish(ctx, op, r.Response, retry.Conclude(r.Err, op.unknown))
+	op.refusal, op.next = r.Err, p.kv.router.afterAttempt(op.route.Shard, op.command, &op.timing, r.Err)
+	if op.next == retry.Done && !retry.OldRoute(r.Err) {
+		p.finish(ctx, op, r.Response, r.Err)
 		return
-	}
-	op.refusal = retry.Conclude(r.Err, op.unknown)
-	if op.next = retry.Later; !old {
-		op.next = p.kv.router.refused(op.route.Shard, op.node, r.Err)
 	}
 	if op.orderKey.key == "" {
 		p.again(ctx, []*operation{op})
@@ -311,7 +300,7 @@ func (p *Pipeline) again(ctx context.Context, ops []*operation) {
 		next, err := p.reroute(ctx, ops)
 		if err != nil {
 			for _, op := range ops {
-				p.finish(ctx, op, nil, retry.Conclude(err, op.unknown))
+				p.finish(ctx, op, nil, err)
 			}
 			return
 		}
@@ -347,78 +336,16 @@ func (p *Pipeline) repeat(ctx context.Context, ops []*operation) {
 			p.finish(ctx, op, nil, op.refusal)
 			continue
 		}
-		op.node, op.timing.sent = node, shards.Now()
+		op.node = node
 		p.attempt(ctx, []*operation{op})
-	}
-}
-
-// readGroup is what reads must have in common to share a state.
-type readGroup struct {
-	shard       shards.ShardID
-	consistency shards.Consistency
-}
-
-func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) {
-	// Operations that waited for these go on with ctx: they may take longer.
-	reading, cancel := context.WithDeadline(ctx, slices.MinFunc(ops, func(a, b *operation) int {
-		return a.deadline.Compare(b.deadline)
-	}).deadline)
-	defer cancel()
-	// In the order of the key space each look-up goes on from where the one
-	// before it ended.
-	slices.SortFunc(ops, func(a, b *operation) int {
-		return cmp.Or(cmp.Compare(a.route.Namespace, b.route.Namespace), cmp.Compare(a.orderKey.key, b.orderKey.key))
-	})
-	batch := shards.QueryBatch{
-		Tenant: ops[0].tenant, Consistency: group.consistency, Queries: make([]shards.Query, len(ops)),
-		Begin: p.beginReading, Room: func(ctx context.Context, _ int) error { return p.room(ctx) },
-		Emit:      func(i int, response proto.Message, err error) { p.answeredRead(ctx, ops[i], response, err) },
-		TellsSlow: p.kv.router.cfg.Slow != nil,
-	}
-	now := shards.Now()
-	for i, op := range ops {
-		batch.Queries[i] = op.query()
-		op.timing.sent, op.timing.read = now, &batch.Times
-	}
-	err := p.kv.router.QueryBatch(p.asking(reading, ops), group.shard, &batch)
-	if err == nil {
-		return
-	}
-	for i, op := range ops {
-		if !batch.Answered(i) {
-			p.finish(ctx, op, nil, err)
-		}
-	}
-}
-
-// answeredRead takes the outcome of a read. The router has tried again whatever else may be.
-func (p *Pipeline) answeredRead(ctx context.Context, op *operation, response proto.Message, err error) {
-	if !retry.OldRoute(err) {
-		p.finish(ctx, op, response, err)
-		return
-	}
-	op.refusal = err
-	op.readAfter(err)
-	p.again(ctx, []*operation{op})
-}
-
-// beginReading waits until one more group may be read.
-func (p *Pipeline) beginReading(ctx context.Context) (end func(), err error) {
-	select {
-	case p.reading <- struct{}{}:
-		return func() { <-p.reading }, nil
-	case <-ctx.Done():
-		return nil, fmt.Errorf("wait to read: %w", ctx.Err())
 	}
 }
 
 // finish answers an operation and runs those that waited for it.
 func (p *Pipeline) finish(ctx context.Context, op *operation, response proto.Message, err error) {
-	response, err = op.opened(response, err)
 	now := shards.Now()
+	response, err = p.kv.finish(ctx, &op.admitted, response, err, now)
 	p.count(ctx, op, now.Since(op.timing.came), err)
-	p.kv.tellIfSlow(ctx, op.request, &op.admitted, response, err, now)
-	op.answered(response, err)
 	op.endSpan(op.span, response, err)
 	if err == nil && p.elsewhere != nil && op.consistency != shards.Serializable {
 		p.tellElsewhere(op)

@@ -96,10 +96,14 @@ func NewRouter(cfg RouterConfig) *Router {
 	return r
 }
 
-// submit hands a call to the shard on a node, once. An error says that it was
-// refused, and that Done will not be called. The span is the caller's, nil if the
-// call is not traced.
-func (r *Router) submit(node string, shard shards.ShardID, call *shards.Call, span trace.Span) error {
+// attempt submits a write to the shard's replica on a node once, and records that in t. If it returns an error,
+// call.Done is never called. span is nil if the write is not traced.
+func (r *Router) attempt(node string, shard shards.ShardID, call *shards.Call, t *timing, span trace.Span) error {
+	if t.attempts++; t.attempts > 1 {
+		t.sent = shards.Now()
+	}
+	t.node, t.call = node, call
+	call.TellsSlow = r.cfg.Slow != nil && t.came != 0 // the shard logs the platform's own slow commands
 	switch node {
 	case r.cfg.NodeID:
 		return r.cfg.Local.Submit(shard, call)
@@ -113,39 +117,38 @@ func (r *Router) submit(node string, shard shards.ShardID, call *shards.Call, sp
 // Propose applies one command and waits for its answer. It is tried again while
 // there is time: after an unknown outcome only if it is repeatable.
 func (r *Router) Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (proto.Message, error) {
-	return r.propose(ctx, shard, tenant, command, nil)
+	var t timing
+	response, err := r.propose(ctx, shard, tenant, command, &t)
+	return response, retry.Conclude(err, t.unknown)
 }
 
-// propose is Propose for a request whose timing is noted, if it has one.
-func (r *Router) propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command, t *timing) (proto.Message, error) {
+// propose makes the attempts of one write, records them in t, and returns the result of the last one.
+func (r *Router) propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command, t *timing) (response proto.Message, err error) {
 	weight, span := weightOf(ctx, tenant), r.spanOf(ctx)
-	var response proto.Message
-	var unknown error // of an attempt that may have been applied
-	err := retry.Do(ctx, func(ctx context.Context) (_ retry.Next, err error) {
-		if t != nil && t.attempts > 0 {
-			t.sent = shards.Now()
-		}
-		node := r.target(shard)
+	err = retry.Do(ctx, func(ctx context.Context) (_ retry.Next, err error) {
 		response, err = shards.Await(ctx, tenant, command, func(c *shards.Call) error {
 			c.Weight = weight
-			if t != nil {
-				c.TellsSlow = r.cfg.Slow != nil
-				t.try(node, c)
-			}
-			return r.submit(node, shard, c, span)
+			return r.attempt(r.target(shard), shard, c, t, span)
 		})
-		if retry.Unknown(err) {
-			unknown = err
-		}
-		if err == nil || !r.mayRepeat(command, err) {
-			return retry.Done, err
-		}
-		return r.refused(shard, node, err), err
+		return r.afterAttempt(shard, command, t, err), err
 	})
-	if t != nil && unknown != nil {
-		t.unknown = unknown
+	return response, err
+}
+
+// afterAttempt decides whether and when to send a write to the same shard again. Single writes wait for the result and
+// pipelines get it in a callback, but both follow this policy.
+func (r *Router) afterAttempt(shard shards.ShardID, command *internalv1.Command, t *timing, err error) retry.Next {
+	switch {
+	case err == nil:
+		return retry.Done
+	case retry.Unknown(err):
+		if t.unknown = err; r.cfg.Remote == nil || !retry.Repeatable(command) {
+			return retry.Done
+		}
+	case !r.triesAgain(err):
+		return retry.Done
 	}
-	return response, retry.Conclude(err, unknown)
+	return r.refused(shard, t.node, err)
 }
 
 // weightOf is the weight of the tenant if the caller is of it, 0 for not known.
@@ -211,14 +214,6 @@ func (r *Router) lags(shard shards.ShardID) retry.Next {
 	}
 	r.leaders.lag(shard)
 	return retry.AtOnce
-}
-
-// mayRepeat reports whether a command may be tried again after an error.
-func (r *Router) mayRepeat(command *internalv1.Command, err error) bool {
-	if retry.Unknown(err) {
-		return r.cfg.Remote != nil && retry.Repeatable(command)
-	}
-	return r.triesAgain(err)
 }
 
 // triesAgain reports whether an attempt surely changed nothing, and another one may

@@ -34,12 +34,6 @@ type timing struct {
 // begin notes that the first attempt begins.
 func (t *timing) begin(now shards.Moment) { t.begun, t.sent = now, now }
 
-// try notes that a write is brought to a node.
-func (t *timing) try(node string, call *shards.Call) {
-	t.attempts++
-	t.node, t.call = node, call
-}
-
 // attrs are the parts of the time until now.
 func (t *timing) attrs(now shards.Moment) []slog.Attr {
 	if t.begun == 0 { // it was refused, or its caller has gone

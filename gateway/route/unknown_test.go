@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/gateway/retry"
+	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -24,9 +26,10 @@ func TestUnknownOutcomeOutlivesRefusals(t *testing.T) {
 	for name, last := range map[string]error{
 		"busy": &shards.BusyError{Shard: 2, Queue: "shard"}, "no leader": &shards.NotLeaderError{Shard: 2},
 		"too old": &shards.LevelError{Needs: machine.Level + 1}, "full disk": shards.ErrDiskFull, "the state": mvcc.ErrKeyExists,
+		"stale route": &machine.WrongEpochError{},
 	} {
 		want := shards.ErrOutcomeUnknown
-		if mvcc.IsRefusal(last) {
+		if name == "the state" {
 			want = last
 		}
 		t.Run("pipeline, "+name, func(t *testing.T) {
@@ -66,6 +69,12 @@ func TestUnknownOutcomeOutlivesRefusals(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
 				_, err := f.router().Propose(ctx, 2, "t", putOf("r"))
+				if !retry.OldRoute(last) { // the caller of Propose has to find the new route
+					require.ErrorIs(t, err, want)
+				}
+				attempts = 0
+				_, err = route.Do[*flotillav1.PutResponse](asTenant(t.Context(), tenancy.FullAccess()), route.NewKV(f.router(), fakeCatalog{}, nil),
+					&flotillav1.PutRequest{Key: []byte("k"), RequestId: "r"})
 				require.ErrorIs(t, err, want)
 			})
 		})

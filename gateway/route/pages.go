@@ -1,0 +1,74 @@
+package route
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/gateway/meter"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// RangeStream reads a range of any size at one revision, part by part.
+func (kv *KV) RangeStream(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
+	if req.GetCountOnly() || req.GetSortTarget() > flotillav1.SortTarget_SORT_TARGET_KEY {
+		return &mvcc.InvalidError{Field: "range", Message: "a streamed range is ordered by key and has keys: use Range to count or to sort"}
+	}
+	return kv.Pages(ctx, req, send)
+}
+
+// Pages reads a range in key order, or counts it, at one revision: page by
+// page until the range or its limit ends. The request is changed. A compaction
+// may drop the revision between two pages, which ends them with
+// *mvcc.CompactedError. All of them are one request; after the first they come no
+// faster than the tenant's bytes.
+func (kv *KV) Pages(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
+	ctx, _ = meter.WithCall(ctx)
+	for first := true; ; first = false {
+		if !first {
+			if err := kv.pace(ctx); err != nil {
+				return err
+			}
+		}
+		response, err := Do[*flotillav1.RangeResponse](ctx, kv, proto.CloneOf(req))
+		if err != nil {
+			return err
+		}
+		if err := send(response); err != nil || !response.GetMore() {
+			return err
+		}
+		if req.GetLimit() != 0 {
+			req.Limit -= uint64(len(response.GetKvs()))
+			if req.GetLimit() == 0 {
+				return nil
+			}
+		}
+		continueAt(req, response.GetNextKey(), response.GetReadRevision())
+	}
+}
+
+// pace waits until the caller's tenant owes no bytes.
+func (kv *KV) pace(ctx context.Context) error {
+	principal, ok := tenancy.FromContext(ctx)
+	if !ok {
+		return tenancy.ErrUnauthenticated
+	}
+	return kv.meter.Pace(ctx, principal)
+}
+
+// continueAt moves a range on to what is left of it, at the revision of its
+// first part.
+func continueAt(req *flotillav1.RangeRequest, next []byte, revision uint64) {
+	if req.GetKeys() == nil {
+		req.Keys = &flotillav1.KeyRange{}
+	}
+	if req.GetDescending() {
+		req.Keys.End = next
+	} else {
+		req.Keys.Start = next
+	}
+	req.Revision = revision
+	req.CountTotal = false // the first part counted
+}

@@ -1,0 +1,77 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/retry"
+	"github.com/flotillakv/flotilla/shards"
+)
+
+// readGroup is what reads must have in common to share a state.
+type readGroup struct {
+	shard       shards.ShardID
+	consistency shards.Consistency
+}
+
+func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) {
+	// Operations that waited for these go on with ctx: they may take longer.
+	reading, cancel := context.WithDeadline(ctx, slices.MinFunc(ops, func(a, b *operation) int {
+		return a.deadline.Compare(b.deadline)
+	}).deadline)
+	defer cancel()
+	// In the order of the key space each look-up goes on from where the one
+	// before it ended.
+	slices.SortFunc(ops, func(a, b *operation) int {
+		return cmp.Or(cmp.Compare(a.route.Namespace, b.route.Namespace), cmp.Compare(a.orderKey.key, b.orderKey.key))
+	})
+	batch := shards.QueryBatch{
+		Tenant: ops[0].tenant, Consistency: group.consistency, Queries: make([]shards.Query, len(ops)),
+		Begin: p.beginReading, Room: func(ctx context.Context, _ int) error { return p.room(ctx) },
+		Emit:      func(i int, response proto.Message, err error) { p.answeredRead(ctx, ops[i], response, err) },
+		TellsSlow: p.kv.router.cfg.Slow != nil,
+	}
+	now := shards.Now()
+	for i, op := range ops {
+		batch.Queries[i] = op.query()
+		op.timing.sent, op.timing.read = now, &batch.Times
+	}
+	err := func() (err error) {
+		defer intercept.Recovered(&err) // this is not the call's goroutine
+		return p.kv.router.QueryBatch(p.asking(reading, ops), group.shard, &batch)
+	}()
+	if err == nil {
+		return
+	}
+	for i, op := range ops {
+		if !batch.Answered(i) {
+			p.finish(ctx, op, nil, err)
+		}
+	}
+}
+
+// answeredRead takes the outcome of a read. The router has tried again whatever else may be.
+func (p *Pipeline) answeredRead(ctx context.Context, op *operation, response proto.Message, err error) {
+	if !retry.OldRoute(err) {
+		p.finish(ctx, op, response, err)
+		return
+	}
+	op.refusal = err
+	op.readAfter(err)
+	p.again(ctx, []*operation{op})
+}
+
+// beginReading waits until one more group may be read.
+func (p *Pipeline) beginReading(ctx context.Context) (end func(), err error) {
+	select {
+	case p.reading <- struct{}{}:
+		return func() { <-p.reading }, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("wait to read: %w", ctx.Err())
+	}
+}

@@ -1,0 +1,83 @@
+package route
+
+import (
+	"cmp"
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/gateway/retry"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+// follow asks a shard, and whichever the namespace has moved to meanwhile, while there is time.
+func (kv *KV) follow(ctx context.Context, a *admitted, ask func(context.Context) (proto.Message, error)) (response proto.Message, err error) {
+	err = retry.Do(ctx, func(ctx context.Context) (next retry.Next, err error) {
+		if response, err = ask(ctx); !retry.OldRoute(err) {
+			return retry.Done, err
+		}
+		next, routeErr := kv.reroute(ctx, a)
+		return next, cmp.Or(routeErr, err)
+	})
+	return response, err
+}
+
+// readAfter has the next attempt of a read be current, if the last one was refused: a replica that lags may not have
+// a namespace yet that has just moved there.
+func (a *admitted) readAfter(refused error) {
+	if retry.OldRoute(refused) {
+		a.consistency = shards.Linearizable
+	}
+}
+
+// reroute finds the route anew after the shard refused it as old, which changed
+// nothing. If there is another one it can be asked at once.
+func (kv *KV) reroute(ctx context.Context, a *admitted) (retry.Next, error) {
+	found, err := kv.routeAfter(ctx, a.tenant, a.namespace, func(r catalog.Route) bool { return r == a.route })
+	if err != nil {
+		return retry.Done, err
+	}
+	next := retry.Later
+	if found != a.route {
+		next = retry.AtOnce
+	}
+	a.route = found
+	a.address()
+	return next, nil
+}
+
+// routeAfter finds the route of a namespace whose shard has refused an old one. One that others have found meanwhile is
+// not looked up again.
+func (kv *KV) routeAfter(ctx context.Context, tenant tenancy.TenantID, namespace string, isOld func(catalog.Route) bool) (catalog.Route, error) {
+	route, err := kv.catalog.Route(ctx, tenant, namespace)
+	if err == nil && isOld(route) {
+		kv.catalog.Forget(tenant, namespace, route)
+		route, err = kv.catalog.Route(ctx, tenant, namespace)
+	}
+	return route, err
+}
+
+// errReplaced ends what waits in a namespace when one that was restored from a backup has taken its place. Who asks again
+// asks that one.
+var errReplaced = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
+	What: "the namespace was restored from a backup", Advice: "nothing was applied, try again",
+}
+
+// finder finds the shard of a namespace that has left the one where it was known to be, or is about to.
+func (kv *KV) finder(tenant tenancy.TenantID, namespace string, id tenancy.NamespaceID) func(context.Context, shards.ShardID) (shards.ShardID, error) {
+	return func(ctx context.Context, left shards.ShardID) (shards.ShardID, error) {
+		ctx, cancel := retry.WithDeadline(ctx)
+		defer cancel()
+		route, err := kv.routeAfter(ctx, tenant, namespace, func(r catalog.Route) bool { return r.Shard == left })
+		if err == nil && route.Namespace != id {
+			err = errReplaced
+		}
+		return route.Shard, err
+	}
+}
