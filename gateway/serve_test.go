@@ -65,7 +65,7 @@ func serve(t *testing.T, cfg gateway.Config) *served {
 	require.NoError(t, err)
 	s.url = "http://" + listener.Addr().String()
 	cfg.ClusterID = catalogtest.ClusterID
-	s.server = gateway.New(cfg, route.NewKV(route.NewRouter(route.RouterConfig{
+	s.server = gateway.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{
 		Local: s.host, Slow: shards.NewSlowLog(slowFrom, s.slow.Logger(), s.metrics), Metrics: route.NewMetrics(s.metrics),
 	}), s.catalog, s.meter),
 		s.catalog, intercept.NewAuthenticator(intercept.AuthConfig{

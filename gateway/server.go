@@ -78,7 +78,7 @@ type Server struct {
 
 // New makes the API's server.
 func New(
-	cfg Config, kv *route.KV, cat *catalog.Catalog, authenticator *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
+	cfg Config, kv *route.Executor, cat *catalog.Catalog, authenticator *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
 ) *Server {
 	cfg.RequestBytesMax = cmp.Or(cfg.RequestBytesMax, 4<<20)
 	cfg.StallMax = cmp.Or(cfg.StallMax, intercept.StallDefault)

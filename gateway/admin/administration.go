@@ -30,13 +30,13 @@ const (
 // TenantService and by operators through AdminService.
 type administration struct {
 	catalog *catalog.Catalog
-	kv      *route.KV
+	kv      *route.Executor
 	now     func() time.Time
 	// summing is for the usage of tenants with many namespaces.
 	summing *turns.Turns
 }
 
-func newAdministration(cat *catalog.Catalog, kv *route.KV, now func() time.Time) administration {
+func newAdministration(cat *catalog.Catalog, kv *route.Executor, now func() time.Time) administration {
 	return administration{catalog: cat, kv: kv, now: now, summing: turns.New(1)}
 }
 

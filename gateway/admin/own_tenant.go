@@ -18,7 +18,7 @@ import (
 
 // TenantHandler serves flotilla.v1.TenantService, with which tenants administer themselves, and returns the path under
 // which it does.
-func TenantHandler(kv *route.KV, cat *catalog.Catalog, auth *intercept.Authenticator, options connect.HandlerOption) (path string, handler http.Handler) {
+func TenantHandler(kv *route.Executor, cat *catalog.Catalog, auth *intercept.Authenticator, options connect.HandlerOption) (path string, handler http.Handler) {
 	return flotillav1connect.NewTenantServiceHandler(
 		&tenantHandler{auth: auth, administration: newAdministration(cat, kv, time.Now)},
 		options, connect.WithInterceptors(administrators(kv.Meter())),

@@ -38,7 +38,7 @@ type Config struct {
 	// Operators checks the credentials of operators. Default those of the catalog.
 	Operators intercept.Operators
 	// KV reaches the shards, and what was counted.
-	KV *route.KV
+	KV *route.Executor
 	// Leader is the node that leads a shard, "" if this node does not know. It may be nil.
 	Leader func(shards.ShardID) string
 	// Loads are what nodes have to do.

@@ -109,7 +109,7 @@ func BenchmarkPut(b *testing.B) {
 	engine := &stubEngine{catalog.APIKey{ID: key.ID(), Tenant: "tenant", SecretHash: hash[:], Permissions: tenancy.FullAccess()}}
 	newPort := func(tracing *traces.Tracer) *etcd.Server {
 		port := etcd.New(etcd.Config{TempDir: b.TempDir(), Tracing: tracing},
-			route.NewKV(route.NewRouter(route.RouterConfig{Local: engine, Tracing: tracing}), engine, nil), engine,
+			route.NewExecutor(route.NewRouter(route.RouterConfig{Local: engine, Tracing: tracing}), engine, nil), engine,
 			intercept.NewAuthenticator(intercept.AuthConfig{
 				Records: engine, Guard: intercept.NewGuard(time.Now, prometheus.NewRegistry()), Now: time.Now,
 			}),

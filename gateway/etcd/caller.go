@@ -52,7 +52,7 @@ type Anonymous struct {
 // door finds out who calls.
 type door struct {
 	auth      *intercept.Authenticator
-	kv        *route.KV
+	exec      *route.Executor
 	proxies   intercept.Proxies
 	anonymous *Anonymous
 	answers   *unread.Answers
@@ -91,7 +91,7 @@ func (d *door) placeOf(ctx context.Context, principal *tenancy.Principal, namesp
 	if !principal.Permissions.Reach(namespace) {
 		return catalog.Route{}, tenancy.ErrPermissionDenied
 	}
-	return d.kv.Place(ctx, namespace)
+	return d.exec.Place(ctx, namespace)
 }
 
 // newHold is a hold of the principal's tenant that has nothing yet.

@@ -75,7 +75,7 @@ func (f *figure) collector() prometheus.Collector {
 
 func (s *Server) figures(ctx context.Context) ([]figure, error) {
 	c := callerFrom(ctx)
-	state, leader, err := s.kv.StateAndLeader(ctx, c.namespace, shards.Serializable)
+	state, leader, err := s.exec.StateAndLeader(ctx, c.namespace, shards.Serializable)
 	if err != nil {
 		return nil, err
 	}

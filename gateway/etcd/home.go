@@ -120,7 +120,7 @@ func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (an
 	part := proto.CloneOf(r)
 	for more := true; more; part.Key, part.RangeEnd = part.GetRangeEnd(), r.GetRangeEnd() {
 		page, err := patiently(ctx, func() (*flotillav1.RangeResponse, error) {
-			return route.Do[*flotillav1.RangeResponse](ctx, s.kv, &flotillav1.RangeRequest{
+			return route.Do[*flotillav1.RangeResponse](ctx, s.exec, &flotillav1.RangeRequest{
 				Namespace: c.namespace, Keys: keyRange(part.GetKey(), part.GetRangeEnd()), KeysOnly: true, Limit: deletedAtOnce,
 			})
 		})

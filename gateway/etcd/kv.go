@@ -57,7 +57,7 @@ func (s *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 	}
 	put := putOf(r)
 	put.Namespace = c.namespace
-	response, err := route.Do[*flotillav1.PutResponse](ctx, s.kv, put)
+	response, err := route.Do[*flotillav1.PutResponse](ctx, s.exec, put)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (s *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 	}
 	request := deleteOf(r)
 	request.Namespace = c.namespace
-	response, err := route.Do[*flotillav1.DeleteResponse](ctx, s.kv, request)
+	response, err := route.Do[*flotillav1.DeleteResponse](ctx, s.exec, request)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	}
 	request := txnOf(r)
 	request.Namespace = c.namespace
-	response, err := route.Do[*flotillav1.TxnResponse](ctx, s.kv, request)
+	response, err := route.Do[*flotillav1.TxnResponse](ctx, s.exec, request)
 	if answersTooMuch(err) && onlyReads(r) {
 		return s.readTxn(ctx, c, r)
 	}
@@ -132,7 +132,7 @@ func (s *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.Co
 		return nil, rpctypes.ErrGRPCCompacted
 	}
 	c := callerFrom(ctx)
-	response, err := route.Do[*flotillav1.CompactResponse](ctx, s.kv, &flotillav1.CompactRequest{
+	response, err := route.Do[*flotillav1.CompactResponse](ctx, s.exec, &flotillav1.CompactRequest{
 		Namespace: c.namespace, Revision: uint64(r.GetRevision()),
 	})
 	if err != nil {

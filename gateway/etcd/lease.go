@@ -39,7 +39,7 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 		return nil, rpctypes.ErrGRPCLeaseTTLTooLarge
 	}
 	c := callerFrom(ctx)
-	response, err := route.Do[*flotillav1.GrantLeaseResponse](ctx, s.kv, &flotillav1.GrantLeaseRequest{
+	response, err := route.Do[*flotillav1.GrantLeaseResponse](ctx, s.exec, &flotillav1.GrantLeaseRequest{
 		Namespace: c.namespace, Id: r.GetID(), Ttl: &durationpb.Duration{Seconds: max(r.GetTTL(), ttlSecondsMin)},
 	})
 	if err != nil {
@@ -56,7 +56,7 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest)
 		return nil, mvcc.ErrLeaseNotFound
 	}
 	c := callerFrom(ctx)
-	response, err := route.Do[*flotillav1.RevokeLeaseResponse](ctx, s.kv, &flotillav1.RevokeLeaseRequest{
+	response, err := route.Do[*flotillav1.RevokeLeaseResponse](ctx, s.exec, &flotillav1.RevokeLeaseRequest{
 		Namespace: c.namespace, Id: r.GetID(),
 	})
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 	c := callerFrom(ctx)
 	lease, err := s.getLease(ctx, c, r)
 	if errors.Is(err, mvcc.ErrLeaseNotFound) {
-		state, err := s.kv.State(ctx, c.namespace, shards.Serializable)
+		state, err := s.exec.State(ctx, c.namespace, shards.Serializable)
 		if err != nil {
 			return nil, err
 		}
@@ -90,7 +90,7 @@ func (s *leaseServer) getLease(ctx context.Context, c *caller, r *pb.LeaseTimeTo
 	if r.GetID() <= 0 {
 		return nil, mvcc.ErrLeaseNotFound
 	}
-	return route.Do[*flotillav1.GetLeaseResponse](ctx, s.kv, &flotillav1.GetLeaseRequest{
+	return route.Do[*flotillav1.GetLeaseResponse](ctx, s.exec, &flotillav1.GetLeaseRequest{
 		Namespace: c.namespace, Id: r.GetID(), Keys: r.GetKeys(),
 	})
 }
@@ -101,7 +101,7 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 	response := new(pb.LeaseLeasesResponse)
 	var after int64
 	for {
-		page, err := route.Do[*flotillav1.ListLeasesResponse](ctx, s.kv, &flotillav1.ListLeasesRequest{Namespace: c.namespace, AfterId: after})
+		page, err := route.Do[*flotillav1.ListLeasesResponse](ctx, s.exec, &flotillav1.ListLeasesRequest{Namespace: c.namespace, AfterId: after})
 		if err != nil {
 			return nil, err
 		}
@@ -196,7 +196,7 @@ const renewalWaitMax = 5 * time.Second
 // etcd take a stream that ends with a refusal for the end of all their leases.
 func (s *leaseServer) keepAlive(ctx context.Context, request *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
 	for until := time.Now().Add(renewalWaitMax); ; {
-		response, err := s.kv.KeepAliveEach(ctx, proto.CloneOf(request))
+		response, err := s.exec.KeepAliveEach(ctx, proto.CloneOf(request))
 		refused, ok := errors.AsType[*tenancy.QuotaError](err)
 		if !ok || refused.RetryAfter == 0 || time.Now().Add(refused.RetryAfter).After(until) {
 			return response, err
@@ -230,7 +230,7 @@ func (s *leaseServer) renew(ctx context.Context, c *caller, ids []int64, send fu
 			return err
 		}
 	} else {
-		state, err := s.kv.State(ctx, c.namespace, shards.Serializable)
+		state, err := s.exec.State(ctx, c.namespace, shards.Serializable)
 		if err != nil {
 			return err
 		}

@@ -35,7 +35,7 @@ const quotaBytesDefault = 2 << 30
 // tell how much the others write.
 func (s *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	c := callerFrom(ctx)
-	state, leader, err := s.kv.StateAndLeader(ctx, c.namespace, shards.Serializable)
+	state, leader, err := s.exec.StateAndLeader(ctx, c.namespace, shards.Serializable)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (s *Server) alarms(c *caller, state mvcc.State) []*pb.AlarmMember {
 // is refused, and disarming one changes nothing.
 func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	c := callerFrom(ctx)
-	state, err := s.kv.State(ctx, c.namespace, shards.Serializable)
+	state, err := s.exec.State(ctx, c.namespace, shards.Serializable)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (s *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Ha
 // not the number that etcd computes.
 func (s *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
 	c := callerFrom(ctx)
-	state, err := s.kv.State(ctx, c.namespace, shards.Linearizable)
+	state, err := s.exec.State(ctx, c.namespace, shards.Linearizable)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func (s *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*p
 	}
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	var encoded []byte
-	err = s.kv.Pages(ctx, &flotillav1.RangeRequest{Namespace: c.namespace, Revision: at}, func(page *flotillav1.RangeResponse) error {
+	err = s.exec.Pages(ctx, &flotillav1.RangeRequest{Namespace: c.namespace, Revision: at}, func(page *flotillav1.RangeResponse) error {
 		for _, kv := range page.GetKvs() {
 			var err error
 			if encoded, err = (proto.MarshalOptions{Deterministic: true}).MarshalAppend(encoded[:0], keyValue(kv)); err != nil {

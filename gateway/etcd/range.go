@@ -45,7 +45,7 @@ func isPoint(r *pb.RangeRequest) bool {
 }
 
 func (s *Server) readPoint(ctx context.Context, c *caller, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	got, err := route.Do[*flotillav1.GetResponse](ctx, s.kv, &flotillav1.GetRequest{
+	got, err := route.Do[*flotillav1.GetResponse](ctx, s.exec, &flotillav1.GetRequest{
 		Namespace: c.namespace, Key: r.GetKey(), Revision: revisionOf(r.GetRevision()), Serializable: r.GetSerializable(),
 	})
 	if err != nil {
@@ -128,7 +128,7 @@ func (s *Server) gather(ctx context.Context, c *caller, plan rangePlan, g *gathe
 	response := new(pb.RangeResponse)
 	plan.request.Namespace = c.namespace
 	counted := plan.request.GetCountTotal() || g.request.GetCountOnly()
-	err := s.kv.Pages(ctx, plan.request, func(page *flotillav1.RangeResponse) error {
+	err := s.exec.Pages(ctx, plan.request, func(page *flotillav1.RangeResponse) error {
 		if response.GetHeader() == nil {
 			response.Header = s.header(c, page.GetRevision())
 			response.Count = int64(page.GetCount())
@@ -266,7 +266,7 @@ func (s *Server) streamRange(ctx context.Context, c *caller, r *pb.RangeRequest,
 	plan.request.SortTarget = flotillav1.SortTarget_SORT_TARGET_KEY
 	counted := plan.request.GetCountTotal() || r.GetCountOnly()
 	last := new(pb.RangeResponse)
-	err := s.kv.Pages(ctx, plan.request, func(page *flotillav1.RangeResponse) error {
+	err := s.exec.Pages(ctx, plan.request, func(page *flotillav1.RangeResponse) error {
 		if last.GetHeader() == nil {
 			last.Header, last.Count = s.header(c, page.GetRevision()), int64(page.GetCount())
 		} else if err := send(&pb.RangeResponse{Kvs: last.GetKvs()}); err != nil {

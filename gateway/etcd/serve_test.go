@@ -68,7 +68,7 @@ func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	cfg.TempDir = s.t.TempDir()
 	listener, err := fakeclock.Listen(s.t.Context())
 	require.NoError(s.t, err)
-	server := etcd.New(cfg, route.NewKV(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter), node{s.host}, intercept.NewAuthenticator(intercept.AuthConfig{
+	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter), node{s.host}, intercept.NewAuthenticator(intercept.AuthConfig{
 		Records: s.catalog, Guard: intercept.NewGuard(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
 	}), s.metrics, log)
 	var serving sync.WaitGroup

@@ -135,7 +135,7 @@ const (
 // A Server serves the etcd v3 API.
 type Server struct {
 	cfg        Config
-	kv         *route.KV
+	exec       *route.Executor
 	node       Node
 	door       *door
 	identity   identity
@@ -156,16 +156,16 @@ type Server struct {
 }
 
 // New makes the server.
-func New(cfg Config, kv *route.KV, node Node, authenticator *intercept.Authenticator, reg prometheus.Registerer, log *slog.Logger) *Server {
+func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Authenticator, reg prometheus.Registerer, log *slog.Logger) *Server {
 	cfg = cfg.withDefaults()
 	metrics := intercept.NewNamedMetrics(reg, "flotilla_etcd_request_duration_seconds", "flotilla_etcd_open_streams",
 		func(code connect.Code) string { return codes.Code(code).String() })
 	middleware := intercept.NewMiddleware(intercept.Config{Authenticator: authenticator, Meter: kv.Meter(), Metrics: metrics, Log: log})
 	life := middleware.Running()
 	s := &Server{
-		cfg: cfg, kv: kv, node: node, log: log, identity: newIdentity(cfg.ClusterID, cfg.NodeID),
+		cfg: cfg, exec: kv, node: node, log: log, identity: newIdentity(cfg.ClusterID, cfg.NodeID),
 		door: &door{
-			auth: authenticator, kv: kv, proxies: cfg.Proxies,
+			auth: authenticator, exec: kv, proxies: cfg.Proxies,
 			anonymous: cfg.Anonymous, answers: cfg.Unread,
 			catalog: cfg.Catalog, operators: cfg.Operators, namespaces: cfg.Namespaces,
 		},

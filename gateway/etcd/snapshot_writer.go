@@ -77,7 +77,7 @@ func (w *snapshotWriter) write(ctx context.Context) error {
 // the database of its own.
 func (w *snapshotWriter) keys(ctx context.Context) error {
 	number := uint64(0)
-	return w.kv.Pages(ctx, &flotillav1.RangeRequest{
+	return w.exec.Pages(ctx, &flotillav1.RangeRequest{
 		Namespace: w.caller.namespace, Revision: w.revision,
 	}, func(page *flotillav1.RangeResponse) error {
 		return w.put(bucketKey, func(put func(key, value []byte) error) error {
@@ -117,7 +117,7 @@ func (w *snapshotWriter) reachRevision() error {
 const leasesAtOnce = 10_000
 
 func (w *snapshotWriter) leases(ctx context.Context) error {
-	leases, err := w.kv.Leases(ctx, w.caller.namespace)
+	leases, err := w.exec.Leases(ctx, w.caller.namespace)
 	if err != nil {
 		return err
 	}

@@ -46,7 +46,7 @@ func (s *Server) readTxn(ctx context.Context, c *caller, r *pb.TxnRequest) (*pb.
 func (s *Server) readTxnOnce(ctx context.Context, c *caller, r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	compared := txnOf(&pb.TxnRequest{Compare: r.GetCompare()})
 	compared.Namespace = c.namespace
-	response, err := route.Do[*flotillav1.TxnResponse](ctx, s.kv, compared)
+	response, err := route.Do[*flotillav1.TxnResponse](ctx, s.exec, compared)
 	if err != nil {
 		return nil, err
 	}

@@ -42,7 +42,7 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 	ctx := stream.Context()
 	c := callerFrom(ctx)
 	w := &watchStream{Server: s.Server, grpc: stream, caller: c, sends: newGuard(s.cfg.StallMax)}
-	w.watches = s.kv.NewWatches(ctx, watch.StreamConfig{
+	w.watches = s.exec.NewWatches(ctx, watch.StreamConfig{
 		ProgressInterval: s.cfg.ProgressInterval, FromZero: true,
 		// Programs that did not ask for notices may take any for an event, so theirs stay silent.
 		SilenceMax: s.cfg.SilenceMax,

@@ -85,7 +85,7 @@ func (w *watchStream) sendCanceled(ctx context.Context, a *watch.Answer) error {
 	case a.Err != nil:
 		return a.Err
 	}
-	state, err := w.kv.State(meter.Within(ctx), w.caller.namespace, shards.Serializable)
+	state, err := w.exec.State(meter.Within(ctx), w.caller.namespace, shards.Serializable)
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func TestACallerThatTakesNoAnswersIsNotHeard(t *testing.T) {
 		defer cancel()
 		u := &deaf{ctx: ctx}
 		w := &watchStream{
-			Server: s, grpc: u, caller: c, watches: route.NewKV(route.NewRouter(route.RouterConfig{}), nil, nil).NewWatches(t.Context(), watch.StreamConfig{}),
+			Server: s, grpc: u, caller: c, watches: route.NewExecutor(route.NewRouter(route.RouterConfig{}), nil, nil).NewWatches(t.Context(), watch.StreamConfig{}),
 		}
 		defer w.watches.Close()
 		ended := make(chan error, 1)

@@ -17,7 +17,7 @@ import (
 func TestNodesWithoutReplicasNameTheLeader(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		kv := route.NewKV(c.join(&node{id: "edge"}).router, oneNamespace{}, nil)
+		kv := route.NewExecutor(c.join(&node{id: "edge"}).router, oneNamespace{}, nil)
 		leader := func() string {
 			ctx := tenancy.NewContext(c.ctx(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 			_, leader, err := kv.StateAndLeader(ctx, "default", shards.Serializable)

@@ -43,7 +43,7 @@ func TestPipelineKeepsItsOrderWhileLeadersChange(t *testing.T) {
 	const keys, rounds = 5, 300
 	answered := make(chan error, keys*rounds)
 	acknowledged := 0
-	pipeline := route.NewKV(edge.router, oneNamespace{}, nil).NewPipeline(10*time.Second,
+	pipeline := route.NewExecutor(edge.router, oneNamespace{}, nil).NewPipeline(10*time.Second,
 		func(_ *flotillav1.Operation, _ proto.Message, err error) { answered <- err },
 		func(context.Context) error { return nil })
 	for i := range rounds {

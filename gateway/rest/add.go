@@ -34,7 +34,7 @@ func (h *Handler) add(w http.ResponseWriter, r *http.Request, t target) error {
 	if !ok {
 		return &mvcc.InvalidError{Field: "If-Match", Message: "and If-None-Match take one ETag, or *, when adding"}
 	}
-	response, err := route.Do[*flotillav1.AddResponse](r.Context(), h.kv, &flotillav1.AddRequest{
+	response, err := route.Do[*flotillav1.AddResponse](r.Context(), h.exec, &flotillav1.AddRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Key: t.key, Delta: delta, Precondition: precondition, Fence: fence,
 	})
 	if err != nil {

@@ -186,7 +186,7 @@ func (h *Handler) write(r *http.Request, t target, c condition, fence *flotillav
 	if !c.noneOf {
 		txn.Success, txn.Failure = txn.Failure, txn.Success
 	}
-	response, err := route.Do[*flotillav1.TxnResponse](r.Context(), h.kv, txn)
+	response, err := route.Do[*flotillav1.TxnResponse](r.Context(), h.exec, txn)
 	if err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ func (h *Handler) delete(w http.ResponseWriter, r *http.Request, t target) error
 	var response *flotillav1.DeleteResponse
 	if precondition, ok := condition.precondition(); ok {
 		request.Namespace, request.RequestId, request.Precondition, request.Fence = t.namespace, r.Header.Get("Idempotency-Key"), precondition, fence
-		response, err = route.Do[*flotillav1.DeleteResponse](r.Context(), h.kv, request)
+		response, err = route.Do[*flotillav1.DeleteResponse](r.Context(), h.exec, request)
 	} else {
 		var done *flotillav1.TxnOperationResponse
 		done, err = h.write(r, t, condition, fence, &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: request}})
@@ -57,7 +57,7 @@ func (h *Handler) deleteRange(w http.ResponseWriter, r *http.Request, t target) 
 	case len(r.Header.Values("If-Match"))+len(r.Header.Values("If-None-Match")) > 0:
 		return &mvcc.InvalidError{Field: "If-Match", Message: "and If-None-Match are for single keys: name the key in the path"}
 	}
-	response, err := route.Do[*flotillav1.DeleteResponse](r.Context(), h.kv, &flotillav1.DeleteRequest{
+	response, err := route.Do[*flotillav1.DeleteResponse](r.Context(), h.exec, &flotillav1.DeleteRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Fence: fence,
 		Target: &flotillav1.DeleteRequest_Range{Range: query.keys()},
 	})

@@ -18,7 +18,7 @@ func (h *Handler) get(w http.ResponseWriter, r *http.Request, t target) error {
 	if query.err != nil {
 		return query.err
 	}
-	response, err := route.Do[*flotillav1.GetResponse](r.Context(), h.kv, request)
+	response, err := route.Do[*flotillav1.GetResponse](r.Context(), h.exec, request)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target) error {
 	var response *flotillav1.PutResponse
 	if precondition, ok := condition.precondition(); ok {
 		request.Namespace, request.RequestId, request.Precondition, request.Fence = t.namespace, r.Header.Get("Idempotency-Key"), precondition, fence
-		response, err = route.Do[*flotillav1.PutResponse](r.Context(), h.kv, request)
+		response, err = route.Do[*flotillav1.PutResponse](r.Context(), h.exec, request)
 	} else {
 		var done *flotillav1.TxnOperationResponse
 		done, err = h.write(r, t, condition, fence, &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: request}})

@@ -56,7 +56,7 @@ func (h *Handler) list(w http.ResponseWriter, r *http.Request, t target) error {
 	if err := goOn(request, query); err != nil {
 		return err
 	}
-	response, err := route.Do[*flotillav1.RangeResponse](r.Context(), h.kv, request)
+	response, err := route.Do[*flotillav1.RangeResponse](r.Context(), h.exec, request)
 	if err != nil {
 		return err
 	}

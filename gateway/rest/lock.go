@@ -130,7 +130,7 @@ func (h *Handler) acquire(ctx context.Context, req *flotillav1.AcquireLockReques
 			}
 		})
 	}
-	return route.Do[*flotillav1.AcquireLockResponse](ctx, h.kv, req)
+	return route.Do[*flotillav1.AcquireLockResponse](ctx, h.exec, req)
 }
 
 // renewLock serves POST /v1/locks/{lock}/{token}/renew.
@@ -174,7 +174,7 @@ func (h *Handler) releaseLock(w http.ResponseWriter, r *http.Request, t target) 
 	if err != nil {
 		return err
 	}
-	_, err = route.Do[*flotillav1.ReleaseLockResponse](r.Context(), h.kv, &flotillav1.ReleaseLockRequest{
+	_, err = route.Do[*flotillav1.ReleaseLockResponse](r.Context(), h.exec, &flotillav1.ReleaseLockRequest{
 		Namespace: namespace, RequestId: r.Header.Get("Idempotency-Key"), Name: name, Token: token,
 	})
 	if err != nil {
@@ -205,7 +205,7 @@ func (h *Handler) showLock(w http.ResponseWriter, r *http.Request, t target) err
 
 // lockOf is nil if nobody holds it.
 func (h *Handler) lockOf(ctx context.Context, t target) (*flotillav1.Lock, error) {
-	got, err := route.Do[*flotillav1.GetLockResponse](ctx, h.kv, &flotillav1.GetLockRequest{Namespace: t.namespace, Name: t.name})
+	got, err := route.Do[*flotillav1.GetLockResponse](ctx, h.exec, &flotillav1.GetLockRequest{Namespace: t.namespace, Name: t.name})
 	return got.GetLock(), err
 }
 
@@ -231,7 +231,7 @@ func tokenOf(t target) (uint64, error) {
 
 // keepAlive returns how long a lease lasts from now on, 0 if it has ended.
 func (h *Handler) keepAlive(ctx context.Context, namespace string, lease int64) (time.Duration, error) {
-	kept, err := route.Do[*flotillav1.KeepAliveResponse](ctx, h.kv, &flotillav1.KeepAliveRequest{Namespace: namespace, Ids: []int64{lease}})
+	kept, err := route.Do[*flotillav1.KeepAliveResponse](ctx, h.exec, &flotillav1.KeepAliveRequest{Namespace: namespace, Ids: []int64{lease}})
 	if err != nil {
 		return 0, err
 	}
@@ -242,7 +242,7 @@ func (h *Handler) keepAlive(ctx context.Context, namespace string, lease int64) 
 func (h *Handler) dropLease(ctx context.Context, namespace string, lease int64) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_, _ = route.Do[*flotillav1.RevokeLeaseResponse](ctx, h.kv, &flotillav1.RevokeLeaseRequest{Namespace: namespace, Id: lease})
+	_, _ = route.Do[*flotillav1.RevokeLeaseResponse](ctx, h.exec, &flotillav1.RevokeLeaseRequest{Namespace: namespace, Id: lease})
 }
 
 // leaseOwnBits are the low bits of a lock's lease, which tell one taker from another. The high ones come from the lock's name, so any

@@ -42,7 +42,7 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
 	if message.Body, err = h.readBody(w, r, t.limits); err != nil {
 		return err
 	}
-	response, err := route.Do[*flotillav1.SendMessagesResponse](r.Context(), h.kv, &flotillav1.SendMessagesRequest{
+	response, err := route.Do[*flotillav1.SendMessagesResponse](r.Context(), h.exec, &flotillav1.SendMessagesRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Messages: []*flotillav1.NewMessage{message}, Fence: fence,
 	})
 	if err != nil {
@@ -65,7 +65,7 @@ func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t target) erro
 	if query.err != nil {
 		return query.err
 	}
-	response, err := route.Do[*flotillav1.ReceiveMessagesResponse](r.Context(), h.kv, req)
+	response, err := route.Do[*flotillav1.ReceiveMessagesResponse](r.Context(), h.exec, req)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t target) error
 	if t.query.err != nil {
 		return t.query.err
 	}
-	response, err := route.Do[*flotillav1.GetMessageResponse](r.Context(), h.kv, &flotillav1.GetMessageRequest{Namespace: t.namespace, Queue: t.name, Id: id})
+	response, err := route.Do[*flotillav1.GetMessageResponse](r.Context(), h.exec, &flotillav1.GetMessageRequest{Namespace: t.namespace, Queue: t.name, Id: id})
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (h *Handler) deleteMessage(w http.ResponseWriter, r *http.Request, t target
 	if query.err != nil {
 		return query.err
 	}
-	_, err = route.Do[*flotillav1.CancelMessageResponse](r.Context(), h.kv, &flotillav1.CancelMessageRequest{
+	_, err = route.Do[*flotillav1.CancelMessageResponse](r.Context(), h.exec, &flotillav1.CancelMessageRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Id: id, Fence: fence,
 	})
 	if err == nil {

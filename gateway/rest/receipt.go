@@ -53,7 +53,7 @@ func settle[A interface {
 	proto.Message
 	GetResults() []*flotillav1.ReceiptResult
 }](h *Handler, w http.ResponseWriter, r *http.Request, req route.Request) error {
-	response, err := route.Do[A](r.Context(), h.kv, req)
+	response, err := route.Do[A](r.Context(), h.exec, req)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ const listKeysDefault = 1000
 
 // Handler serves the surface.
 type Handler struct {
-	kv         *route.KV
+	exec       *route.Executor
 	scraper    *scrape.Scraper
 	middleware *intercept.Middleware
 	open       *watching.Open
@@ -48,13 +48,13 @@ type Handler struct {
 }
 
 // NewHandler returns a Handler. It tracks watch streams in open, and closes those that stay unread for stallMax.
-func NewHandler(m *intercept.Middleware, kv *route.KV, scraper *scrape.Scraper, open *watching.Open, stallMax, silenceMax time.Duration) *Handler {
-	return &Handler{middleware: m, kv: kv, scraper: scraper, open: open, stallMax: stallMax, silenceMax: silenceMax}
+func NewHandler(m *intercept.Middleware, kv *route.Executor, scraper *scrape.Scraper, open *watching.Open, stallMax, silenceMax time.Duration) *Handler {
+	return &Handler{middleware: m, exec: kv, scraper: scraper, open: open, stallMax: stallMax, silenceMax: silenceMax}
 }
 
 // New is NewHandler with a middleware of its own.
 func New(
-	kv *route.KV, scraper *scrape.Scraper, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
+	kv *route.Executor, scraper *scrape.Scraper, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
 	open *watching.Open, stallMax, silenceMax time.Duration,
 ) *Handler {
 	m := intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Metrics: metrics, Log: log})

@@ -42,7 +42,7 @@ func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request, t target) 
 	}
 	services := []*flotillav1.ServiceInfo{{Name: service}}
 	if !query.Has("service") {
-		listed, err := route.Do[*flotillav1.ListServicesResponse](r.Context(), h.kv, &flotillav1.ListServicesRequest{Namespace: namespace, Prefix: prefix})
+		listed, err := route.Do[*flotillav1.ListServicesResponse](r.Context(), h.exec, &flotillav1.ListServicesRequest{Namespace: namespace, Prefix: prefix})
 		if err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request, t target) 
 	}
 	groups, bytes := []targetGroup{}, 0
 	for _, s := range services {
-		resolved, err := route.Do[*flotillav1.ResolveServiceResponse](r.Context(), h.kv, &flotillav1.ResolveServiceRequest{Namespace: namespace, Service: s.GetName(), Healthy: healthy})
+		resolved, err := route.Do[*flotillav1.ResolveServiceResponse](r.Context(), h.exec, &flotillav1.ResolveServiceRequest{Namespace: namespace, Service: s.GetName(), Healthy: healthy})
 		if err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ func (h *Handler) leaseOf(r *http.Request, t target, ttl *durationpb.Duration, f
 // grantOrRenew begins a lease with a given id, or renews the one that has it.
 func (h *Handler) grantOrRenew(ctx context.Context, grant *flotillav1.GrantLeaseRequest) error {
 	for n := 1; ; n++ {
-		_, err := route.Do[*flotillav1.GrantLeaseResponse](ctx, h.kv, proto.CloneOf(grant)) // a request is changed on its way
+		_, err := route.Do[*flotillav1.GrantLeaseResponse](ctx, h.exec, proto.CloneOf(grant)) // a request is changed on its way
 		if apierr.ReasonOf(err) != flotillav1.Reason_REASON_LEASE_EXISTS {
 			return err
 		}

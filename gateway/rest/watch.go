@@ -64,7 +64,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request, t target) error 
 	if err != nil {
 		return err
 	}
-	watches := h.kv.NewWatches(r.Context(), watch.StreamConfig{SilenceMax: h.silenceMax, StillValid: h.middleware.Authenticator.StillValid})
+	watches := h.exec.NewWatches(r.Context(), watch.StreamConfig{SilenceMax: h.silenceMax, StillValid: h.middleware.Authenticator.StillValid})
 	defer watches.Close()
 	defer h.open.Add(watches.Watches)()
 	if err := watches.CreateOne(r.Context(), request); err != nil {

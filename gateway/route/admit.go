@@ -62,7 +62,7 @@ type admission func(m *meter.Meter, ctx context.Context, p *tenancy.Principal, r
 
 // admit admits a request, checks it and finds its shard. requests is how many it counts as.
 // What it refuses was not applied.
-func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests int, let admission) (admitted, error) {
+func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, requests int, let admission) (admitted, error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return admitted{}, tenancy.ErrUnauthenticated
@@ -71,7 +71,7 @@ func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests
 		return admitted{}, fmt.Errorf("tenants cannot ask for a %T", req)
 	}
 	bytes := meter.RequestBytes(op, req)
-	counted, err := let(kv.meter, ctx, principal, requests, bytes)
+	counted, err := let(e.meter, ctx, principal, requests, bytes)
 	if err != nil {
 		return admitted{}, err
 	}
@@ -82,7 +82,7 @@ func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests
 	if err := tenancy.ValidateName("namespace", namespace); err != nil {
 		return admitted{}, err
 	}
-	kv.logAsked(ctx, namespace)
+	e.logAsked(ctx, namespace)
 	a := admitted{principal: principal, tenant: principal.Tenant, weight: max(principal.Weight, 1), allowed: principal.Permissions, namespace: namespace, limits: &principal.Limits, op: op, request: req, counted: counted}
 	if err := a.limits.CheckRequest(bytes, func() int { return proto.Size(req) }); err != nil {
 		return admitted{}, err
@@ -93,11 +93,11 @@ func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests
 	if err := a.allow(); err != nil {
 		return admitted{}, err
 	}
-	if a.route, err = kv.catalog.Route(ctx, principal.Tenant, namespace); err != nil {
+	if a.route, err = e.catalog.Route(ctx, principal.Tenant, namespace); err != nil {
 		return admitted{}, err
 	}
 	a.address()
-	level := kv.router.cfg.Level()
+	level := e.router.cfg.Level()
 	needs := max(a.op.Level, a.command.GetLevel())
 	if a.call != nil { // an older node would answer a read as if it did not have the new fields
 		needs = a.op.LevelFor(a.request)
@@ -105,7 +105,7 @@ func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests
 	if level < needs {
 		return admitted{}, &shards.LevelError{Needs: needs, Has: level}
 	}
-	if err := kv.judge(ctx, &a); err != nil {
+	if err := e.judge(ctx, &a); err != nil {
 		return admitted{}, err
 	}
 	a.tellLimits(level)
@@ -125,8 +125,8 @@ func (kv *KV) admit(ctx context.Context, op *procedure.Op, req Request, requests
 }
 
 // logAsked has the access log say what a call asked for.
-func (kv *KV) logAsked(ctx context.Context, namespace string) {
-	if kv.router.cfg.Logged {
+func (e *Executor) logAsked(ctx context.Context, namespace string) {
+	if e.router.cfg.Logged {
 		access.From(ctx).Asks(namespace)
 	}
 }

@@ -37,16 +37,16 @@ func (a *admitted) patience() time.Duration {
 
 // await answers a Wait once its answer is ready, or with what there is when its caller
 // would wait no longer.
-func (kv *KV) await(ctx context.Context, a *admitted) (proto.Message, error) {
+func (e *Executor) await(ctx context.Context, a *admitted) (proto.Message, error) {
 	until := a.since.Add(a.patience())
 	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-awaitSpare).Before(until) {
 		until = deadline.Add(-awaitSpare)
 	}
 	waiting, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	answer, err := kv.router.Await(waiting, a.route.Shard, a.tenant, a.route.Namespace, a.call)
+	answer, err := e.router.Await(waiting, a.route.Shard, a.tenant, a.route.Namespace, a.call)
 	if err != nil && waiting.Err() != nil && ctx.Err() == nil || answer.GetWithheld() {
-		return shards.Ask(ctx, kv.router, a.route.Shard, a.tenant, a.consistency, a.query())
+		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, a.consistency, a.query())
 	}
 	return as[proto.Message](answer, err)
 }
@@ -189,7 +189,7 @@ func (r *Router) askWait(node string, shard shards.ShardID, wait *shards.Wait, s
 
 // poll does a write again that has found nothing, whenever it may find something, for as long as its
 // caller waits.
-func (kv *KV) poll(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
+func (e *Executor) poll(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
 	await := a.op.Poll(a.request, answer)
 	if await == nil {
 		return answer, nil
@@ -198,13 +198,13 @@ func (kv *KV) poll(ctx context.Context, a *admitted, answer proto.Message) (prot
 	until := a.since.Add(patient.GetWait().AsDuration())
 	for await != nil && time.Until(until) > 0 {
 		waiting, cancel := context.WithDeadline(ctx, until.Add(awaitSpare)) // until then, see await
-		_, err := kv.ask(waiting, await)
+		_, err := e.ask(waiting, await)
 		cancel()
 		if err != nil {
 			return nil, err
 		}
 		req, _ := proto.Clone(a.request).(Request)
-		if _, answer, err = kv.doOnce(ctx, req, 0); err != nil {
+		if _, answer, err = e.doOnce(ctx, req, 0); err != nil {
 			return nil, err
 		}
 		await = a.op.Poll(a.request, answer)
@@ -215,12 +215,12 @@ func (kv *KV) poll(ctx context.Context, a *admitted, answer proto.Message) (prot
 // standInLine has the caller of a write wait, if its answer says that there is something to
 // wait for and the caller would. One who waits no longer leaves the line; but one who was
 // cut off and can come again, under a request id, keeps his place until his lease ends.
-func (kv *KV) standInLine(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
+func (e *Executor) standInLine(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
 	wait, await, leave, late := a.op.Queue(a.request, answer)
 	if await == nil || wait <= 0 {
 		return answer, nil
 	}
-	next, err := kv.ask(ctx, await)
+	next, err := e.ask(ctx, await)
 	if err == nil {
 		if _, still, _, _ := a.op.Queue(a.request, next); still == nil {
 			return next, nil
@@ -232,7 +232,7 @@ func (kv *KV) standInLine(ctx context.Context, a *admitted, answer proto.Message
 	}
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
 	defer cancel()
-	_, _ = kv.ask(leaving, leave) // if that fails the end of the lease does it
+	_, _ = e.ask(leaving, leave) // if that fails the end of the lease does it
 	return nil, err
 }
 
@@ -245,7 +245,7 @@ func (a *admitted) lostAccess(ctx context.Context) bool {
 }
 
 // ask runs a request that an operation has made.
-func (kv *KV) ask(ctx context.Context, made proto.Message) (proto.Message, error) {
+func (e *Executor) ask(ctx context.Context, made proto.Message) (proto.Message, error) {
 	req, _ := made.(Request)
-	return kv.do(ctx, req)
+	return e.do(ctx, req)
 }

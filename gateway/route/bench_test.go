@@ -32,9 +32,9 @@ func (*promptHost) QueryBatch(_ context.Context, _ shards.ShardID, b *shards.Que
 }
 
 // measuredKV measures what it does, as a node has it.
-func measuredKV() *route.KV {
+func measuredKV() *route.Executor {
 	reg := prometheus.NewRegistry()
-	return route.NewKV(route.NewRouter(route.RouterConfig{
+	return route.NewExecutor(route.NewRouter(route.RouterConfig{
 		Local: &promptHost{}, Metrics: route.NewMetrics(reg), Slow: shards.NewSlowLog(time.Second, slog.New(slog.DiscardHandler), reg),
 	}), fakeCatalog{}, nil)
 }

@@ -56,7 +56,7 @@ func TestCommandsThatStoreSayHowMuchMayBe(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: c.limits})
 			_, err := route.Do[proto.Message](ctx, kv, c.request)
 			require.ErrorIs(t, err, tenancy.ErrPermissionDenied)
@@ -97,7 +97,7 @@ func TestCommandsThatWriteSayHowLongHistoryIsKept(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: c.limits})
 			_, err := route.Do[proto.Message](ctx, kv, c.request)
 			require.ErrorIs(t, err, tenancy.ErrPermissionDenied)
@@ -154,7 +154,7 @@ func TestCommandsHaveTheWeightOfTheirTenant(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
 	router := route.NewRouter(route.RouterConfig{Local: host})
-	kv := route.NewKV(router, fakeCatalog{}, nil)
+	kv := route.NewExecutor(router, fakeCatalog{}, nil)
 	for set, want := range map[int]int{0: 1, 1: 1, 5: 5} {
 		ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{
 			Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults(), Weight: set,

@@ -88,13 +88,13 @@ func (a *admitted) remember(request proto.Message) error {
 
 // judge judges an operation, or those in a transaction: see procedure.Declaration. What is refused may
 // have been allowed, and done, when it was sent first: so it is sent, to be answered only then.
-func (kv *KV) judge(ctx context.Context, a *admitted) error {
+func (e *Executor) judge(ctx context.Context, a *admitted) error {
 	judged, err := false, error(nil)
 	for op, part := range machine.Parts(a.op, a.request) {
 		if op.Judge == nil {
 			continue
 		}
-		if judged, err = true, kv.judgeOne(ctx, a, op, part); err != nil {
+		if judged, err = true, e.judgeOne(ctx, a, op, part); err != nil {
 			break
 		}
 	}
@@ -131,23 +131,23 @@ func judges(op *procedure.Op, req proto.Message) bool {
 
 // judgeOne judges one request. What it asks for is not shown to the caller, who need not be allowed to
 // read it.
-func (kv *KV) judgeOne(ctx context.Context, a *admitted, op *procedure.Op, req proto.Message) (err error) {
+func (e *Executor) judgeOne(ctx context.Context, a *admitted, op *procedure.Op, req proto.Message) (err error) {
 	defer intercept.Recovered(&err) // parsers of others
 	ctx, cancel := retry.Within(ctx, retry.TimeoutDefault)
 	defer cancel()
 	var answer proto.Message
 	if question := op.Ask(req); question != nil {
-		if answer, err = kv.askFor(ctx, a, question); err != nil {
+		if answer, err = e.askFor(ctx, a, question); err != nil {
 			return err
 		}
 	}
 	if err := procedure.AllowEach(a.principal, a.namespace, op.Shows(req, answer)); err != nil {
 		return err
 	}
-	if err := kv.judging.Take(ctx, a.tenant, a.route.Shard); err != nil {
+	if err := e.judging.Take(ctx, a.tenant, a.route.Shard); err != nil {
 		return err
 	}
-	defer kv.judging.End(a.tenant)
+	defer e.judging.End(a.tenant)
 	if err := ctx.Err(); err != nil { // its caller has left
 		return fmt.Errorf("judge a request: %w", err)
 	}
@@ -163,14 +163,14 @@ func (kv *KV) judgeOne(ctx context.Context, a *admitted, op *procedure.Op, req p
 }
 
 // askFor answers a question of the gateway's own.
-func (kv *KV) askFor(ctx context.Context, a *admitted, question proto.Message) (proto.Message, error) {
+func (e *Executor) askFor(ctx context.Context, a *admitted, question proto.Message) (proto.Message, error) {
 	asked := machine.OpOf(question)
 	call, err := asked.Call(question)
 	if err != nil {
 		return nil, err
 	}
-	told, err := as[*internalv1.CallAnswer](kv.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
-		return shards.Ask(ctx, kv.router, a.route.Shard, a.tenant, shards.Linearizable, shards.Query{
+	told, err := as[*internalv1.CallAnswer](e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
+		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, shards.Linearizable, shards.Query{
 			Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: call, KeysMax: a.limits.RangeKeysMax, BytesMax: a.limits.RequestBytesMax,
 		})
 	}))

@@ -22,7 +22,7 @@ func TestCallsWaitForTheLastNode(t *testing.T) {
 	} {
 		host := &oneCommand{}
 		level := machine.OpOf(request).Level - 1
-		kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return level }}), fakeCatalog{}, nil)
+		kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return level }}), fakeCatalog{}, nil)
 		ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 		_, err := route.Do[proto.Message](ctx, kv, request)
 		var older *shards.LevelError
@@ -34,7 +34,7 @@ func TestCallsWaitForTheLastNode(t *testing.T) {
 // TestNewFieldsWaitForTheLastNode: an older node would pass over them.
 func TestNewFieldsWaitForTheLastNode(t *testing.T) {
 	t.Parallel()
-	kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: &oneCommand{}, Level: func() uint32 { return 8 }}), fakeCatalog{}, nil)
+	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: &oneCommand{}, Level: func() uint32 { return 8 }}), fakeCatalog{}, nil)
 	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 	one := []*flotillav1.NewMessage{{}}
 	for _, request := range []route.Request{
@@ -59,7 +59,7 @@ func TestNewFieldsWaitForTheLastNode(t *testing.T) {
 func TestCallsSayAllThatTheMachineNeeds(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
-	kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil)
+	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil)
 	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{
 		Tenant: "t", Limits: tenancy.Limits{KeysMax: 3}.WithDefaults(),
 		Permissions: tenancy.Permissions{{Actions: tenancy.ActionLock, Prefix: []byte("a/")}, {Actions: tenancy.ActionWrite}},

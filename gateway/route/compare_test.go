@@ -43,7 +43,7 @@ func TestRequestsWithIDsAreCompared(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return c.level }}), fakeCatalog{}, nil)
 			ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 			sent, ok := proto.Clone(c.request).(route.Request)
 			require.True(t, ok)
@@ -71,7 +71,7 @@ func TestRequestsWithIDsAreCompared(t *testing.T) {
 func TestOperationsOfPipelinesAreCompared(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
-	kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil)
+	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil)
 	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
 	op := put(1, "a")
 	op.GetPut().RequestId, op.GetPut().Namespace = "r", tenancy.DefaultNamespace

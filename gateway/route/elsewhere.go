@@ -45,7 +45,7 @@ func (l *ledElsewhere) isNews(ns tenancy.NamespaceID, node string, now time.Time
 
 // tellElsewhere tells who leads an operation's namespace, if it is another node.
 func (p *Pipeline) tellElsewhere(op *operation) {
-	router := p.kv.router
+	router := p.exec.router
 	node := op.node
 	if !op.isWrite() {
 		node = router.target(op.route.Shard)

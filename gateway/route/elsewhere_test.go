@@ -21,7 +21,7 @@ func TestLeadersElsewhereAreTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
 		var told []string
-		p := route.NewKV(f.router(), fakeCatalog{}, nil).NewPipeline(time.Second,
+		p := route.NewExecutor(f.router(), fakeCatalog{}, nil).NewPipeline(time.Second,
 			func(*flotillav1.Operation, proto.Message, error) {}, func(context.Context) error { return nil })
 		p.Elsewhere(func(namespace, node string) { told = append(told, namespace+" "+node) })
 		ctx := asTenant(t.Context(), tenancy.FullAccess())

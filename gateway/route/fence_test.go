@@ -33,7 +33,7 @@ func TestFencesThatOlderNodesDoNotKnow(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := &oneCommand{}
-			kv := route.NewKV(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return 1 }}), fakeCatalog{}, nil)
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host, Level: func() uint32 { return 1 }}), fakeCatalog{}, nil)
 			_, err := route.Do[proto.Message](asTenant(t.Context(), tenancy.FullAccess()), kv, c.request)
 			require.Error(t, err)
 			encoded, err := proto.Marshal(&host.last)

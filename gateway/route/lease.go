@@ -41,22 +41,22 @@ func randomLeaseID() int64 {
 
 // KeepAliveEach renews leases that the caller has named in a request each. Each of them
 // counts as a request.
-func (kv *KV) KeepAliveEach(ctx context.Context, req *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
-	response, err := kv.doCounted(ctx, req, len(req.GetIds()))
+func (e *Executor) KeepAliveEach(ctx context.Context, req *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
+	response, err := e.doCounted(ctx, req, len(req.GetIds()))
 	return as[*flotillav1.KeepAliveResponse](response, err)
 }
 
 // Leases reads all leases of a namespace from one state of its shard: their ids
 // and the TTLs that they were granted. It costs 16 bytes for each.
-func (kv *KV) Leases(ctx context.Context, namespace string) (*internalv1.LeaseTTLsResponse, error) {
+func (e *Executor) Leases(ctx context.Context, namespace string) (*internalv1.LeaseTTLsResponse, error) {
 	req := &flotillav1.ListLeasesRequest{Namespace: namespace}
-	a, err := kv.admit(ctx, machine.OpOf(req), req, 1, (*meter.Meter).Admit)
+	a, err := e.admit(ctx, machine.OpOf(req), req, 1, (*meter.Meter).Admit)
 	if err != nil {
 		return nil, err
 	}
-	leases, err := as[*internalv1.LeaseTTLsResponse](kv.follow(ctx, &a, func(ctx context.Context) (proto.Message, error) {
+	leases, err := as[*internalv1.LeaseTTLsResponse](e.follow(ctx, &a, func(ctx context.Context) (proto.Message, error) {
 		query := shards.Query{Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: &internalv1.LeaseTTLsRequest{}}
-		return shards.Ask(ctx, kv.router, a.route.Shard, a.tenant, shards.Linearizable, query)
+		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, shards.Linearizable, query)
 	}))
 	a.answered(&flotillav1.ListLeasesResponse{Ids: leases.GetIds()}, err)
 	return leases, err

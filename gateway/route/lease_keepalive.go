@@ -50,15 +50,15 @@ type renewal struct {
 }
 
 // keepAlive renews leases for one caller.
-func (kv *KV) keepAlive(ctx context.Context, a *admitted, req *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
+func (e *Executor) keepAlive(ctx context.Context, a *admitted, req *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
 	r := &renewal{ids: req.GetIds(), route: a.route, answered: make(chan struct{})}
-	first, err := kv.renewals.join(r)
+	first, err := e.renewals.join(r)
 	if err != nil {
 		return nil, err
 	}
 	if first {
 		// The others' renewals must not end with this caller.
-		go kv.renew(context.WithoutCancel(ctx), a.tenant, []*renewal{r})
+		go e.renew(context.WithoutCancel(ctx), a.tenant, []*renewal{r})
 	}
 	select {
 	case <-r.answered:
@@ -111,10 +111,10 @@ func (rs *renewals) next(ns tenancy.NamespaceID) []*renewal {
 
 // renew runs one command after the other until none of the namespace's callers
 // wait.
-func (kv *KV) renew(ctx context.Context, tenant tenancy.TenantID, callers []*renewal) {
+func (e *Executor) renew(ctx context.Context, tenant tenancy.TenantID, callers []*renewal) {
 	ns := callers[0].route.Namespace
-	for ; len(callers) > 0; callers = kv.renewals.next(ns) {
-		response, err := kv.renewOnce(ctx, tenant, callers)
+	for ; len(callers) > 0; callers = e.renewals.next(ns) {
+		response, err := e.renewOnce(ctx, tenant, callers)
 		first := 0
 		for _, r := range callers {
 			r.err = err
@@ -129,7 +129,7 @@ func (kv *KV) renew(ctx context.Context, tenant tenancy.TenantID, callers []*ren
 	}
 }
 
-func (kv *KV) renewOnce(ctx context.Context, tenant tenancy.TenantID, callers []*renewal) (_ *flotillav1.KeepAliveResponse, err error) {
+func (e *Executor) renewOnce(ctx context.Context, tenant tenancy.TenantID, callers []*renewal) (_ *flotillav1.KeepAliveResponse, err error) {
 	defer intercept.Recovered(&err) // it runs on no caller's goroutine
 	ids := callers[0].ids
 	if len(callers) > 1 {
@@ -141,7 +141,7 @@ func (kv *KV) renewOnce(ctx context.Context, tenant tenancy.TenantID, callers []
 	route := callers[len(callers)-1].route // the newest
 	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
 	defer cancel()
-	answer, err := kv.router.Propose(ctx, route.Shard, tenant, &internalv1.Command{
+	answer, err := e.router.Propose(ctx, route.Shard, tenant, &internalv1.Command{
 		NamespaceId: uint64(route.Namespace), Epoch: route.Epoch,
 		Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: ids}},
 	})

@@ -60,7 +60,7 @@ type renewing struct {
 	t    *testing.T
 	ctx  context.Context //nolint:containedctx // each caller's
 	host *leaseHost
-	kv   *route.KV
+	kv   *route.Executor
 	done sync.WaitGroup
 }
 

@@ -12,11 +12,11 @@ import (
 )
 
 // RangeStream reads a range of any size at one revision, part by part.
-func (kv *KV) RangeStream(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
+func (e *Executor) RangeStream(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
 	if req.GetCountOnly() || req.GetSortTarget() > flotillav1.SortTarget_SORT_TARGET_KEY {
 		return &mvcc.InvalidError{Field: "range", Message: "a streamed range is ordered by key and has keys: use Range to count or to sort"}
 	}
-	return kv.Pages(ctx, req, send)
+	return e.Pages(ctx, req, send)
 }
 
 // Pages reads a range in key order, or counts it, at one revision: page by
@@ -24,15 +24,15 @@ func (kv *KV) RangeStream(ctx context.Context, req *flotillav1.RangeRequest, sen
 // may drop the revision between two pages, which ends them with
 // *mvcc.CompactedError. All of them are one request; after the first they come no
 // faster than the tenant's bytes.
-func (kv *KV) Pages(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
+func (e *Executor) Pages(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
 	ctx, _ = meter.WithCall(ctx)
 	for first := true; ; first = false {
 		if !first {
-			if err := kv.pace(ctx); err != nil {
+			if err := e.pace(ctx); err != nil {
 				return err
 			}
 		}
-		response, err := Do[*flotillav1.RangeResponse](ctx, kv, proto.CloneOf(req))
+		response, err := Do[*flotillav1.RangeResponse](ctx, e, proto.CloneOf(req))
 		if err != nil {
 			return err
 		}
@@ -50,12 +50,12 @@ func (kv *KV) Pages(ctx context.Context, req *flotillav1.RangeRequest, send func
 }
 
 // pace waits until the caller's tenant owes no bytes.
-func (kv *KV) pace(ctx context.Context) error {
+func (e *Executor) pace(ctx context.Context) error {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return tenancy.ErrUnauthenticated
 	}
-	return kv.meter.Pace(ctx, principal)
+	return e.meter.Pace(ctx, principal)
 }
 
 // continueAt moves a range on to what is left of it, at the revision of its

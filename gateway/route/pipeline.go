@@ -27,7 +27,7 @@ import (
 // batch sends them. Single-key operations keep their order per key; nothing
 // else is promised. Each operation is answered exactly once.
 type Pipeline struct {
-	kv      *KV
+	exec    *Executor
 	timeout time.Duration
 	emit    func(*flotillav1.Operation, proto.Message, error)
 	room    func(context.Context) error
@@ -56,11 +56,11 @@ type Pipeline struct {
 // A few bytes may ask for many, so room is called before each read: it returns
 // once there is room for one more answer, or why there will be none. Besides
 // what it lets through, readsMax answers may be on their way.
-func (kv *KV) NewPipeline(
+func (e *Executor) NewPipeline(
 	timeout time.Duration, emit func(*flotillav1.Operation, proto.Message, error), room func(context.Context) error,
 ) *Pipeline {
 	return &Pipeline{
-		kv: kv, timeout: timeout, emit: emit, room: room, order: newOrder(),
+		exec: e, timeout: timeout, emit: emit, room: room, order: newOrder(),
 		reading: make(chan struct{}, readsMax), gathered: gather.New[readGroup, *operation](gatheredReadersMax, gatheredMax),
 	}
 }
@@ -145,7 +145,7 @@ func (p *Pipeline) startOne(ctx context.Context, op *operation, came shards.Mome
 	op.timing.came, op.span = came, span
 	p.running.Add(1) // until finish
 	if op.isWrite() {
-		op.node = p.kv.router.target(op.route.Shard)
+		op.node = p.exec.router.target(op.route.Shard)
 	}
 	return p.begin(op)
 }
@@ -166,7 +166,7 @@ func (p *Pipeline) begin(op *operation) bool {
 func (p *Pipeline) admit(ctx context.Context, op *operation) (err error) {
 	defer intercept.Recovered(&err) // it may run on no caller's goroutine
 	key := op.op.Key(op.request)
-	a, err := p.kv.admit(ctx, op.op, op.request, 1, (*meter.Meter).AdmitEach)
+	a, err := p.exec.admit(ctx, op.op, op.request, 1, (*meter.Meter).AdmitEach)
 	if err != nil {
 		return err
 	}
@@ -265,7 +265,7 @@ func (p *Pipeline) submit(ctx context.Context, op *operation) {
 		Tenant: op.tenant, Weight: op.weight, Command: op.encoded, Deadline: op.deadline,
 		Done: func(r machine.Result) { p.answered(ctx, op, r) },
 	}
-	if err := p.kv.router.attempt(op.node, op.route.Shard, call, &op.timing, op.span); err != nil {
+	if err := p.exec.router.attempt(op.node, op.route.Shard, call, &op.timing, op.span); err != nil {
 		p.answered(ctx, op, machine.Result{Err: err})
 	}
 }
@@ -273,7 +273,7 @@ func (p *Pipeline) submit(ctx context.Context, op *operation) {
 // answered takes the outcome of an attempt. One that was refused, and may be tried
 // again, is, when those that run of its key are answered.
 func (p *Pipeline) answered(ctx context.Context, op *operation, r machine.Result) {
-	op.refusal, op.next = r.Err, p.kv.router.afterAttempt(op.route.Shard, op.command, &op.timing, r.Err)
+	op.refusal, op.next = r.Err, p.exec.router.afterAttempt(op.route.Shard, op.command, &op.timing, r.Err)
 	if op.next == retry.Done && !retry.OldRoute(r.Err) {
 		p.finish(ctx, op, r.Response, r.Err)
 		return
@@ -314,7 +314,7 @@ func (p *Pipeline) reroute(ctx context.Context, ops []*operation) (next retry.Ne
 	defer cancel()
 	p.rerouting.Lock()
 	defer p.rerouting.Unlock()
-	if next, err = p.kv.reroute(ctx, &ops[0].admitted); err != nil {
+	if next, err = p.exec.reroute(ctx, &ops[0].admitted); err != nil {
 		return next, err
 	}
 	for _, op := range ops {
@@ -328,7 +328,7 @@ func (p *Pipeline) reroute(ctx context.Context, ops []*operation) (next retry.Ne
 func (p *Pipeline) repeat(ctx context.Context, ops []*operation) {
 	node := ""
 	if ops[0].isWrite() {
-		node = p.kv.router.target(ops[0].route.Shard)
+		node = p.exec.router.target(ops[0].route.Shard)
 	}
 	now := time.Now()
 	for _, op := range ops {
@@ -344,7 +344,7 @@ func (p *Pipeline) repeat(ctx context.Context, ops []*operation) {
 // finish answers an operation and runs those that waited for it.
 func (p *Pipeline) finish(ctx context.Context, op *operation, response proto.Message, err error) {
 	now := shards.Now()
-	response, err = p.kv.finish(ctx, &op.admitted, response, err, now)
+	response, err = p.exec.finish(ctx, &op.admitted, response, err, now)
 	p.count(ctx, op, now.Since(op.timing.came), err)
 	op.endSpan(op.span, response, err)
 	if err == nil && p.elsewhere != nil && op.consistency != shards.Serializable {
@@ -365,8 +365,8 @@ func (p *Pipeline) count(ctx context.Context, op *operation, took time.Duration,
 	if op.source.GetOperation() == nil {
 		return
 	}
-	p.kv.router.cfg.Metrics.observe(op.op, took, err)
-	if p.kv.router.cfg.Logged {
+	p.exec.router.cfg.Metrics.observe(op.op, took, err)
+	if p.exec.router.cfg.Logged {
 		access.From(ctx).Answered(err != nil)
 	}
 }
@@ -386,7 +386,7 @@ func (p *Pipeline) release(ctx context.Context, next released) {
 		key, node := next.run[0].orderKey, ""
 		route := next.run[len(next.run)-1].route
 		if next.run[0].isWrite() { // to one node by the newest route, see order
-			node = p.kv.router.target(route.Shard)
+			node = p.exec.router.target(route.Shard)
 			for _, op := range next.run {
 				op.node, op.route = node, route
 				op.address()

@@ -34,7 +34,7 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 		Tenant: ops[0].tenant, Consistency: group.consistency, Queries: make([]shards.Query, len(ops)),
 		Begin: p.beginReading, Room: func(ctx context.Context, _ int) error { return p.room(ctx) },
 		Emit:      func(i int, response proto.Message, err error) { p.answeredRead(ctx, ops[i], response, err) },
-		TellsSlow: p.kv.router.cfg.Slow != nil,
+		TellsSlow: p.exec.router.cfg.Slow != nil,
 	}
 	now := shards.Now()
 	for i, op := range ops {
@@ -43,7 +43,7 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 	}
 	err := func() (err error) {
 		defer intercept.Recovered(&err) // this is not the call's goroutine
-		return p.kv.router.QueryBatch(p.asking(reading, ops), group.shard, &batch)
+		return p.exec.router.QueryBatch(p.asking(reading, ops), group.shard, &batch)
 	}()
 	if err == nil {
 		return

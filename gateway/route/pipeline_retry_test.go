@@ -70,7 +70,7 @@ func newAnsweringWith(t *testing.T, f *fleet, routes route.Catalog) *answering {
 	t.Helper()
 	a := &answering{t: t, answered: map[uint64]error{}}
 	router := route.NewRouter(route.RouterConfig{NodeID: "n1", Local: localNode{f}, Remote: callCatcher{otherNodes{f}, a}, Directory: f})
-	a.Pipeline = route.NewKV(router, routes, nil).NewPipeline(10*time.Second, func(op *flotillav1.Operation, _ proto.Message, err error) {
+	a.Pipeline = route.NewExecutor(router, routes, nil).NewPipeline(10*time.Second, func(op *flotillav1.Operation, _ proto.Message, err error) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if _, twice := a.answered[op.GetId()]; twice {
@@ -243,7 +243,7 @@ func TestWriteIsNotTriedForever(t *testing.T) {
 		f.leader, f.named = "", ""
 		router := f.router()
 		answered := map[uint64]error{}
-		p := route.NewKV(router, fakeCatalog{}, nil).NewPipeline(time.Second, func(op *flotillav1.Operation, _ proto.Message, err error) {
+		p := route.NewExecutor(router, fakeCatalog{}, nil).NewPipeline(time.Second, func(op *flotillav1.Operation, _ proto.Message, err error) {
 			answered[op.GetId()] = err
 		}, func(context.Context) error { return nil })
 		ctx, cancel := context.WithCancel(asTenant(t.Context(), tenancy.FullAccess()))
@@ -332,7 +332,7 @@ func TestOldRouteIsFoundAnew(t *testing.T) {
 			return nil
 		}
 		forgotten := &forgetting{forget: func() { old = false }}
-		kv := route.NewKV(f.router(), forgotten, nil)
+		kv := route.NewExecutor(f.router(), forgotten, nil)
 		_, err := route.Do[*flotillav1.PutResponse](asTenant(t.Context(), tenancy.FullAccess()), kv, &flotillav1.PutRequest{Key: []byte("a")})
 		require.NoError(t, err)
 		require.Equal(t, 1, forgotten.times)
@@ -419,7 +419,7 @@ func TestPipelinedReadFollowsItsNamespace(t *testing.T) {
 			return nil
 		}
 		answered := map[uint64]error{}
-		p := route.NewKV(f.router(), moving, nil).NewPipeline(time.Second, func(op *flotillav1.Operation, _ proto.Message, err error) {
+		p := route.NewExecutor(f.router(), moving, nil).NewPipeline(time.Second, func(op *flotillav1.Operation, _ proto.Message, err error) {
 			answered[op.GetId()] = err
 		}, func(context.Context) error { return nil })
 		p.Start(asTenant(t.Context(), tenancy.FullAccess()), []*flotillav1.Operation{get(1, "a")})

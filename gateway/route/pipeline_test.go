@@ -75,8 +75,8 @@ func (h *fakeHost) HasReplica(shards.ShardID) bool { return true }
 func (h *fakeHost) Leader(shards.ShardID) (node string, term uint64) { return "", 0 }
 
 // newKV is the key space of a node that is alone.
-func newKV(local route.Local) *route.KV {
-	return route.NewKV(route.NewRouter(route.RouterConfig{Local: local}), fakeCatalog{}, nil)
+func newKV(local route.Local) *route.Executor {
+	return route.NewExecutor(route.NewRouter(route.RouterConfig{Local: local}), fakeCatalog{}, nil)
 }
 
 // answerPut answers the oldest write that is not answered yet.

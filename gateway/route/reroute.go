@@ -16,12 +16,12 @@ import (
 )
 
 // follow asks a shard, and whichever the namespace has moved to meanwhile, while there is time.
-func (kv *KV) follow(ctx context.Context, a *admitted, ask func(context.Context) (proto.Message, error)) (response proto.Message, err error) {
+func (e *Executor) follow(ctx context.Context, a *admitted, ask func(context.Context) (proto.Message, error)) (response proto.Message, err error) {
 	err = retry.Do(ctx, func(ctx context.Context) (next retry.Next, err error) {
 		if response, err = ask(ctx); !retry.OldRoute(err) {
 			return retry.Done, err
 		}
-		next, routeErr := kv.reroute(ctx, a)
+		next, routeErr := e.reroute(ctx, a)
 		return next, cmp.Or(routeErr, err)
 	})
 	return response, err
@@ -37,8 +37,8 @@ func (a *admitted) readAfter(refused error) {
 
 // reroute finds the route anew after the shard refused it as old, which changed
 // nothing. If there is another one it can be asked at once.
-func (kv *KV) reroute(ctx context.Context, a *admitted) (retry.Next, error) {
-	found, err := kv.routeAfter(ctx, a.tenant, a.namespace, func(r catalog.Route) bool { return r == a.route })
+func (e *Executor) reroute(ctx context.Context, a *admitted) (retry.Next, error) {
+	found, err := e.routeAfter(ctx, a.tenant, a.namespace, func(r catalog.Route) bool { return r == a.route })
 	if err != nil {
 		return retry.Done, err
 	}
@@ -53,11 +53,11 @@ func (kv *KV) reroute(ctx context.Context, a *admitted) (retry.Next, error) {
 
 // routeAfter finds the route of a namespace whose shard has refused an old one. One that others have found meanwhile is
 // not looked up again.
-func (kv *KV) routeAfter(ctx context.Context, tenant tenancy.TenantID, namespace string, isOld func(catalog.Route) bool) (catalog.Route, error) {
-	route, err := kv.catalog.Route(ctx, tenant, namespace)
+func (e *Executor) routeAfter(ctx context.Context, tenant tenancy.TenantID, namespace string, isOld func(catalog.Route) bool) (catalog.Route, error) {
+	route, err := e.catalog.Route(ctx, tenant, namespace)
 	if err == nil && isOld(route) {
-		kv.catalog.Forget(tenant, namespace, route)
-		route, err = kv.catalog.Route(ctx, tenant, namespace)
+		e.catalog.Forget(tenant, namespace, route)
+		route, err = e.catalog.Route(ctx, tenant, namespace)
 	}
 	return route, err
 }
@@ -70,11 +70,11 @@ var errReplaced = &refusal.Error{
 }
 
 // finder finds the shard of a namespace that has left the one where it was known to be, or is about to.
-func (kv *KV) finder(tenant tenancy.TenantID, namespace string, id tenancy.NamespaceID) func(context.Context, shards.ShardID) (shards.ShardID, error) {
+func (e *Executor) finder(tenant tenancy.TenantID, namespace string, id tenancy.NamespaceID) func(context.Context, shards.ShardID) (shards.ShardID, error) {
 	return func(ctx context.Context, left shards.ShardID) (shards.ShardID, error) {
 		ctx, cancel := retry.WithDeadline(ctx)
 		defer cancel()
-		route, err := kv.routeAfter(ctx, tenant, namespace, func(r catalog.Route) bool { return r.Shard == left })
+		route, err := e.routeAfter(ctx, tenant, namespace, func(r catalog.Route) bool { return r.Shard == left })
 		if err == nil && route.Namespace != id {
 			err = errReplaced
 		}

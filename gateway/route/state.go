@@ -15,40 +15,40 @@ import (
 )
 
 // Place finds where a namespace of the caller's tenant lives.
-func (kv *KV) Place(ctx context.Context, namespace string) (catalog.Route, error) {
+func (e *Executor) Place(ctx context.Context, namespace string) (catalog.Route, error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return catalog.Route{}, tenancy.ErrUnauthenticated
 	}
-	return kv.catalog.Route(ctx, principal.Tenant, namespace)
+	return e.catalog.Route(ctx, principal.Tenant, namespace)
 }
 
 // State reads the counters of a namespace of the caller's tenant: its
 // revisions and how much it holds.
-func (kv *KV) State(ctx context.Context, namespace string, c shards.Consistency) (mvcc.State, error) {
-	state, _, err := kv.StateAndLeader(ctx, namespace, c)
+func (e *Executor) State(ctx context.Context, namespace string, c shards.Consistency) (mvcc.State, error) {
+	state, _, err := e.StateAndLeader(ctx, namespace, c)
 	return state, err
 }
 
 // StateAndLeader is State, and the node that leads the namespace's shard as the replica knows it
 // that has answered; "" if it knows none.
-func (kv *KV) StateAndLeader(ctx context.Context, namespace string, c shards.Consistency) (_ mvcc.State, leader string, _ error) {
+func (e *Executor) StateAndLeader(ctx context.Context, namespace string, c shards.Consistency) (_ mvcc.State, leader string, _ error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return mvcc.State{}, "", tenancy.ErrUnauthenticated
 	}
-	counted, err := kv.meter.Admit(ctx, principal, 1, 0)
+	counted, err := e.meter.Admit(ctx, principal, 1, 0)
 	if err != nil {
 		return mvcc.State{}, "", err
 	}
-	place, err := kv.catalog.Route(ctx, principal.Tenant, namespace)
+	place, err := e.catalog.Route(ctx, principal.Tenant, namespace)
 	if err != nil {
 		return mvcc.State{}, "", err
 	}
 	a := &admitted{tenant: principal.Tenant, namespace: namespace, route: place, consistency: c}
-	record, err := as[*internalv1.NamespaceState](kv.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
+	record, err := as[*internalv1.NamespaceState](e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
 		query := shards.Query{Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: &internalv1.NamespaceStateRequest{}}
-		response, err := shards.Ask(ctx, kv.router, a.route.Shard, a.tenant, a.consistency, query)
+		response, err := shards.Ask(ctx, e.router, a.route.Shard, a.tenant, a.consistency, query)
 		a.readAfter(err)
 		return response, err
 	}))
@@ -60,10 +60,10 @@ func (kv *KV) StateAndLeader(ctx context.Context, namespace string, c shards.Con
 		return machine.StateOf(record), record.GetLeader(), nil
 	}
 	place = a.route
-	if kv.router.cfg.Local.HasReplica(place.Shard) {
-		leader, _ = kv.router.cfg.Local.Leader(place.Shard)
+	if e.router.cfg.Local.HasReplica(place.Shard) {
+		leader, _ = e.router.cfg.Local.Leader(place.Shard)
 	} else {
-		leader = kv.router.target(place.Shard) // a guess: nodes of older versions do not tell
+		leader = e.router.target(place.Shard) // a guess: nodes of older versions do not tell
 	}
 	return machine.StateOf(record), leader, nil
 }

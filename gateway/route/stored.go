@@ -15,7 +15,7 @@ import (
 // StoredUsage tells how much namespaces of one shard have stored in the hours from
 // first to last, together: byte-seconds by hour, counted since 1970. It is for the
 // platform itself, and counts for nobody.
-func (kv *KV) StoredUsage(
+func (e *Executor) StoredUsage(
 	ctx context.Context, tenant tenancy.TenantID, shard shards.ShardID, namespaces []tenancy.NamespaceID, first, last uint64, now time.Time,
 ) (map[uint64]uint64, error) {
 	// steps has the difference between each hour and the one before. A decrease wraps around, and the sums are right all the same.
@@ -40,7 +40,7 @@ func (kv *KV) StoredUsage(
 			StartHour: first, EndHour: last + 1, NowMs: uint64(max(now.UnixMilli(), 0)), Runs: true,
 		}}
 	}
-	if err := kv.router.QueryBatch(ctx, shard, batch); err != nil {
+	if err := e.router.QueryBatch(ctx, shard, batch); err != nil {
 		return nil, err
 	}
 	byHour, stored := make(map[uint64]uint64), uint64(0)

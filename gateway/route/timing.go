@@ -60,8 +60,8 @@ func (t *timing) attrs(now shards.Moment) []slog.Attr {
 
 // tellIfSlow tells the log of a request that took long. One whose caller waits for something
 // is not slow, and renewals of leases are told where many go together.
-func (kv *KV) tellIfSlow(ctx context.Context, req Request, a *admitted, response proto.Message, err error, now shards.Moment) {
-	slow, took := kv.router.cfg.Slow, now.Since(a.timing.came)
+func (e *Executor) tellIfSlow(ctx context.Context, req Request, a *admitted, response proto.Message, err error, now shards.Moment) {
+	slow, took := e.router.cfg.Slow, now.Since(a.timing.came)
 	if !slow.Counts(took) || a.patience() > 0 {
 		return
 	}

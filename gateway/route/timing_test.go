@@ -25,7 +25,7 @@ func TestSlowRequestsTellOfOtherNodes(t *testing.T) {
 			f, log := newFleet(), &shardstest.Log{}
 			f.leader, f.named, f.slow = "", "", 2*time.Second
 			time.AfterFunc(time.Second, func() { f.set(func() { f.leader, f.named = "n2", "n2" }) })
-			kv := route.NewKV(route.NewRouter(route.RouterConfig{
+			kv := route.NewExecutor(route.NewRouter(route.RouterConfig{
 				NodeID: "n1", Local: localNode{f}, Remote: otherNodes{f}, Directory: f,
 				Slow: shards.NewSlowLog(500*time.Millisecond, log.Logger(), prometheus.NewRegistry()),
 			}), fakeCatalog{}, nil)

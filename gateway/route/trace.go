@@ -37,7 +37,7 @@ func (r *Router) spanOf(ctx context.Context) trace.Span {
 
 // asking is ctx for reads that are done together.
 func (p *Pipeline) asking(ctx context.Context, ops []*operation) context.Context {
-	if p.kv.router.cfg.Tracing == nil || p.kv.router.cfg.Remote == nil {
+	if p.exec.router.cfg.Tracing == nil || p.exec.router.cfg.Remote == nil {
 		return ctx
 	}
 	var spans []trace.Span
@@ -67,7 +67,7 @@ func (p *Pipeline) TraceEach() { p.traceEach = true }
 
 // trace begins the span of an operation. It returns nil if that is not traced.
 func (p *Pipeline) trace(ctx context.Context, source *flotillav1.Operation) trace.Span {
-	tracer, parent := p.kv.router.cfg.Tracing, source.GetTraceParent()
+	tracer, parent := p.exec.router.cfg.Tracing, source.GetTraceParent()
 	var span trace.Span
 	if p.traceEach || parent != "" {
 		_, span = tracer.Begin(ctx, parent, "operation")

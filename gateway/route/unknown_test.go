@@ -73,7 +73,7 @@ func TestUnknownOutcomeOutlivesRefusals(t *testing.T) {
 					require.ErrorIs(t, err, want)
 				}
 				attempts = 0
-				_, err = route.Do[*flotillav1.PutResponse](asTenant(t.Context(), tenancy.FullAccess()), route.NewKV(f.router(), fakeCatalog{}, nil),
+				_, err = route.Do[*flotillav1.PutResponse](asTenant(t.Context(), tenancy.FullAccess()), route.NewExecutor(f.router(), fakeCatalog{}, nil),
 					&flotillav1.PutRequest{Key: []byte("k"), RequestId: "r"})
 				require.ErrorIs(t, err, want)
 			})

@@ -27,7 +27,7 @@ const waitBytes = 2 << 10
 
 // Waits are what one caller waits for at the same time, each for as long as it takes.
 type Waits struct {
-	kv   *KV
+	exec *Executor
 	room *unread.Part
 	emit func(id uint64, answer *anypb.Any, err error)
 
@@ -44,8 +44,8 @@ type openWait struct {
 // NewWaits makes one whose answers go to emit; nil is one that is too large to be brought there. It is
 // called from several goroutines, also such that others wait for: it must not block. What is waited for takes room from
 // what the tenant's callers may leave unread.
-func (kv *KV) NewWaits(room *unread.Part, emit func(id uint64, answer *anypb.Any, err error)) *Waits {
-	return &Waits{kv: kv, room: room, emit: emit, open: make(map[uint64]openWait)}
+func (e *Executor) NewWaits(room *unread.Part, emit func(id uint64, answer *anypb.Any, err error)) *Waits {
+	return &Waits{exec: e, room: room, emit: emit, open: make(map[uint64]openWait)}
 }
 
 // Begin begins to wait for the answer to a request, which emit gets with the id. The parent is
@@ -55,7 +55,7 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 		w.emit(id, nil, err)
 		return
 	}
-	_, span := w.kv.router.cfg.Tracing.Begin(ctx, parent, "wait")
+	_, span := w.exec.router.cfg.Tracing.Begin(ctx, parent, "wait")
 	a, err := w.admit(ctx, request)
 	if err != nil {
 		traces.End(span, err)
@@ -63,8 +63,8 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 		w.emit(id, nil, err)
 		return
 	}
-	place := watching.Place{Shard: a.route.Shard, Find: w.kv.finder(a.tenant, a.namespace, a.route.Namespace)}
-	begun := w.kv.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: a.call}, span,
+	place := watching.Place{Shard: a.route.Shard, Find: w.exec.finder(a.tenant, a.namespace, a.route.Namespace)}
+	begun := w.exec.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: a.call}, span,
 		func(answer *internalv1.CallAnswer, err error) {
 			a.endSpan(span, answer, err)
 			a.rowsVisited = answer.GetRowsVisited()
@@ -108,7 +108,7 @@ func (w *Waits) admit(ctx context.Context, request proto.Message) (admitted, err
 	if !ok || op == nil || !op.Waits() {
 		return admitted{}, &mvcc.InvalidError{Field: "request", Message: "must be one whose answer can be waited for, such as an AwaitLockRequest"}
 	}
-	return w.kv.admit(ctx, op, req, 1, (*meter.Meter).AdmitEach)
+	return w.exec.admit(ctx, op, req, 1, (*meter.Meter).AdmitEach)
 }
 
 // end forgets a wait. It returns false if that was done before.

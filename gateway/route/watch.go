@@ -18,13 +18,13 @@ import (
 // limits. All front doors share it.
 type Watches struct {
 	*watching.Watches
-	kv *KV
+	exec *Executor
 }
 
 // NewWatches makes a stream of watches, which must be closed. What runs for them
 // ends with ctx too.
-func (kv *KV) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches {
-	return &Watches{kv.router.watching.NewWatches(ctx, cfg), kv}
+func (e *Executor) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches {
+	return &Watches{e.router.watching.NewWatches(ctx, cfg), e}
 }
 
 // Create begins a watch for the principal of ctx. It is answered with Created,
@@ -43,7 +43,7 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 		return tenancy.ErrUnauthenticated
 	}
 	op := machine.OpOf(req)
-	operation, err := w.kv.meter.Admit(ctx, principal, 1, op.Bytes(req))
+	operation, err := w.exec.meter.Admit(ctx, principal, 1, op.Bytes(req))
 	if err != nil {
 		return err
 	}
@@ -55,14 +55,14 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 	if err := tenancy.ValidateName("namespace", namespace); err != nil {
 		return err
 	}
-	w.kv.logAsked(ctx, namespace)
+	w.exec.logAsked(ctx, namespace)
 	if err := op.Check(req); err != nil {
 		return err
 	}
 	if err := op.Allow(principal, namespace, req); err != nil {
 		return err
 	}
-	route, err := w.kv.catalog.Route(ctx, principal.Tenant, namespace)
+	route, err := w.exec.catalog.Route(ctx, principal.Tenant, namespace)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 		Namespace: route.Namespace,
 	}
 	return w.Begin(ctx, watching.Place{
-		Shard: route.Shard, Owner: owner, Find: w.kv.finder(principal.Tenant, namespace, route.Namespace),
+		Shard: route.Shard, Owner: owner, Find: w.exec.finder(principal.Tenant, namespace, route.Namespace),
 	}, specOf(req))
 }
 

@@ -52,13 +52,13 @@ type Selection struct {
 
 // A Scraper reads tenants' metrics.
 type Scraper struct {
-	kv      *route.KV
+	kv      *route.Executor
 	catalog *catalog.Catalog
 	now     func() time.Time
 }
 
 // New makes a Scraper.
-func New(kv *route.KV, cat *catalog.Catalog, now func() time.Time) *Scraper {
+func New(kv *route.Executor, cat *catalog.Catalog, now func() time.Time) *Scraper {
 	return &Scraper{kv: kv, catalog: cat, now: now}
 }
 

@@ -118,7 +118,7 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 func (c *call) moveAll(ctx context.Context, from, to string, m *move) error {
 	for until := time.Now().Add(waitMax); time.Now().Before(until); {
 		left := m.ApproximateNumberOfMessagesToMove - m.ApproximateNumberOfMessagesMoved
-		done, err := route.Do[*flotillav1.RedriveMessagesResponse](ctx, c.kv, &flotillav1.RedriveMessagesRequest{
+		done, err := route.Do[*flotillav1.RedriveMessagesResponse](ctx, c.exec, &flotillav1.RedriveMessagesRequest{
 			Namespace: c.namespace, Queue: from, To: to, Existing: true, Limit: uint32(min(max(left, 1), movedAtOnce)),
 		})
 		m.ApproximateNumberOfMessagesMoved += uint64(done.GetMoved())

@@ -64,7 +64,7 @@ func (c *call) read(ctx context.Context, name string) (*queue, error) {
 	if !isQueueName(name) {
 		return q, nil
 	}
-	got, err := route.Do[*flotillav1.GetQueueResponse](ctx, c.kv, &flotillav1.GetQueueRequest{Namespace: c.namespace, Queue: name})
+	got, err := route.Do[*flotillav1.GetQueueResponse](ctx, c.exec, &flotillav1.GetQueueRequest{Namespace: c.namespace, Queue: name})
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (c *call) existing(ctx context.Context, name string) (*queue, error) {
 
 // store stores a queue, unless it has changed since it was read.
 func (c *call) store(ctx context.Context, q *queue) error {
-	_, err := route.Do[*flotillav1.SetQueueResponse](ctx, c.kv, &flotillav1.SetQueueRequest{
+	_, err := route.Do[*flotillav1.SetQueueResponse](ctx, c.exec, &flotillav1.SetQueueRequest{
 		Namespace: c.namespace, Queue: q.name, Settings: q.settings, Notes: &flotillav1.QueueNotes{Notes: q.notes}, IfVersion: &q.version,
 	})
 	if refusedFor(err, flotillav1.Reason_REASON_WRONG_STATE) {
@@ -229,7 +229,7 @@ func (c *call) purgeQueue(ctx context.Context, name string, _ *request) (result,
 }
 
 func (c *call) purge(ctx context.Context, name string, remove bool) error {
-	_, err := route.Do[*flotillav1.PurgeQueueResponse](ctx, c.kv, &flotillav1.PurgeQueueRequest{Namespace: c.namespace, RequestId: c.requestID(0), Queue: name, Remove: remove})
+	_, err := route.Do[*flotillav1.PurgeQueueResponse](ctx, c.exec, &flotillav1.PurgeQueueRequest{Namespace: c.namespace, RequestId: c.requestID(0), Queue: name, Remove: remove})
 	return err
 }
 
@@ -275,7 +275,7 @@ func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Q
 		return urls, "", nil
 	}
 	for range pagesMax {
-		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, c.kv, &flotillav1.ListQueuesRequest{Namespace: c.namespace, Prefix: req.QueueNamePrefix, After: after})
+		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, c.exec, &flotillav1.ListQueuesRequest{Namespace: c.namespace, Prefix: req.QueueNamePrefix, After: after})
 		if err != nil {
 			return nil, "", err
 		}

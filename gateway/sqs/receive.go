@@ -100,7 +100,7 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 	}
 	ask := func(requestID string, wait time.Duration) ([]*flotillav1.Message, error) {
 		for {
-			response, err := route.Do[*flotillav1.ReceiveMessagesResponse](ctx, c.kv, &flotillav1.ReceiveMessagesRequest{
+			response, err := route.Do[*flotillav1.ReceiveMessagesResponse](ctx, c.exec, &flotillav1.ReceiveMessagesRequest{
 				Namespace: c.namespace, RequestId: requestID, Queue: name, Limit: uint32(limit), Wait: durationpb.New(wait), Visibility: durationpb.New(visibility),
 				IfVersion: q.version, Runs: true, Dated: true, SqsRules: true,
 			})
@@ -140,7 +140,7 @@ func (c *call) whenReady(ctx context.Context, name string, wait time.Duration, r
 		if err != nil || len(messages) > 0 || left <= 0 {
 			return messages, err
 		}
-		if _, err := route.Do[*flotillav1.AwaitMessagesResponse](ctx, c.kv, &flotillav1.AwaitMessagesRequest{Namespace: c.namespace, Queue: name, Wait: durationpb.New(left)}); err != nil {
+		if _, err := route.Do[*flotillav1.AwaitMessagesResponse](ctx, c.exec, &flotillav1.AwaitMessagesRequest{Namespace: c.namespace, Queue: name, Wait: durationpb.New(left)}); err != nil {
 			return nil, err
 		}
 	}

@@ -139,7 +139,7 @@ func (c *call) send(ctx context.Context, name string, q known, entries []entry, 
 		}
 	}
 	sendAs := func(requestID string) (*flotillav1.SendMessagesResponse, error) {
-		return route.Do[*flotillav1.SendMessagesResponse](ctx, c.kv, &flotillav1.SendMessagesRequest{
+		return route.Do[*flotillav1.SendMessagesResponse](ctx, c.exec, &flotillav1.SendMessagesRequest{
 			Namespace: c.namespace, RequestId: requestID, Queue: name, Messages: messages, IfVersion: q.version, Large: true,
 		})
 	}

@@ -53,7 +53,7 @@ type Config struct {
 // A Server serves the protocol on one port.
 type Server struct {
 	cfg        Config
-	kv         *route.KV
+	exec       *route.Executor
 	keys       intercept.PairKeys
 	middleware *intercept.Middleware
 	known      *knownQueues
@@ -63,9 +63,9 @@ type Server struct {
 }
 
 // New makes the server.
-func New(cfg Config, kv *route.KV, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
+func New(cfg Config, kv *route.Executor, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
 	s := &Server{
-		cfg: cfg, kv: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
+		cfg: cfg, exec: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
 		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing}),
 	}
 	s.http = intercept.NewHTTPServer(intercept.HTTPConfig{

@@ -23,7 +23,7 @@ func (c *call) deleteMessages(ctx context.Context, name string, entries []entry)
 		return nil, err
 	}
 	err = s.inTime(func(*entry) bool { return true }, func(receipts []string) ([]*flotillav1.ReceiptResult, error) {
-		done, err := route.Do[*flotillav1.AckMessagesResponse](ctx, c.kv, &flotillav1.AckMessagesRequest{Namespace: c.namespace, Queue: name, Receipts: receipts})
+		done, err := route.Do[*flotillav1.AckMessagesResponse](ctx, c.exec, &flotillav1.AckMessagesRequest{Namespace: c.namespace, Queue: name, Receipts: receipts})
 		return done.GetResults(), err
 	})
 	if err != nil {
@@ -31,13 +31,13 @@ func (c *call) deleteMessages(ctx context.Context, name string, entries []entry)
 	}
 	return s.errs, s.late(ctx, func(q known, e *entry, h handle) error {
 		if q.fifo {
-			found, err := route.Do[*flotillav1.GetMessageResponse](ctx, c.kv, &flotillav1.GetMessageRequest{Namespace: c.namespace, Queue: name, Id: h.number, CameBack: h.back})
+			found, err := route.Do[*flotillav1.GetMessageResponse](ctx, c.exec, &flotillav1.GetMessageRequest{Namespace: c.namespace, Queue: name, Id: h.number, CameBack: h.back})
 			if found.GetMessage() != nil {
 				return expired(e)
 			}
 			return err // it is deleted already
 		}
-		_, err := route.Do[*flotillav1.CancelMessageResponse](ctx, c.kv, &flotillav1.CancelMessageRequest{Namespace: c.namespace, Queue: name, Id: h.number, CameBack: h.back})
+		_, err := route.Do[*flotillav1.CancelMessageResponse](ctx, c.exec, &flotillav1.CancelMessageRequest{Namespace: c.namespace, Queue: name, Id: h.number, CameBack: h.back})
 		if isOutOfReach(err) {
 			return nil // as SQS does: it is deleted already, or is left to whoever has it now
 		}
@@ -74,7 +74,7 @@ func (c *call) changeVisibilities(ctx context.Context, name string, entries []en
 		if q.fifo {
 			return expired(e)
 		}
-		_, err := route.Do[*flotillav1.RescheduleMessageResponse](ctx, c.kv, &flotillav1.RescheduleMessageRequest{
+		_, err := route.Do[*flotillav1.RescheduleMessageResponse](ctx, c.exec, &flotillav1.RescheduleMessageRequest{
 			Namespace: c.namespace, Queue: name, Id: h.number, CameBack: h.back, Delay: durationpb.New(seconds(*e.VisibilityTimeout)),
 		})
 		if isOutOfReach(err) {
@@ -87,10 +87,10 @@ func (c *call) changeVisibilities(ctx context.Context, name string, entries []en
 // hide keeps messages from others for a time from now on, or gives them back if that is 0.
 func (c *call) hide(ctx context.Context, name string, receipts []string, visibility time.Duration) ([]*flotillav1.ReceiptResult, error) {
 	if visibility == 0 {
-		done, err := route.Do[*flotillav1.NackMessagesResponse](ctx, c.kv, &flotillav1.NackMessagesRequest{Namespace: c.namespace, Queue: name, Receipts: receipts})
+		done, err := route.Do[*flotillav1.NackMessagesResponse](ctx, c.exec, &flotillav1.NackMessagesRequest{Namespace: c.namespace, Queue: name, Receipts: receipts})
 		return done.GetResults(), err
 	}
-	done, err := route.Do[*flotillav1.ExtendMessagesResponse](ctx, c.kv, &flotillav1.ExtendMessagesRequest{
+	done, err := route.Do[*flotillav1.ExtendMessagesResponse](ctx, c.exec, &flotillav1.ExtendMessagesRequest{
 		Namespace: c.namespace, Queue: name, Receipts: receipts, Visibility: durationpb.New(visibility),
 	})
 	return done.GetResults(), err

@@ -29,13 +29,13 @@ func (c *call) admitReceive(ctx context.Context, name string, req *request) erro
 
 // admitWithin admits the call, waiting up to wait for the tenant's rates.
 func (c *call) admitWithin(ctx context.Context, wait time.Duration) error {
-	_, err := c.kv.Meter().Admit(ctx, c.principal, 1, 0)
+	_, err := c.exec.Meter().Admit(ctx, c.principal, 1, 0)
 	throttled, ok := errors.AsType[*tenancy.QuotaError](err)
 	if !ok {
 		return err
 	}
 	return intercept.Block(ctx, c.RequestBytes, func(ctx context.Context) error {
-		return c.kv.Meter().Readmit(ctx, c.principal, throttled, wait)
+		return c.exec.Meter().Readmit(ctx, c.principal, throttled, wait)
 	})
 }
 

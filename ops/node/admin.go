@@ -56,7 +56,7 @@ func (n *Node) startAdmin(ctx context.Context) (func() error, error) {
 func (n *Node) adminConfig() admin.Config {
 	cfg := admin.Config{
 		Loads: n.loads, ShortenLog: n.shortenLogOf, Inspect: n.inspectionOf, Scrub: n.checkOf, Policy: n.policy(),
-		Catalog: n.catalog, ClusterID: n.dir.Identity().ClusterID, KV: n.kv, Guard: n.guard, Metrics: n.requests, Now: n.cfg.System.Now, Log: n.cfg.Log,
+		Catalog: n.catalog, ClusterID: n.dir.Identity().ClusterID, KV: n.exec, Guard: n.guard, Metrics: n.requests, Now: n.cfg.System.Now, Log: n.cfg.Log,
 	}
 	if n.host != nil {
 		cfg.Leader = func(id shards.ShardID) string {

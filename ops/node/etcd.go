@@ -33,7 +33,7 @@ func (n *Node) serveEtcd(ctx context.Context) (func() error, error) {
 	if n.host != nil {
 		replicas = n.host
 	}
-	server := etcd.New(cfg, n.kv, replicas, n.authenticator, n.metrics, n.cfg.Log)
+	server := etcd.New(cfg, n.exec, replicas, n.authenticator, n.metrics, n.cfg.Log)
 	return n.servePort(ctx, n.ports.etcd, server.Serve, answeredBy, server.Stop), nil
 }
 

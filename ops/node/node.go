@@ -69,7 +69,7 @@ type Node struct {
 	loads      *placement.Loads
 	tls        tlsConfigs
 	meter      *meter.Meter
-	kv         *route.KV
+	exec       *route.Executor
 	// authenticator finds out who makes a request, on all ports of tenants.
 	authenticator *intercept.Authenticator
 	keyUses       *intercept.KeyUses
@@ -262,7 +262,7 @@ func (n *Node) serve(ctx context.Context) (func() error, error) {
 	cfg.TLS, cfg.ClusterID, cfg.APIURL, cfg.Proxies = n.tls.api, n.dir.Identity().ClusterID, n.directory.APIURL, n.proxies
 	cfg.Unread, cfg.Tracing, cfg.Access, cfg.Ready = n.unread, n.tracing, n.access, n.Ready
 	cfg.ErrorLog = n.handshakeLog("api").errorLog()
-	n.server = gateway.New(cfg, n.kv, n.catalog, n.authenticator, n.requests, n.cfg.Log)
+	n.server = gateway.New(cfg, n.exec, n.catalog, n.authenticator, n.requests, n.cfg.Log)
 	stop := n.servePort(ctx, n.ports.api, n.server.Serve, answeredBy, func(ctx context.Context) {
 		n.serving.Store(false)
 		if err := n.server.Stop(ctx); err != nil {

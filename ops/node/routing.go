@@ -45,7 +45,7 @@ func (n *Node) startRouting(ctx context.Context) (func() error, error) {
 	if n.host != nil {
 		n.host.SetTerms(n.termsOf)
 	}
-	n.kv = route.NewKV(n.router, n.catalog, n.meter)
+	n.exec = route.NewExecutor(n.router, n.catalog, n.meter)
 	n.guard, n.requests = intercept.NewGuard(n.cfg.System.Now, n.metrics), intercept.NewMetrics(n.metrics)
 	n.unread = unread.New(unread.BytesMax)
 	n.keyUses = intercept.NewKeyUses(n.catalog, n.cfg.System.Now, n.cfg.Log)

@@ -14,7 +14,7 @@ func (n *Node) serveSQS(ctx context.Context) (func() error, error) {
 	server := sqs.New(sqs.Config{
 		Region: n.cfg.SQSRegion, ClusterID: n.dir.Identity().ClusterID, TLS: n.tls.api, Proxies: n.proxies, Access: n.access, Unread: n.unread, Tracing: n.tracing,
 		ErrorLog: handshakes.errorLog(), ConnState: handshakes.connState(),
-	}, n.kv, n.catalog, n.authenticator, n.requests, n.cfg.Log)
+	}, n.exec, n.catalog, n.authenticator, n.requests, n.cfg.Log)
 	return n.servePort(ctx, n.ports.sqs, server.Serve, answeredBy, server.Stop), nil
 }
 

@@ -28,7 +28,7 @@ const jsonBytesMax = 64 << 10
 // API holds what the handlers share. gateway.Config documents the settings, and provides their defaults.
 type API struct {
 	*intercept.Middleware
-	Exec    *route.KV
+	Exec    *route.Executor
 	Catalog *catalog.Catalog
 	Unread  *unread.Answers
 	// Watches tracks the open watch streams, so that the server can close them when it stops.

@@ -21,7 +21,7 @@ type message struct{ proto.Message }
 
 // serveRequests serves each method whose request has a row in the table of operations: it passes the request on. So an
 // operation needs no handler of its own. Get and Put have one all the same, which spares the most frequent ones reflection.
-func serveRequests(mux *http.ServeMux, kv *route.KV, options connect.HandlerOption) {
+func serveRequests(mux *http.ServeMux, kv *route.Executor, options connect.HandlerOption) {
 	ops := make(map[protoreflect.FullName]*procedure.Op)
 	for _, op := range machine.Requests() {
 		ops[op.Request().ProtoReflect().Descriptor().FullName()] = op

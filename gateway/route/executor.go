@@ -28,9 +28,9 @@ type Catalog interface {
 	Note(ctx context.Context, tenant tenancy.TenantRef, subject, detail string) error
 }
 
-// KV serves the key space of all tenants. The principal is taken from the
+// Executor admits and runs the operations of all tenants. The principal is taken from the
 // context of each call. Requests become its own: their `namespace` is cleared.
-type KV struct {
+type Executor struct {
 	router   *Router
 	catalog  Catalog
 	meter    *meter.Meter
@@ -40,17 +40,17 @@ type KV struct {
 	judging *turns.Turns
 }
 
-// NewKV makes a KV whose operations are admitted and counted by a meter; nil admits everything and counts nothing.
-func NewKV(router *Router, catalog Catalog, m *meter.Meter) *KV {
-	return &KV{router: router, catalog: catalog, meter: m, judging: turns.New(1)}
+// NewExecutor makes a KV whose operations are admitted and counted by a meter; nil admits everything and counts nothing.
+func NewExecutor(router *Router, catalog Catalog, m *meter.Meter) *Executor {
+	return &Executor{router: router, catalog: catalog, meter: m, judging: turns.New(1)}
 }
 
 // Meter is what admits and counts; nil if nothing does.
-func (kv *KV) Meter() *meter.Meter { return kv.meter }
+func (e *Executor) Meter() *meter.Meter { return e.meter }
 
 // CheckActions refuses permissions that not every node knows: some nodes would let nobody in with them.
-func (kv *KV) CheckActions(permissions tenancy.Permissions) error {
-	level := kv.router.cfg.Level()
+func (e *Executor) CheckActions(permissions tenancy.Permissions) error {
+	level := e.router.cfg.Level()
 	for _, p := range permissions {
 		if p.Actions&tenancy.ActionInspect != 0 && level < machine.LevelInspect {
 			return &shards.LevelError{Needs: machine.LevelInspect, Has: level}
@@ -69,8 +69,8 @@ type Request interface {
 }
 
 // Do runs one request and returns its response, which has type A.
-func Do[A proto.Message](ctx context.Context, kv *KV, req Request) (A, error) {
-	response, err := kv.do(ctx, req)
+func Do[A proto.Message](ctx context.Context, e *Executor, req Request) (A, error) {
+	response, err := e.do(ctx, req)
 	return as[A](response, err)
 }
 
@@ -83,41 +83,41 @@ func as[A proto.Message](response proto.Message, err error) (A, error) {
 	return answer, err
 }
 
-func (kv *KV) do(ctx context.Context, req Request) (proto.Message, error) {
-	return kv.doCounted(ctx, req, 1)
+func (e *Executor) do(ctx context.Context, req Request) (proto.Message, error) {
+	return e.doCounted(ctx, req, 1)
 }
 
 // doCounted runs a request that stands for several of a caller.
-func (kv *KV) doCounted(ctx context.Context, req Request, requests int) (proto.Message, error) {
-	a, response, err := kv.doOnce(ctx, req, requests)
+func (e *Executor) doCounted(ctx context.Context, req Request, requests int) (proto.Message, error) {
+	a, response, err := e.doOnce(ctx, req, requests)
 	if err != nil || !a.op.IsCall {
 		return response, err
 	}
-	if response, err = kv.poll(ctx, a, response); err != nil {
+	if response, err = e.poll(ctx, a, response); err != nil {
 		return nil, err
 	}
-	return kv.standInLine(ctx, a, response)
+	return e.standInLine(ctx, a, response)
 }
 
 // doOnce runs a request, and waits for nothing.
-func (kv *KV) doOnce(ctx context.Context, req Request, requests int) (*admitted, proto.Message, error) {
+func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admitted, proto.Message, error) {
 	came := shards.Now()
-	a, err := kv.admit(ctx, machine.OpOf(req), req, requests, (*meter.Meter).Admit)
+	a, err := e.admit(ctx, machine.OpOf(req), req, requests, (*meter.Meter).Admit)
 	a.timing.came = came
 	if err == nil && a.op.Audit != nil {
-		err = kv.meter.Act(a.principal.Ref())
+		err = e.meter.Act(a.principal.Ref())
 	}
 	if err != nil {
-		kv.tellIfSlow(ctx, req, &a, nil, err, shards.Now())
+		e.tellIfSlow(ctx, req, &a, nil, err, shards.Now())
 		return nil, nil, err
 	}
-	response, err := kv.perform(ctx, &a)
-	response, err = kv.finish(ctx, &a, response, err, shards.Now())
+	response, err := e.perform(ctx, &a)
+	response, err = e.finish(ctx, &a, response, err, shards.Now())
 	if _, again := errors.AsType[*machine.AlreadyAppliedError](err); again {
-		err = cmp.Or(kv.note(ctx, &a, nil), err) // the first attempt may have failed to
+		err = cmp.Or(e.note(ctx, &a, nil), err) // the first attempt may have failed to
 	}
 	if err == nil {
-		err = kv.note(ctx, &a, response)
+		err = e.note(ctx, &a, response)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -127,12 +127,12 @@ func (kv *KV) doOnce(ctx context.Context, req Request, requests int) (*admitted,
 
 // finish turns the result of the last attempt into the caller's, for single and pipelined operations alike. It decodes
 // the response, logs a slow operation, bills it, and checks that the caller may see the response. It does not block.
-func (kv *KV) finish(ctx context.Context, a *admitted, response proto.Message, err error, now shards.Moment) (proto.Message, error) {
+func (e *Executor) finish(ctx context.Context, a *admitted, response proto.Message, err error, now shards.Moment) (proto.Message, error) {
 	if a.timing.unknown != nil && retry.OldRoute(err) {
 		err = a.timing.unknown // a shard rejects a stale route without looking up the request ID
 	}
 	response, err = a.opened(response, retry.Conclude(err, a.timing.unknown))
-	kv.tellIfSlow(ctx, a.request, a, response, err, now)
+	e.tellIfSlow(ctx, a.request, a, response, err, now)
 	a.answered(response, err)
 	if err == nil {
 		err = a.allowAnswer(response)
@@ -146,7 +146,7 @@ func (kv *KV) finish(ctx context.Context, a *admitted, response proto.Message, e
 // note has the audit log tell what an operation did; the response is nil if it was too large to
 // be kept for this retry. The caller tries again if it cannot: that does nothing twice, and is
 // noted then.
-func (kv *KV) note(ctx context.Context, a *admitted, response proto.Message) error {
+func (e *Executor) note(ctx context.Context, a *admitted, response proto.Message) error {
 	if a.op.Audit == nil {
 		return nil
 	}
@@ -157,56 +157,56 @@ func (kv *KV) note(ctx context.Context, a *admitted, response proto.Message) err
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retry.TimeoutDefault) // whoever leaves now has done it all the same
 	defer cancel()
-	if err := kv.catalog.Note(ctx, principal.Ref(), subject, a.namespace+": "+detail); err != nil {
+	if err := e.catalog.Note(ctx, principal.Ref(), subject, a.namespace+": "+detail); err != nil {
 		return fmt.Errorf("%w: it is done, and not in the audit log: %w", shards.ErrOutcomeUnknown, err)
 	}
 	return nil
 }
 
 // perform runs an admitted request, and finds its route anew as often as need be.
-func (kv *KV) perform(ctx context.Context, a *admitted) (proto.Message, error) {
+func (e *Executor) perform(ctx context.Context, a *admitted) (proto.Message, error) {
 	a.since = time.Now()
 	a.timing.begin(shards.Now())
 	ctx, cancel := retry.Within(ctx, a.patience()+retry.TimeoutDefault)
 	defer cancel()
-	return kv.follow(ctx, a, func(ctx context.Context) (proto.Message, error) { return kv.run(ctx, a) })
+	return e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) { return e.run(ctx, a) })
 }
 
 // run runs an admitted request where its route says.
-func (kv *KV) run(ctx context.Context, a *admitted) (proto.Message, error) {
-	part, run := "read", kv.query
+func (e *Executor) run(ctx context.Context, a *admitted) (proto.Message, error) {
+	part, run := "read", e.query
 	keepAlive, renews := a.request.(*flotillav1.KeepAliveRequest)
 	switch {
 	case renews:
-		part, run = "renew", func(ctx context.Context, a *admitted) (proto.Message, error) { return kv.keepAlive(ctx, a, keepAlive) }
+		part, run = "renew", func(ctx context.Context, a *admitted) (proto.Message, error) { return e.keepAlive(ctx, a, keepAlive) }
 	case a.command != nil:
-		part, run = "propose", kv.propose
+		part, run = "propose", e.propose
 	case a.patience() > 0:
-		part, run = "wait", kv.await
+		part, run = "wait", e.await
 	}
-	ctx, span := kv.router.cfg.Tracing.Part(ctx, part)
+	ctx, span := e.router.cfg.Tracing.Part(ctx, part)
 	response, err := run(ctx, a)
 	a.endSpan(span, response, err)
 	return response, err
 }
 
-func (kv *KV) query(ctx context.Context, a *admitted) (proto.Message, error) {
+func (e *Executor) query(ctx context.Context, a *admitted) (proto.Message, error) {
 	var response proto.Message
 	var refused error
 	batch := &shards.QueryBatch{
-		Tenant: a.tenant, Consistency: a.consistency, Queries: []shards.Query{a.query()}, TellsSlow: kv.router.cfg.Slow != nil,
+		Tenant: a.tenant, Consistency: a.consistency, Queries: []shards.Query{a.query()}, TellsSlow: e.router.cfg.Slow != nil,
 		Emit: func(_ int, r proto.Message, err error) { response, refused = r, err },
 	}
 	a.timing.read = &batch.Times
-	if err := kv.router.QueryBatch(ctx, a.route.Shard, batch); err != nil {
+	if err := e.router.QueryBatch(ctx, a.route.Shard, batch); err != nil {
 		return nil, err
 	}
 	a.readAfter(refused)
 	return response, refused
 }
 
-func (kv *KV) propose(ctx context.Context, a *admitted) (proto.Message, error) {
-	return kv.router.propose(ctx, a.route.Shard, a.tenant, a.command, &a.timing)
+func (e *Executor) propose(ctx context.Context, a *admitted) (proto.Message, error) {
+	return e.router.propose(ctx, a.route.Shard, a.tenant, a.command, &a.timing)
 }
 
 // query is an admitted read as its shard understands it.
