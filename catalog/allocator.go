@@ -102,15 +102,15 @@ func (a *allocator) reserve(ctx context.Context, t *change) (*internalv1.Namespa
 // that has its name. So a namespace begins above all that are gone, and its number says where (machine.BeginsAt). Only how numbers
 // are given out sees to that: once anything is gone, the next one is a moment that is later than whatever those namespaces came to.
 
-// numbersPassedOver is how many numbers are passed over where it is not known which ones were given out, or how far
+// numbersSkipped is how many numbers are passed over where it is not known which ones were given out, or how far
 // namespaces came. They are also 17 minutes, by which clocks may differ.
-const numbersPassedOver = 1 << 20
+const numbersSkipped = 1 << 20
 
 // PassOver has the namespaces that are made from now on begin above all that there can have been.
 func PassOver(cluster *internalv1.ClusterRecord, now time.Time) {
-	cluster.NextNamespaceId += numbersPassedOver
+	cluster.NextNamespaceId += numbersSkipped
 	if cluster.GetLevel() >= machine.LevelBeginnings { // replicas of before have all begin at 1
-		cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now)+numbersPassedOver)
+		cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now)+numbersSkipped)
 	}
 }
 

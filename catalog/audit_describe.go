@@ -57,7 +57,7 @@ func describePermissions(permissions tenancy.Permissions) string {
 			allowed[i] += fmt.Sprintf(" under %q", p.Prefix)
 		}
 	}
-	return beginning(allowed, ", ", describedListBytesMax)
+	return joinTruncated(allowed, ", ", describedListBytesMax)
 }
 
 // describeIssuer is what the audit log tells of an issuer: whom it lets in, and what
@@ -76,23 +76,23 @@ func describeIssuer(issuer *flotillav1.Issuer) (string, error) {
 		}
 		// Each half has its part of the item, so that neither hides the other.
 		const half = describedItemBytesMax / 2
-		rules[i] = beginning(claims, " and ", half) + " allows " + shortened(describePermissions(permissions), half)
+		rules[i] = joinTruncated(claims, " and ", half) + " allows " + truncate(describePermissions(permissions), half)
 	}
 	keys := "keys fetched"
 	if issuer.GetJwks() != "" {
 		keys = "keys given"
 	}
 	return fmt.Sprintf("%s for %s, %s: %s",
-		shortened(issuer.GetIssuer(), describedItemBytesMax), shortened(strconv.Quote(issuer.GetAudience()), describedItemBytesMax),
-		keys, beginning(rules, "; ", describedListBytesMax)), nil
+		truncate(issuer.GetIssuer(), describedItemBytesMax), truncate(strconv.Quote(issuer.GetAudience()), describedItemBytesMax),
+		keys, joinTruncated(rules, "; ", describedListBytesMax)), nil
 }
 
-// beginning is the first items of a list, each shortened to describedItemBytesMax, as
+// joinTruncated is the first items of a list, each shortened to describedItemBytesMax, as
 // many as take bytesMax but at least one, and how many more there are.
-func beginning(items []string, separator string, bytesMax int) string {
+func joinTruncated(items []string, separator string, bytesMax int) string {
 	var text strings.Builder
 	for i, item := range items {
-		item = shortened(item, min(describedItemBytesMax, bytesMax))
+		item = truncate(item, min(describedItemBytesMax, bytesMax))
 		if i > 0 && text.Len()+len(separator)+len(item) > bytesMax {
 			fmt.Fprintf(&text, "%sand %d more", separator, len(items)-i)
 			break
@@ -105,8 +105,8 @@ func beginning(items []string, separator string, bytesMax int) string {
 	return text.String()
 }
 
-// shortened is the beginning of a text that is longer than bytesMax.
-func shortened(text string, bytesMax int) string {
+// truncate is the beginning of a text that is longer than bytesMax.
+func truncate(text string, bytesMax int) string {
 	const more = "..."
 	if len(text) <= bytesMax {
 		return text

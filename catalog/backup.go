@@ -62,7 +62,7 @@ func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
 		}
-		r, err := c.served(ctx, tenant, name)
+		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (c *backupCatalog) ReadBackup(
 	}
 	export := &internalv1.ExportNamespace{From: from, BytesMax: bytesMax, Whole: true, Epoch: b.epoch}
 	if len(from) == 0 && since.GetNamespaceId() == uint64(b.namespace) {
-		cluster, err := c.levelled(ctx, machine.LevelMoves)
+		cluster, err := c.clusterAtLevel(ctx, machine.LevelMoves)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -145,7 +145,7 @@ func (c *backupCatalog) ReadBackup(
 	if part.GetState() == nil {
 		return part, nil, nil
 	}
-	cluster, err := c.levelled(ctx, machine.LevelMoves)
+	cluster, err := c.clusterAtLevel(ctx, machine.LevelMoves)
 	return part, &internalv1.BackupState{
 		State: part.GetState(), TimeMs: now, Level: cluster.GetLevel(), ClusterId: cluster.GetClusterId(), NamespaceId: uint64(b.namespace),
 		Id: b.since,

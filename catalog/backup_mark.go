@@ -35,15 +35,15 @@ const (
 	marksAtOnce = 256
 )
 
-// remembers reports whether a mark is one of the last ones.
-func remembers(marks *internalv1.MarksRecord, mark *internalv1.Mark) bool {
+// hasMark reports whether a mark is one of the last ones.
+func hasMark(marks *internalv1.MarksRecord, mark *internalv1.Mark) bool {
 	back, tokens := marks.GetNumber()-mark.GetNumber(), marks.GetTokens()
 	return back < uint64(len(tokens)) && tokens[uint64(len(tokens))-1-back] == mark.GetToken()
 }
 
 // SetMark begins a backup of the whole cluster. goesOn says that Changed can list all that has changed since an earlier mark.
-func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMark) (mark *internalv1.ClusterMark, goesOn bool, err error) {
-	cluster, err := c.levelled(ctx, machine.LevelPacks)
+func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMark) (mark *internalv1.ClusterMark, incremental bool, err error) {
+	cluster, err := c.clusterAtLevel(ctx, machine.LevelPacks)
 	if err != nil {
 		return nil, false, err
 	}
@@ -55,7 +55,7 @@ func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMa
 		}
 		tokens := append(r.message.GetTokens(), mark.GetMark().GetToken())
 		r.message.Number, r.message.Tokens = r.message.GetNumber()+1, tokens[max(len(tokens)-machine.MarksKept, 0):]
-		mark.Mark.Number, goesOn = r.message.GetNumber(), cluster.GetNamespacesIndexed() && remembers(r.message, since.GetMark())
+		mark.Mark.Number, incremental = r.message.GetNumber(), cluster.GetNamespacesIndexed() && hasMark(r.message, since.GetMark())
 		var t change
 		t.replace(marksKey, r.revision, r.message)
 		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", "all tenants are backed up, with their API keys and namespaces")
@@ -63,14 +63,14 @@ func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMa
 	if err != nil {
 		return nil, false, err
 	}
-	if cluster, err = c.levelled(ctx, 0); err != nil { // after the mark, so that all that is left out is listed under it
+	if cluster, err = c.clusterAtLevel(ctx, 0); err != nil { // after the mark, so that all that is left out is listed under it
 		return nil, false, err
 	}
 	if mark.NextNamespaceId = cluster.GetNextNamespaceId(); cluster.GetTenantsNumbered() {
 		mark.NextTenantNumber = cluster.GetLastTenantNumber() + 1
 	}
 	known, err := c.markShards(ctx, mark, since)
-	return mark, goesOn && known, err
+	return mark, incremental && known, err
 }
 
 // markShards has the shards take a mark, and reports whether they all know their earlier ones. A shard that had none is new: what it
@@ -89,7 +89,7 @@ func (c *backupCatalog) markShards(ctx context.Context, mark, since *internalv1.
 			limited, cancel := context.WithTimeout(ctx, markTime)
 			defer cancel()
 			earlier := since.GetShards()[uint64(s.id)]
-			set, err := answerAs[*internalv1.SetMarkResponse](c.client.proposeAt(limited, Route{Shard: s.id}, &internalv1.Command{
+			set, err := responseAs[*internalv1.SetMarkResponse](c.client.proposeAt(limited, Route{Shard: s.id}, &internalv1.Command{
 				Operation: &internalv1.Command_SetMark{SetMark: &internalv1.SetMark{Mark: mark.GetMark(), Since: earlier}},
 			}))
 			mu.Lock()
@@ -113,7 +113,7 @@ func (c *backupCatalog) markShards(ctx context.Context, mark, since *internalv1.
 // checkMark refuses a mark that the cluster has not set, or has forgotten. So whoever reads with one is in the audit log.
 func (c *backupCatalog) checkMark(ctx context.Context, mark *internalv1.ClusterMark) error {
 	r, err := read(ctx, c.store, marksKey, &internalv1.MarksRecord{})
-	if err == nil && !remembers(r.message, mark.GetMark()) {
+	if err == nil && !hasMark(r.message, mark.GetMark()) {
 		err = errMarkUnknown
 	}
 	return err
@@ -149,7 +149,7 @@ func (c *backupCatalog) Changed(ctx context.Context, since, mark *internalv1.Clu
 
 // changedOn lists a page of what has changed on a shard.
 func (c *backupCatalog) changedOn(ctx context.Context, shard uint64, req *internalv1.ChangedRequest) (names []string, next *internalv1.ChangedPlace, err error) {
-	page, err := answerAs[*internalv1.ChangedResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
+	page, err := responseAs[*internalv1.ChangedResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
 		return nil, nil, fmt.Errorf("list what has changed on shard %d: %w", shard, err)
 	}

@@ -63,7 +63,7 @@ type PackedTenant struct {
 
 // PackTenants reads the first tenants of a selection, as many as fit.
 func (c *backupCatalog) PackTenants(ctx context.Context, mark *internalv1.ClusterMark, s Selection) (list []PackedTenant, err error) {
-	cluster, err := c.levelled(ctx, 0)
+	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ type PackedNamespace struct {
 
 // PackNamespaces reads the first namespaces of a selection, as many as fit. Each shard is asked once.
 func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.ClusterMark, s Selection) ([]PackedNamespace, error) {
-	cluster, err := c.levelled(ctx, 0)
+	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -178,13 +178,13 @@ func (c *backupCatalog) exportAll(
 			break
 		}
 		asking.Go(func() error {
-			answer, err := c.exportSmall(ctx, shard, records[i:])
-			for _, small := range answer {
+			response, err := c.exportSmall(ctx, shard, records[i:])
+			for _, small := range response {
 				bytes.Add(int64(len(small.GetRows())))
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			exported[shard] = answer
+			exported[shard] = response
 			return err
 		})
 	}
@@ -199,9 +199,9 @@ func (c *backupCatalog) exportSmall(ctx context.Context, shard uint64, records [
 			req.NamespaceIds, req.Epochs = append(req.NamespaceIds, r.message.GetId()), append(req.Epochs, r.message.GetEpoch())
 		}
 	}
-	answer, err := answerAs[*internalv1.ExportSmallResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
+	response, err := responseAs[*internalv1.ExportSmallResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
 		return nil, fmt.Errorf("export namespaces of shard %d: %w", shard, err)
 	}
-	return answer.GetNamespaces(), nil
+	return response.GetNamespaces(), nil
 }

@@ -17,7 +17,7 @@ import (
 // tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being deleted. One that is being restored is refused: a
 // backup of it would lack what is still missing, and nobody could tell.
 func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (state *internalv1.TenantBackupState, namespaces []string, err error) {
-	cluster, err := c.levelled(ctx, 0)
+	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -97,7 +97,7 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 		return nil, err
 	}
 	st := &store{host: host, directory: directory, now: now, log: log, cache: records}
-	st.trust.begin(cmp.Or(cfg.FreshFor, 5*time.Second), now)
+	st.freshness.init(cmp.Or(cfg.FreshFor, 5*time.Second), now)
 	st.mark.Store(&knownMark{})
 
 	// Each component depends only on components that are created before it.

@@ -34,16 +34,16 @@ func (c *shardClient) query(ctx context.Context, shard shards.ShardID, ns tenanc
 
 // TakeMoveStep has a shard take a step of a move, under an epoch.
 func (c *shardClient) TakeMoveStep(ctx context.Context, at Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
-	answer, err := answerAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
+	response, err := responseAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
 		Operation: &internalv1.Command_MoveNamespace{MoveNamespace: step},
 	}))
 	if err != nil {
 		return nil, fmt.Errorf("%s namespace %d on shard %d: %w", verbOf(step.GetStep()), at.Namespace, at.Shard, err)
 	}
-	if answer.GetNotYet() {
+	if response.GetNotYet() {
 		return nil, errNotYet
 	}
-	return answer, nil
+	return response, nil
 }
 
 // errNotYet says that the leader of a shard has yet to raise its level, as it does soon after the cluster.
@@ -78,7 +78,7 @@ func (c *shardClient) takeSteps(ctx context.Context, at Route, rowsMax uint32, m
 
 // Export reads the next part of a namespace that moves.
 func (c *shardClient) Export(ctx context.Context, at Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
-	part, err := answerAs[*internalv1.ExportNamespaceResponse](c.query(ctx, at.Shard, at.Namespace, req))
+	part, err := responseAs[*internalv1.ExportNamespaceResponse](c.query(ctx, at.Shard, at.Namespace, req))
 	if err != nil {
 		return nil, fmt.Errorf("export namespace %d of shard %d: %w", at.Namespace, at.Shard, err)
 	}
@@ -93,7 +93,7 @@ func (c *shardClient) DropMoved(ctx context.Context, at Route, rowsMax uint32) (
 
 // dropSlice removes a slice of what a shard has of a namespace, and reports whether there is more.
 func (c *shardClient) dropSlice(ctx context.Context, p Route, slice *internalv1.DropNamespaceSlice) (more bool, err error) {
-	done, err := answerAs[*internalv1.DropNamespaceSliceResponse](c.proposeAt(ctx, p, &internalv1.Command{
+	done, err := responseAs[*internalv1.DropNamespaceSliceResponse](c.proposeAt(ctx, p, &internalv1.Command{
 		Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: slice},
 	}))
 	if err != nil {
@@ -103,7 +103,7 @@ func (c *shardClient) dropSlice(ctx context.Context, p Route, slice *internalv1.
 }
 
 func (c *shardClient) stateOf(ctx context.Context, shard shards.ShardID, id tenancy.NamespaceID) (*internalv1.NamespaceState, error) {
-	state, err := answerAs[*internalv1.NamespaceState](c.query(ctx, shard, id, &internalv1.NamespaceStateRequest{}))
+	state, err := responseAs[*internalv1.NamespaceState](c.query(ctx, shard, id, &internalv1.NamespaceStateRequest{}))
 	if err != nil {
 		return nil, fmt.Errorf("read the counters of namespace %d: %w", id, err)
 	}
@@ -120,7 +120,7 @@ func (c *shardClient) checkEmpty(ctx context.Context, tenant tenancy.TenantID, n
 	if err != nil {
 		return err
 	}
-	leases, err := answerAs[*flotillav1.ListLeasesResponse](c.query(ctx, shard, id, &flotillav1.ListLeasesRequest{Limit: 1}))
+	leases, err := responseAs[*flotillav1.ListLeasesResponse](c.query(ctx, shard, id, &flotillav1.ListLeasesRequest{Limit: 1}))
 	if err != nil {
 		return fmt.Errorf("look whether namespace %d is empty: %w", id, err)
 	}

@@ -97,8 +97,8 @@ func (t *Change) put(key string, message proto.Message) {
 }
 
 // PutStep notes a step of placement in one of StepsMax places.
-func (t *Change) PutStep(place int, step *internalv1.PlacementStepRecord) {
-	t.txn.put(stepKey(place%StepsMax), step)
+func (t *Change) PutStep(slot int, step *internalv1.PlacementStepRecord) {
+	t.txn.put(stepKey(slot%StepsMax), step)
 }
 
 // Commit applies a change whole, or returns ErrConflict with nothing changed.
@@ -143,11 +143,11 @@ const StepsMax = 1000
 
 // Steps lists the steps of placement that are kept, the newest first, and the place for the next one.
 func (c *clusterCatalog) Steps(ctx context.Context) (steps []*internalv1.PlacementStepRecord, next int, err error) {
-	places := make(map[*internalv1.PlacementStepRecord]int)
-	_, err = listAs(ctx, c.store, span{prefix: stepsPrefix}, func(place string, r record[*internalv1.PlacementStepRecord]) (err error) {
+	slots := make(map[*internalv1.PlacementStepRecord]int)
+	_, err = listAs(ctx, c.store, span{prefix: stepsPrefix}, func(slot string, r record[*internalv1.PlacementStepRecord]) (err error) {
 		steps = append(steps, r.message)
-		if !strings.HasPrefix(place, moveStepMark) { // else it is in none of the others' places
-			places[r.message], err = strconv.Atoi(place)
+		if !strings.HasPrefix(slot, moveStepMark) { // else it is in none of the others' places
+			slots[r.message], err = strconv.Atoi(slot)
 		}
 		return err
 	})
@@ -155,11 +155,11 @@ func (c *clusterCatalog) Steps(ctx context.Context) (steps []*internalv1.Placeme
 		return nil, 0, err
 	}
 	slices.SortFunc(steps, func(a, b *internalv1.PlacementStepRecord) int {
-		return cmp.Or(cmp.Compare(b.GetTimeMs(), a.GetTimeMs()), cmp.Compare(places[b], places[a]))
+		return cmp.Or(cmp.Compare(b.GetTimeMs(), a.GetTimeMs()), cmp.Compare(slots[b], slots[a]))
 	})
 	for _, step := range steps {
-		if place, ok := places[step]; ok {
-			return steps, place + 1, nil
+		if slot, ok := slots[step]; ok {
+			return steps, slot + 1, nil
 		}
 	}
 	return steps, 0, nil
@@ -185,8 +185,8 @@ func (c *clusterCatalog) ChangePlacement(ctx context.Context, id shards.ShardID,
 }
 
 // NewNode is the record of a node that joins, from what it says of itself.
-func NewNode(said *internalv1.NodeRecord, now time.Time) *internalv1.NodeRecord {
-	node := proto.CloneOf(said)
+func NewNode(reported *internalv1.NodeRecord, now time.Time) *internalv1.NodeRecord {
+	node := proto.CloneOf(reported)
 	node.State = internalv1.NodeState_NODE_STATE_ACTIVE
 	node.JoinTimeMs, node.DeadSinceMs = uint64(now.UnixMilli()), 0
 	return node

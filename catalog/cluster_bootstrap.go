@@ -89,6 +89,6 @@ func lonePlacement(node string, state internalv1.ReplicaState) *internalv1.Place
 
 // ClusterID is the id of the cluster, which no other one has.
 func (c *clusterCatalog) ClusterID(ctx context.Context) (string, error) {
-	cluster, err := c.levelled(ctx, 0)
+	cluster, err := c.clusterAtLevel(ctx, 0)
 	return cluster.GetClusterId(), err
 }

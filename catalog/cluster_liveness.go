@@ -53,8 +53,8 @@ func (c *clusterCatalog) KeepLive(ctx context.Context, lease int64) (kept bool, 
 	if err != nil {
 		return false, err
 	}
-	answer, ok := response.(*flotillav1.KeepAliveResponse)
-	return ok && len(answer.GetLeases()) == 1 && answer.GetLeases()[0].GetTtl().AsDuration() > 0, nil
+	renewed, ok := response.(*flotillav1.KeepAliveResponse)
+	return ok && len(renewed.GetLeases()) == 1 && renewed.GetLeases()[0].GetTtl().AsDuration() > 0, nil
 }
 
 // EndLive ends the lease of a node's sign of life, and the sign with it.

@@ -43,9 +43,9 @@ func (c *clusterCatalog) Activate(ctx context.Context, id string) error {
 // NoteRoom notes whether the disk of a node, which is the process boot, has room: without
 // it the node is to lead nothing and to get no replicas. Nothing changes if that process
 // is about to stop. It returns ErrNodeNotFound or ErrNodeRemoved.
-func (c *clusterCatalog) NoteRoom(ctx context.Context, id, boot string, room bool) error {
+func (c *clusterCatalog) NoteRoom(ctx context.Context, id, boot string, hasSpace bool) error {
 	from, to := internalv1.NodeState_NODE_STATE_ACTIVE, internalv1.NodeState_NODE_STATE_FULL
-	if room {
+	if hasSpace {
 		from, to = to, from
 	}
 	return c.setNodeState(ctx, id, boot, to, from)

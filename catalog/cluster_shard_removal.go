@@ -128,7 +128,7 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 		tenant, namespace, _ := strings.Cut(name, "/")
 		target := emptiest(others)
 		err := c.moves.BeginMove(ctx, tenancy.TenantID(tenant), namespace, target.id, fmt.Sprintf("shard %d is taken away", id))
-		if refused, ok := errors.AsType[*refusal.Error](err); err != nil && (!ok || refused.Reason != flotillav1.Reason_REASON_WRONG_STATE) {
+		if rejected, ok := errors.AsType[*refusal.Error](err); err != nil && (!ok || rejected.Reason != flotillav1.Reason_REASON_WRONG_STATE) {
 			return "", err
 		}
 		target.message.Namespaces++

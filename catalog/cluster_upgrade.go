@@ -102,19 +102,19 @@ func (t *Change) putLevels(cluster *internalv1.ClusterRecord) {
 // UpgradeAlone has the catalog know what version a node is of that has no port for
 // others: it joins nobody, and no loop of placement works there. While it is the only
 // node, the feature level is what it knows, unless the upgrade is held.
-func (c *clusterCatalog) UpgradeAlone(ctx context.Context, id string, said *internalv1.NodeRecord) error {
+func (c *clusterCatalog) UpgradeAlone(ctx context.Context, id string, reported *internalv1.NodeRecord) error {
 	return retryConflicts(ctx, func() error {
 		records, err := c.Records(ctx)
 		if err != nil {
 			return err
 		}
 		node := proto.CloneOf(records.Directory.GetNodes()[id])
-		if node == nil || SupportedLevel(node) == said.GetLevel() && node.GetVersion() == said.GetVersion() {
+		if node == nil || SupportedLevel(node) == reported.GetLevel() && node.GetVersion() == reported.GetVersion() {
 			return nil
 		}
-		node.Version = said.GetVersion()
+		node.Version = reported.GetVersion()
 		cluster := proto.CloneOf(records.Directory.GetCluster())
-		SetSupportedLevel(node, said.GetLevel(), cluster)
+		SetSupportedLevel(node, reported.GetLevel(), cluster)
 		changed := records.Change()
 		changed.PutNode(id, node)
 		if len(records.Directory.GetNodes()) == 1 && cluster.GetLevel() < node.GetLevel() { // never under a hold: U1

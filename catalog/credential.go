@@ -40,9 +40,9 @@ type APIKey struct {
 	ReplacedBy string
 }
 
-// administrates reports whether the key lets somebody make other keys, now and as long
+// isPermanentAdmin reports whether the key lets somebody make other keys, now and as long
 // as nobody ends it.
-func (k *APIKey) administrates() bool {
+func (k *APIKey) isPermanentAdmin() bool {
 	return k.Expire.IsZero() && k.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
 }
 
@@ -182,11 +182,11 @@ func (c *credentialCatalog) revokeAPIKey(ctx context.Context, tenant tenancy.Ten
 	if err != nil {
 		return err
 	}
-	others, err := c.othersAdministrate(ctx, owned.key)
+	others, err := c.hasOtherAdminKey(ctx, owned.key)
 	if err != nil {
 		return err
 	}
-	if owned.key.administrates() && !others {
+	if owned.key.isPermanentAdmin() && !others {
 		return fmt.Errorf("revoke an API key: %w", ErrLastAPIKey)
 	}
 	var t change
@@ -221,24 +221,24 @@ func (c *credentialCatalog) ownedKey(ctx context.Context, tenant tenancy.TenantI
 	return &ownedKey{owner: owner, key: key, message: r.message, revision: r.revision}, err
 }
 
-// othersAdministrate reports whether the tenant has another key that lets somebody
+// hasOtherAdminKey reports whether the tenant has another key that lets somebody
 // make keys and does not expire. What is in memory may be a moment old, and another
 // gateway may just have had the other key expire: it is asked only which keys to look
 // at. A change that comes later conflicts, for it rewrites the tenant's record too.
-func (c *credentialCatalog) othersAdministrate(ctx context.Context, key *APIKey) (bool, error) {
+func (c *credentialCatalog) hasOtherAdminKey(ctx context.Context, key *APIKey) (bool, error) {
 	list, err := c.ListAPIKeys(ctx, key.Tenant)
 	if err != nil {
 		return false, err
 	}
 	for _, other := range list {
-		if other.ID == key.ID || !other.administrates() {
+		if other.ID == key.ID || !other.isPermanentAdmin() {
 			continue
 		}
 		owned, err := c.ownedKey(ctx, key.Tenant, other.ID)
 		if errors.Is(err, ErrAPIKeyNotFound) {
 			continue
 		}
-		if err != nil || owned.key.administrates() {
+		if err != nil || owned.key.isPermanentAdmin() {
 			return err == nil, err
 		}
 	}
@@ -263,7 +263,7 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 			return &tenancy.WrongStateError{What: fmt.Sprintf("the API key %q", id), State: "replaced by " + owned.key.ReplacedBy}
 		}
 		if user := owned.owner.message.GetEtcdUser(); user.GetKeyId() == id { // its successor would not follow the user's roles
-			return etcdRefusal("change the user's password or issue another certificate, or create a separate API key",
+			return etcdStateError("change the user's password or issue another certificate, or create a separate API key",
 				"the API key %q belongs to the etcd user %q, and cannot be rotated", id, user.GetName())
 		}
 		next.CreateTime, next.Description, next.Permissions = now, owned.key.Description, owned.key.Permissions
@@ -271,8 +271,8 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 		if next.Expire = expire; expire.IsZero() && !owned.key.Expire.IsZero() {
 			next.Expire = now.Add(owned.key.Expire.Sub(owned.key.CreateTime))
 		}
-		if owned.key.administrates() && !next.administrates() {
-			others, err := c.othersAdministrate(ctx, owned.key)
+		if owned.key.isPermanentAdmin() && !next.isPermanentAdmin() {
+			others, err := c.hasOtherAdminKey(ctx, owned.key)
 			if err != nil {
 				return err
 			}

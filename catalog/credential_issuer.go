@@ -37,7 +37,7 @@ func (i *Issuers) KeepsNamespaces(name string) bool { return slices.Contains(i.k
 // that does not exist has none.
 func (c *credentialCatalog) Issuers(ctx context.Context, tenant tenancy.TenantID) (*Issuers, error) {
 	key := issuersKey(tenant)
-	value, err := c.lookUp(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
+	value, err := c.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
 		r, err := readAs(ctx, c.store, as, key, &internalv1.IssuersRecord{})
 		return &Issuers{List: r.message.GetIssuers(), Revision: r.revision, keeping: r.message.GetKeepingNamespaces()}, err
 	})

@@ -68,8 +68,8 @@ func (c *credentialCatalog) SigningKey(ctx context.Context) (*TokenKey, error) {
 			list = slices.Insert(list, 0, next)
 		}
 		signing = list[len(list)-1]
-		if told := slices.IndexFunc(list, func(k *TokenKey) bool { return c.now().Sub(k.CreateTime) >= tokenKeyNotice }); told >= 0 {
-			signing = list[told]
+		if known := slices.IndexFunc(list, func(k *TokenKey) bool { return c.now().Sub(k.CreateTime) >= tokenKeyNotice }); known >= 0 {
+			signing = list[known]
 		}
 		return nil
 	})

@@ -125,10 +125,10 @@ func (d *Directory) Changed() <-chan struct{} {
 
 // OnChange calls tell with what is known and each time that it changed, until ctx
 // ends. Of changes in quick succession it tells the last.
-func (d *Directory) OnChange(ctx context.Context, tell func(*internalv1.Directory)) {
+func (d *Directory) OnChange(ctx context.Context, notify func(*internalv1.Directory)) {
 	for {
 		changed := d.Changed()
-		tell(d.Records())
+		notify(d.Records())
 		select {
 		case <-ctx.Done():
 			return

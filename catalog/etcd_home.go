@@ -79,7 +79,7 @@ func hasHome(user *internalv1.EtcdUser, home []byte) bool {
 
 func addHome(user *internalv1.EtcdUser, home []byte) error {
 	if len(user.GetHomes()) >= etcdHomesMax {
-		return etcdRefusal("put its keys under fewer of them", "a user can have at most %d prefixes of the form /NAME/", etcdHomesMax)
+		return etcdStateError("put its keys under fewer of them", "a user can have at most %d prefixes of the form /NAME/", etcdHomesMax)
 	}
 	user.Homes = append(user.Homes, home)
 	return nil
@@ -97,10 +97,10 @@ func (e *etcdChange) claimHomes(ctx context.Context, owner *etcdOwner, role *int
 		case err != nil:
 		case holder == nil:
 			err = addHome(owner.user, home)
-		case holder.waits() && owner.message.GetEtcdUser().GetName() != "" && owner.message.GetApiKeys() == 0 && len(owner.user.GetHomes()) == 0:
+		case holder.awaitsUser() && owner.message.GetEtcdUser().GetName() != "" && owner.message.GetApiKeys() == 0 && len(owner.user.GetHomes()) == 0:
 			owner, err = holder, e.moveUser(ctx, owner, holder)
 		default:
-			err = etcdRefusal("give each user a prefix of its own",
+			err = etcdStateError("give each user a prefix of its own",
 				"the keys under \"/%s/\" belong to the tenant %s, and users share no keys", home, holder.id)
 		}
 		if err != nil {
@@ -117,7 +117,7 @@ func (e *etcdChange) moveUser(ctx context.Context, from, to *etcdOwner) error {
 	}
 	moved := proto.CloneOf(from.user)
 	moved.Homes, moved.FormerRoles = to.user.GetHomes(), to.user.GetFormerRoles()
-	leadTo(&e.change, to.id, to.user, moved)
+	updateEtcdIndex(&e.change, to.id, to.user, moved)
 	to.user, to.message.Description, from.user = moved, etcdDescription(moved.GetName()), nil
 	e.deleteTenant(from)
 	return e.store(ctx, from, fmt.Sprintf("deleted: the etcd user %q has moved to the tenant %s, which has its keys", moved.GetName(), to.id))

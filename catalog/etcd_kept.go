@@ -30,7 +30,7 @@ func (e *etcdChange) keptFor(ctx context.Context, o *etcdOwner) (*internalv1.Etc
 		return nil, nil //nolint:nilnil // the tenant is not kept
 	}
 	if len(roles) > etcdFormerRolesMax {
-		return nil, etcdRefusal("delete some of them first", "more than %d roles cover the keys of this user", etcdFormerRolesMax)
+		return nil, etcdStateError("delete some of them first", "more than %d roles cover the keys of this user", etcdFormerRolesMax)
 	}
 	kept := &internalv1.EtcdUser{}
 	var granted []string
@@ -70,7 +70,7 @@ func (e *etcdChange) formerRoles(ctx context.Context, user *internalv1.EtcdUser)
 }
 
 // isKept reports whether the tenant has outlived its user.
-func (o *etcdOwner) isKept() bool { return o.waits() && len(o.user.GetFormerRoles()) > 0 }
+func (o *etcdOwner) isKept() bool { return o.awaitsUser() && len(o.user.GetFormerRoles()) > 0 }
 
 // tenant reads a tenant by its id.
 func (e *etcdChange) tenant(ctx context.Context, id tenancy.TenantID) (*etcdOwner, error) {

@@ -81,7 +81,7 @@ func (c *etcdCatalog) GrantEtcdPermission(ctx context.Context, name string, p *i
 		case found:
 			role.Permissions[at] = p
 		case len(role.GetPermissions()) >= etcdPermissionsMax:
-			return etcdRefusal("use shorter prefixes", "a role can have at most %d permissions", etcdPermissionsMax)
+			return etcdStateError("use shorter prefixes", "a role can have at most %d permissions", etcdPermissionsMax)
 		default:
 			role.Permissions = slices.Insert(role.Permissions, at, p)
 		}
@@ -155,12 +155,12 @@ func (c *etcdCatalog) GrantEtcdRole(ctx context.Context, user, name string) erro
 			return err
 		}
 		if holder != nil && holder.id != owner.id {
-			return etcdRefusal("give each user a role and a prefix of its own",
+			return etcdStateError("give each user a role and a prefix of its own",
 				"the role %q belongs to the user %q, and users share no keys", name, holder.user.GetName())
 		}
 		if at, found := findRole(owner.user, name); !found {
 			if len(owner.user.GetRoles()) >= etcdRolesMax {
-				return etcdRefusal("put more permissions into one role", "a user can have at most %d roles", etcdRolesMax)
+				return etcdStateError("put more permissions into one role", "a user can have at most %d roles", etcdRolesMax)
 			}
 			owner.user.Roles = slices.Insert(owner.user.Roles, at, role)
 		}

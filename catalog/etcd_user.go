@@ -52,8 +52,8 @@ var (
 	ErrEtcdPermissionNotGranted = errors.New("the etcd role does not have the permission")
 )
 
-// etcdRefusal refuses what etcd would do, and tenants cannot.
-func etcdRefusal(advice, format string, args ...any) error {
+// etcdStateError refuses what etcd would do, and tenants cannot.
+func etcdStateError(advice, format string, args ...any) error {
 	return stateError(fmt.Sprintf(format, args...), advice)
 }
 
@@ -106,7 +106,7 @@ func (c *etcdCatalog) ListEtcdUsers(ctx context.Context) ([]string, error) {
 func (c *etcdCatalog) etcdNames(ctx context.Context, prefix, what string) ([]string, error) {
 	names, err := c.names(ctx, span{prefix: prefix, limit: EtcdListedMax + 1})
 	if len(names) > EtcdListedMax {
-		return nil, etcdRefusal("`flotilla tenant list` lists their tenants in pages", "there are more than %d %s, which is too many for one answer", EtcdListedMax, what)
+		return nil, etcdStateError("`flotilla tenant list` lists their tenants in pages", "there are more than %d %s, which is too many for one answer", EtcdListedMax, what)
 	}
 	return names, err
 }
@@ -128,7 +128,7 @@ func (c *etcdCatalog) AddEtcdUser(ctx context.Context, name string, password Etc
 		if err == nil && owner == nil {
 			owner, err = e.owner(ctx, etcdHomesPrefix+name)
 		}
-		if err == nil && !owner.waits() {
+		if err == nil && !owner.awaitsUser() {
 			owner, err = e.createTenant(ctx, name, namespaces)
 		}
 		if err != nil {
@@ -206,8 +206,8 @@ type etcdOwner struct {
 	renew bool
 }
 
-// waits reports whether the tenant keeps keys for a user who is yet to come.
-func (o *etcdOwner) waits() bool {
+// awaitsUser reports whether the tenant keeps keys for a user who is yet to come.
+func (o *etcdOwner) awaitsUser() bool {
 	return o != nil && o.user.GetName() == "" && o.message.GetState() != TenantDeleting
 }
 
@@ -285,9 +285,9 @@ func etcdKeysOf(user *internalv1.EtcdUser) (keys []string) {
 	return keys
 }
 
-// leadTo adds to a change that the names of a user lead to its tenant, and those that it had before do not (U1).
+// updateEtcdIndex adds to a change that the names of a user lead to its tenant, and those that it had before do not (U1).
 // It leaves records alone that the change writes already.
-func leadTo(t *change, tenant tenancy.TenantID, before, after *internalv1.EtcdUser) {
+func updateEtcdIndex(t *change, tenant tenancy.TenantID, before, after *internalv1.EtcdUser) {
 	had, has := etcdKeysOf(before), etcdKeysOf(after)
 	for _, key := range had {
 		if !slices.Contains(has, key) && !slices.Contains(t.keys, key) {
@@ -306,7 +306,7 @@ func (e *etcdChange) store(ctx context.Context, o *etcdOwner, detail string) err
 	if err := e.storeKey(ctx, o); err != nil {
 		return err
 	}
-	leadTo(&e.change, o.id, o.message.GetEtcdUser(), o.user)
+	updateEtcdIndex(&e.change, o.id, o.message.GetEtcdUser(), o.user)
 	o.message.EtcdUser = o.user
 	e.replace(tenantKey(o.id), o.revision, o.message)
 	e.catalog.audit(ctx, &e.change, refOf(o.id, o.message), string(o.id), detail)
@@ -460,7 +460,7 @@ func (c *etcdCatalog) checkEtcdNames(ctx context.Context, t *change, restore Ten
 		}
 		if other := r.message.GetTenant(); other != "" && other != string(restore.ID) {
 			_, name, _ := strings.Cut(key, "/")
-			return etcdRefusal("delete that user first, or restore without the user (`--api-keys new`)",
+			return etcdStateError("delete that user first, or restore without the user (`--api-keys new`)",
 				"the etcd user, role or prefix %q of the backup belongs to the tenant %s", name, other)
 		}
 		t.expect(key, r.revision)
@@ -487,7 +487,7 @@ func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *change, restore Te
 			is.ApiKeys = max(is.GetApiKeys(), 1) - 1
 		}
 	}
-	leadTo(t, restore.ID, is.GetEtcdUser(), user)
+	updateEtcdIndex(t, restore.ID, is.GetEtcdUser(), user)
 	is.EtcdUser = user
 	return nil
 }

@@ -25,17 +25,17 @@ type follower struct {
 
 // How long the catalog waits until it watches again, at first and at most.
 const (
-	followAgainMin = 10 * time.Millisecond
-	followAgainMax = time.Second
+	rewatchDelayMin = 10 * time.Millisecond
+	rewatchDelayMax = time.Second
 )
 
 // Run keeps the cache and the directory true, whoever changes the records, until
 // ctx ends. No error of the system shard ends it.
 func (f *follower) Run(ctx context.Context) error {
 	var confirming sync.WaitGroup
-	confirming.Go(func() { f.confirm(ctx) })
+	confirming.Go(func() { f.probeLoop(ctx) })
 	w := watchCursor{follower: f}
-	wait := followAgainMin
+	wait := rewatchDelayMin
 	for ctx.Err() == nil {
 		begun := w.begun
 		err := w.follow(ctx)
@@ -43,12 +43,12 @@ func (f *follower) Run(ctx context.Context) error {
 			break
 		}
 		if w.begun != begun {
-			wait = followAgainMin
+			wait = rewatchDelayMin
 			f.log.Info("watch of the catalog ended, it begins again", "err", err)
 		}
 		// Not all nodes are to come at once.
 		pause(ctx, wait/2+rand.N(wait)) //nolint:gosec // chance, not secrecy
-		wait = min(2*wait, followAgainMax/2)
+		wait = min(2*wait, rewatchDelayMax/2)
 	}
 	confirming.Wait()
 	return nil //nolint:nilerr // it was to end
@@ -78,11 +78,11 @@ type watchCursor struct {
 var (
 	// errEnded says that a watch ended without a word.
 	errEnded = errors.New("the watch ended")
-	// errHangs says that a watch did not show what was committed. The replica that
+	// errStalled says that a watch did not show what was committed. The replica that
 	// gave it may be cut off from its group, or not belong to it any more.
-	errHangs = errors.New("the watch does not show what has changed")
-	// errWentBack says that the catalog knows less than was known of it.
-	errWentBack = errors.New("the catalog has gone back to an earlier state")
+	errStalled = errors.New("the watch does not show what has changed")
+	// errRolledBack says that the catalog knows less than was known of it.
+	errRolledBack = errors.New("the catalog has gone back to an earlier state")
 )
 
 // endWatch ends the present watch, which hangs, or goes on from a history that was lost.
@@ -94,7 +94,7 @@ func (f *follower) endWatch(why error) {
 
 // loadDirectory reads the directory as it is.
 func (f *follower) loadDirectory(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	known := f.directory.known()
 	records, err := f.cluster.Records(ctx)
@@ -113,18 +113,18 @@ func (w *watchCursor) follow(ctx context.Context) error {
 	w.follower.stop = stop
 	w.follower.mu.Unlock()
 	owner := watch.Owner{Tenant: tenancy.SystemTenant, Namespace: tenancy.SystemNamespace}
-	for answer, err := range w.follower.host.Watch(watching, shards.SystemShard, owner, watch.Spec{From: w.next}) {
+	for response, err := range w.follower.host.Watch(watching, shards.SystemShard, owner, watch.Spec{From: w.next}) {
 		if err == nil {
-			err = w.take(ctx, &answer)
+			err = w.handle(ctx, &response)
 		}
 		if errors.As(err, new(*mvcc.CompactedError)) {
 			w.next = 0 // what is gone cannot be shown any more
 		}
-		if why := context.Cause(watching); errors.Is(why, errHangs) || errors.Is(why, errWentBack) {
+		if why := context.Cause(watching); errors.Is(why, errStalled) || errors.Is(why, errRolledBack) {
 			// The next may be given by the same replica, and hang too. Who acts on
 			// the directory may then be what keeps it from being dropped.
 			w.loaded = false
-			if errors.Is(why, errWentBack) {
+			if errors.Is(why, errRolledBack) {
 				w.next = 0
 			}
 			return why
@@ -136,12 +136,12 @@ func (w *watchCursor) follow(ctx context.Context) error {
 	return errEnded
 }
 
-// take does what an answer of the watch asks for.
-func (w *watchCursor) take(ctx context.Context, a *watch.Answer) error {
+// handle does what an answer of the watch asks for.
+func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 	f := w.follower
 	if a.Created {
 		if w.next == 0 {
-			f.cache.missed()
+			f.cache.markAllStale()
 			w.next, w.loaded = a.Revision+1, false
 		}
 		if !w.loaded {
@@ -154,7 +154,7 @@ func (w *watchCursor) take(ctx context.Context, a *watch.Answer) error {
 	}
 	if len(a.Events) > 0 {
 		for _, e := range a.Events {
-			f.cache.show(string(e.Key), uint64(e.Revision), func() (any, error) { return shownRoute(e) })
+			f.cache.observe(string(e.Key), uint64(e.Revision), func() (any, error) { return routeFromEvent(e) })
 		}
 		if err := f.directory.apply(a.Events, uint64(a.Revision)); err != nil {
 			// It is left out: to end the watch for it would keep all others back.
@@ -164,44 +164,44 @@ func (w *watchCursor) take(ctx context.Context, a *watch.Answer) error {
 	// A watch that goes on from where another was may be given by a replica that
 	// is not so far yet.
 	w.next = max(w.next, a.Revision+1)
-	f.trust.showed(uint64(w.next - 1))
+	f.freshness.delivered(uint64(w.next - 1))
 	return nil
 }
 
-// confirm looks again and again whether the watch is behind, until ctx ends. One
+// probeLoop looks again and again whether the watch is behind, until ctx ends. One
 // look does not wait for the answer of another.
-func (f *follower) confirm(ctx context.Context) {
-	ticker := time.NewTicker(lookEvery)
+func (f *follower) probeLoop(ctx context.Context) {
+	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
-	var looking sync.WaitGroup // lookTimeout / lookEvery of them at most
+	var looking sync.WaitGroup // probeTimeout / probeInterval of them at most
 	defer looking.Wait()
 	for {
-		looking.Go(func() { f.look(ctx) })
+		looking.Go(func() { f.probe(ctx) })
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
-		if f.trust.hangs() {
-			f.endWatch(errHangs)
+		if f.freshness.stalled() {
+			f.endWatch(errStalled)
 		}
 	}
 }
 
-func (f *follower) look(ctx context.Context) {
-	asking, cancel := context.WithTimeout(ctx, lookTimeout)
+func (f *follower) probe(ctx context.Context) {
+	asking, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	asked, known := f.trust.moment(), f.directory.known()
+	started, known := f.freshness.elapsed(), f.directory.known()
 	response, err := f.get(asking, clusterKey)
 	switch {
 	case err == nil:
-		if f.trust.answered(asked, response.GetRevision()) {
+		if f.freshness.succeeded(started, response.GetRevision()) {
 			f.log.Info("system shard is reached again")
 		}
 		if response.GetRevision() < known {
-			f.endWatch(errWentBack) // the shard has lost what the directory knows
+			f.endWatch(errRolledBack) // the shard has lost what the directory knows
 		}
-	case ctx.Err() == nil && f.trust.failed(asked):
+	case ctx.Err() == nil && f.freshness.failed(started):
 		f.log.Warn("system shard cannot be reached, what is known of it stays in use", "err", err)
 	}
 }

@@ -70,10 +70,10 @@ func auditKey(at time.Time, chance string) string {
 }
 
 // stepKey is one of the places for steps of placement, which are used in turns.
-func stepKey(place int) string { return fmt.Sprintf("%s%03d", stepsPrefix, place) }
+func stepKey(slot int) string { return fmt.Sprintf("%s%03d", stepsPrefix, slot) }
 
 // moveStepKey is one of the places for steps that were moves of namespaces, likewise.
-func moveStepKey(place int) string { return fmt.Sprintf("%s%s%03d", stepsPrefix, moveStepMark, place) }
+func moveStepKey(slot int) string { return fmt.Sprintf("%s%s%03d", stepsPrefix, moveStepMark, slot) }
 
 // moveStepMark tells their places from the others.
 const moveStepMark = "m"

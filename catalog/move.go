@@ -26,11 +26,11 @@ type moveCatalog struct {
 // A namespace that moves has a record, which says how far it is, whoever moves it. Its own record says who
 // serves it: a move is done, or given up, with the transaction that changes both.
 
-// moveTime is how long a move may take before it is given up.
-const moveTime = time.Hour
+// moveTimeout is how long a move may take before it is given up.
+const moveTimeout = time.Hour
 
-// givenUp is by how much the epoch of a namespace is greater once its move was given up.
-const givenUp = 3
+// abortEpochs is by how much the epoch of a namespace is greater once its move was given up.
+const abortEpochs = 3
 
 const (
 	moveCopying = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING
@@ -86,7 +86,7 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 		t.replace(moveKey(id), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: r.message.GetShardId(), ToShardId: uint64(to), Epoch: r.message.GetEpoch(),
 			State: moveCopying, SinceMs: c.nowMS(),
-			UntilMs: uint64(c.now().Add(moveTime).UnixMilli()), By: ActorOf(ctx), Reason: reason,
+			UntilMs: uint64(c.now().Add(moveTimeout).UnixMilli()), By: ActorOf(ctx), Reason: reason,
 		})
 		return c.commitForTenant(ctx, &t, tenant, name, fmt.Sprintf("moves from shard %d to shard %d", r.message.GetShardId(), to))
 	})
@@ -129,13 +129,13 @@ const cancelRowsMax = 2000
 
 // LetStay has the shard serve a namespace as before whose move was given up.
 func (c *moveCatalog) LetStay(ctx context.Context, m *Move, rowsMax uint32) error {
-	_, err := c.client.takeSteps(ctx, stayAt(m), rowsMax, moveTime, internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
+	_, err := c.client.takeSteps(ctx, stayAt(m), rowsMax, moveTimeout, internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
 	return err
 }
 
 // stayAt is where a namespace stays whose move was given up, under the epoch of the first step.
 func stayAt(m *Move) Route {
-	return Route{Namespace: m.Namespace, Shard: shards.ShardID(m.Record.GetFromShardId()), Epoch: m.Record.GetEpoch() + givenUp - 1}
+	return Route{Namespace: m.Namespace, Shard: shards.ShardID(m.Record.GetFromShardId()), Epoch: m.Record.GetEpoch() + abortEpochs - 1}
 }
 
 // Moves lists the namespaces that move.
@@ -193,7 +193,7 @@ func (c *moveCatalog) GiveMoveUp(ctx context.Context, m *Move, reason string) er
 	m.Record.Reason = reason
 	return retryConflicts(ctx, func() error {
 		decide, err := c.decideMove(ctx, m, moveAborted, func(r *internalv1.NamespaceRecord) {
-			r.Epoch = m.Record.GetEpoch() + givenUp
+			r.Epoch = m.Record.GetEpoch() + abortEpochs
 		})
 		if err != nil {
 			return err
@@ -288,17 +288,17 @@ func (c *moveCatalog) EndMove(ctx context.Context, m *Move, text string) error {
 
 // logMoveStep adds an entry to the placement history, in the slot after that of the newest move.
 func (c *moveCatalog) logMoveStep(ctx context.Context, t *change, kind string, shard uint64, text string) error {
-	var place int
+	var slot int
 	var newest uint64
 	_, err := listAs(ctx, c.store, span{prefix: stepsPrefix + moveStepMark}, func(name string, r record[*internalv1.PlacementStepRecord]) (err error) {
 		if r.message.GetTimeMs() >= newest {
 			newest = r.message.GetTimeMs()
-			place, err = strconv.Atoi(name)
-			place = (place + 1) % moveStepsMax
+			slot, err = strconv.Atoi(name)
+			slot = (slot + 1) % moveStepsMax
 		}
 		return err
 	})
-	t.put(moveStepKey(place), &internalv1.PlacementStepRecord{TimeMs: c.nowMS(), Kind: kind, Shard: shard, Text: text})
+	t.put(moveStepKey(slot), &internalv1.PlacementStepRecord{TimeMs: c.nowMS(), Kind: kind, Shard: shard, Text: text})
 	return err
 }
 
@@ -319,7 +319,7 @@ func (t *change) endMove(id tenancy.NamespaceID, move record[*internalv1.Namespa
 		return
 	}
 	t.remove(moveKey(id))
-	purge.Epoch = move.message.GetEpoch() + givenUp + 1 // above all that the move may have used
+	purge.Epoch = move.message.GetEpoch() + abortEpochs + 1 // above all that the move may have used
 	purge.CopyShardId = move.message.GetToShardId()
 	if purge.GetCopyShardId() == purge.GetShardId() {
 		purge.CopyShardId = move.message.GetFromShardId()

@@ -28,7 +28,7 @@ type namespaceCatalog struct {
 
 	// loads deduplicates concurrent route lookups, wake-ups and owner searches.
 	loads  singleflight.Group
-	wakes  wakeTurns
+	wakes  wakeLimiter
 	owners owners
 }
 
@@ -99,7 +99,7 @@ func (c *namespaceCatalog) findRoute(ctx context.Context, tenant tenancy.TenantI
 		}
 		return cachedRoute(r.message), nil
 	}
-	value, err := c.lookUp(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
+	value, err := c.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
 		if as != shards.Linearizable {
 			return load(ctx, as)
 		}
@@ -118,13 +118,13 @@ func cachedRoute(r *internalv1.NamespaceRecord) any {
 	return routeOf(r)
 }
 
-// loadMax is how long a route may take to load that many may wait for.
-const loadMax = 10 * time.Second
+// loadTimeout is how long a route may take to load that many may wait for.
+const loadTimeout = 10 * time.Second
 
 // shared runs work once for all concurrent callers with the same key. Canceling ctx does not stop the work.
 func (c *namespaceCatalog) shared(ctx context.Context, key string, work func(context.Context) (any, error)) <-chan singleflight.Result {
 	return c.loads.DoChan(key, func() (any, error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadMax)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadTimeout)
 		defer cancel()
 		return work(ctx)
 	})
@@ -147,8 +147,8 @@ func routeOf(r *internalv1.NamespaceRecord) Route {
 	return Route{Namespace: tenancy.NamespaceID(r.GetId()), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()}
 }
 
-// shownRoute is the route that a change of a namespace's record has brought; nil if it is gone.
-func shownRoute(e *watch.Event) (any, error) {
+// routeFromEvent is the route that a change of a namespace's record has brought; nil if it is gone.
+func routeFromEvent(e *watch.Event) (any, error) {
 	if e.IsDelete() {
 		return nil, nil
 	}
@@ -159,20 +159,20 @@ func shownRoute(e *watch.Event) (any, error) {
 	return cachedRoute(&r), nil
 }
 
-// movingFor is for how long a route that a shard has refused may stay the one that is known: mostly its
+// rerouteWait is for how long a route that a shard has refused may stay the one that is known: mostly its
 // namespace is moving, and has another one in an instant.
-const movingFor = 100 * time.Millisecond
+const rerouteWait = 100 * time.Millisecond
 
 // Forget has the next Route for a namespace find another one than refused, which a shard has refused. It returns
 // when the watch has shown another one, or its record is to be read after all.
-func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, refused Route) {
+func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, rejected Route) {
 	key := namespaceKey(tenant, name)
 	changed, leave := c.cache.await(key)
 	defer leave()
-	if known := c.cache.get(key); known.value != refused {
+	if known := c.cache.get(key); known.value != rejected {
 		return
 	}
-	timer := time.NewTimer(movingFor)
+	timer := time.NewTimer(rerouteWait)
 	defer timer.Stop()
 	select {
 	case <-changed:
@@ -350,7 +350,7 @@ func (c *namespaceCatalog) hasKeys(ctx context.Context, tenant tenancy.TenantID,
 		return false, err
 	}
 	at, keys := routeOf(r.message), tenancy.KeysWith(prefix)
-	page, err := answerAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
+	page, err := responseAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
 		Keys: &flotillav1.KeyRange{Start: keys.Start, End: keys.End}, KeysOnly: true, Limit: 1,
 	}))
 	if err != nil {

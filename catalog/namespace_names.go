@@ -72,7 +72,7 @@ func appendIfOnShard(names []NamespaceName, shard shards.ShardID, name string, r
 
 // namesOf finds TENANT/NAMESPACE for those of some numbers that have one. A namespace that was deleted keeps it until its data is gone.
 func (c *namespaceCatalog) namesOf(ctx context.Context, ids []tenancy.NamespaceID) (map[tenancy.NamespaceID]string, error) {
-	cluster, err := c.levelled(ctx, 0)
+	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
 		return nil, err
 	}

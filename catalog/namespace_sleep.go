@@ -23,8 +23,8 @@ const (
 	// wait in the order in which they came.
 	wakesAtOnce   = 128
 	wakesOfTenant = 32
-	// movedAgain is how long a step waits for a namespace that is between two shards.
-	movedAgain = 20 * time.Millisecond
+	// sleepRetryDelay is how long a step waits for a namespace that is between two shards.
+	sleepRetryDelay = 20 * time.Millisecond
 )
 
 // Sleep puts a namespace to sleep until its next request. It returns tenancy.ErrNamespaceNotFound or an *ElsewhereError.
@@ -33,7 +33,7 @@ func (c *namespaceCatalog) Sleep(ctx context.Context, tenant tenancy.TenantID, n
 		if err := c.RequireLevel(ctx, machine.LevelSleep); err != nil {
 			return err
 		}
-		r, err := c.served(ctx, tenant, name)
+		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
@@ -59,7 +59,7 @@ func (c *namespaceCatalog) Wake(ctx context.Context, tenant tenancy.TenantID, na
 // wake wakes a namespace once for all requests that find it asleep at a time, and returns its route.
 func (c *namespaceCatalog) wake(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
 	woken := c.shared(ctx, "wake "+namespaceKey(tenant, name), func(ctx context.Context) (any, error) {
-		leave, err := c.wakes.enter(ctx, tenant)
+		leave, err := c.wakes.acquire(ctx, tenant)
 		if err != nil {
 			return nil, err
 		}
@@ -92,28 +92,28 @@ func (c *namespaceCatalog) takeSleepStep(
 	ctx context.Context, tenant tenancy.TenantID, name string, step internalv1.MoveStep,
 ) (record[*internalv1.NamespaceRecord], error) {
 	for {
-		r, err := c.served(ctx, tenant, name)
+		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil || !r.message.GetAsleep() {
 			return r, err
 		}
 		at := routeOf(r.message)
-		answer, err := answerAs[*internalv1.MoveNamespaceResponse](c.client.proposeAt(ctx, at, &internalv1.Command{
+		response, err := responseAs[*internalv1.MoveNamespaceResponse](c.client.proposeAt(ctx, at, &internalv1.Command{
 			Level:     machine.LevelSleep,
 			Operation: &internalv1.Command_MoveNamespace{MoveNamespace: &internalv1.MoveNamespace{Step: step, Sleep: r.message.GetSleeps()}},
 		}))
-		if err == nil && !answer.GetNotYet() {
+		if err == nil && !response.GetNotYet() {
 			return r, nil
 		}
 		_, moves := errors.AsType[*machine.WrongEpochError](err)
 		if _, busy := errors.AsType[*shards.BusyError](err); err != nil && !moves && !busy || ctx.Err() != nil {
 			return r, fmt.Errorf("%s namespace %d on shard %d: %w", verbOf(step), at.Namespace, at.Shard, errors.Join(err, ctx.Err()))
 		}
-		pause(ctx, movedAgain)
+		pause(ctx, sleepRetryDelay)
 	}
 }
 
-// wakeTurns bounds the namespaces that are being woken. The zero value is ready for use.
-type wakeTurns struct {
+// wakeLimiter bounds the namespaces that are being woken. The zero value is ready for use.
+type wakeLimiter struct {
 	mu      sync.Mutex
 	all     chan struct{}
 	tenants map[tenancy.TenantID]*tenantWakes
@@ -121,27 +121,27 @@ type wakeTurns struct {
 
 // tenantWakes are the turns of a tenant, and how many wakes have one or wait for it.
 type tenantWakes struct {
-	turns chan struct{}
+	slots chan struct{}
 	users int
 }
 
-// enter waits for a turn of the tenant's, and then for one of the node's: so a tenant with many namespaces never fills the line.
-func (w *wakeTurns) enter(ctx context.Context, tenant tenancy.TenantID) (leave func(), err error) {
+// acquire waits for a turn of the tenant's, and then for one of the node's: so a tenant with many namespaces never fills the line.
+func (w *wakeLimiter) acquire(ctx context.Context, tenant tenancy.TenantID) (leave func(), err error) {
 	w.mu.Lock()
 	if w.all == nil {
 		w.all, w.tenants = make(chan struct{}, wakesAtOnce), make(map[tenancy.TenantID]*tenantWakes)
 	}
 	own := w.tenants[tenant]
 	if own == nil {
-		own = &tenantWakes{turns: make(chan struct{}, wakesOfTenant)}
+		own = &tenantWakes{slots: make(chan struct{}, wakesOfTenant)}
 		w.tenants[tenant] = own
 	}
 	own.users++
 	w.mu.Unlock()
 	var taken []chan struct{}
 	leave = func() {
-		for _, turns := range taken {
-			<-turns
+		for _, slots := range taken {
+			<-slots
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -149,10 +149,10 @@ func (w *wakeTurns) enter(ctx context.Context, tenant tenancy.TenantID) (leave f
 			delete(w.tenants, tenant)
 		}
 	}
-	for _, turns := range []chan struct{}{own.turns, w.all} {
+	for _, slots := range []chan struct{}{own.slots, w.all} {
 		select {
-		case turns <- struct{}{}:
-			taken = append(taken, turns)
+		case slots <- struct{}{}:
+			taken = append(taken, slots)
 		case <-ctx.Done():
 			leave()
 			return nil, fmt.Errorf("wait for the turn to wake a namespace: %w", context.Cause(ctx))

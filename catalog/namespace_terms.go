@@ -17,8 +17,8 @@ import (
 const (
 	// ownersMax bounds the namespaces whose tenants are remembered: those that have schedules.
 	ownersMax = 100_000
-	// searchRest is the pause after a search for owners, in multiples of the time that the search took.
-	searchRest = 10
+	// searchBackoff is the pause after a search for owners, in multiples of the time that the search took.
+	searchBackoff = 10
 )
 
 // owners remembers whose namespaces are, by their numbers. That never changes.
@@ -103,6 +103,6 @@ func (c *namespaceCatalog) findOwners(ctx context.Context) error {
 		owner, _, _ := strings.Cut(name, "/")
 		o.known.Add(id, tenancy.TenantID(owner))
 	}
-	o.next = time.Now().Add(searchRest * time.Since(began))
+	o.next = time.Now().Add(searchBackoff * time.Since(began))
 	return err
 }

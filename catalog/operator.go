@@ -41,8 +41,8 @@ type Operator struct {
 	Expire time.Time
 }
 
-// owns reports whether it is an owner's for as long as nobody ends it.
-func (o *Operator) owns() bool { return o.Role == RoleOwner && o.Expire.IsZero() }
+// isPermanentOwner reports whether it is an owner's for as long as nobody ends it.
+func (o *Operator) isPermanentOwner() bool { return o.Role == RoleOwner && o.Expire.IsZero() }
 
 func operatorOf(name string, r *internalv1.OperatorRecord) *Operator {
 	return &Operator{
@@ -127,14 +127,14 @@ func (c *operatorCatalog) DeleteOperator(ctx context.Context, name string) error
 		for _, o := range list {
 			if o.Name == name {
 				found = o
-			} else if o.owns() {
+			} else if o.isPermanentOwner() {
 				owners++
 			}
 		}
 		switch {
 		case found == nil:
 			return ErrOperatorNotFound
-		case found.owns() && owners == 0:
+		case found.isPermanentOwner() && owners == 0:
 			return ErrLastOwner
 		}
 		var t change
@@ -160,7 +160,7 @@ func RoleName(role Role) string {
 
 // ExportOperators reads the credentials of all operators for a backup.
 func (c *operatorCatalog) ExportOperators(ctx context.Context) (*internalv1.OperatorsBackupState, error) {
-	cluster, err := c.levelled(ctx, 0)
+	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
 		return nil, err
 	}

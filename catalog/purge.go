@@ -139,7 +139,7 @@ func purgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord, level uint
 // usage by then. It returns ErrRestoring while somebody restores it.
 func (c *purgeCatalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (more bool, err error) {
 	if p.restored {
-		if err := c.giveRestoreUp(ctx, p.Namespace); err != nil {
+		if err := c.abortIdleRestore(ctx, p.Namespace); err != nil {
 			return false, err
 		}
 	}
@@ -178,8 +178,8 @@ func (c *purgeCatalog) PurgedAll(ctx context.Context, list []Purge) error {
 	return c.commit(ctx, &t)
 }
 
-// giveRestoreUp has the data of a namespace be removed that was being restored, if nobody has gone on with that.
-func (c *purgeCatalog) giveRestoreUp(ctx context.Context, id tenancy.NamespaceID) error {
+// abortIdleRestore has the data of a namespace be removed that was being restored, if nobody has gone on with that.
+func (c *purgeCatalog) abortIdleRestore(ctx context.Context, id tenancy.NamespaceID) error {
 	return changeOne(ctx, c.store, purgeKey(id), func(r record[*internalv1.PurgeRecord]) (given bool, err error) {
 		if !r.exists() || r.message.GetRestoreUntilMs() > c.nowMS() {
 			return false, ErrRestoring

@@ -139,7 +139,7 @@ func (c *purgeCatalog) erase(ctx context.Context, t *change, e *erasure) (last b
 		return false
 	}
 	t.remove(issuersKey(tenant))
-	leadTo(t, tenant, r.GetEtcdUser(), nil)
+	updateEtcdIndex(t, tenant, r.GetEtcdUser(), nil)
 	t.removeAt(tenantKey(tenant), e.owner.revision)
 	t.remove(tenantNumberKey(e.of.Number))
 	t.remove(dueKey(r.GetPurgeTimeMs(), tenant))

@@ -84,7 +84,7 @@ func (c *restoreCatalog) beginRestore(
 		if err := c.RequireLevel(ctx, max(backup.GetLevel(), machine.LevelMoves)); err != nil {
 			return err
 		}
-		owner, present, err := c.restoredAs(ctx, tenant, name, limits)
+		owner, present, err := c.readTarget(ctx, tenant, name, limits)
 		if err != nil {
 			return err
 		}
@@ -145,8 +145,8 @@ func (c *restoreCatalog) restoredState(id tenancy.NamespaceID, backup, base *int
 	return state, nil
 }
 
-// restoredAs reads who is to have the namespace, and what has its name now.
-func (c *restoreCatalog) restoredAs(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
+// readTarget reads who is to have the namespace, and what has its name now.
+func (c *restoreCatalog) readTarget(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
 	owner record[*internalv1.TenantRecord], present record[*internalv1.NamespaceRecord], err error,
 ) {
 	if owner, err = c.requireTenant(ctx, tenant); err != nil {
@@ -161,8 +161,8 @@ func (c *restoreCatalog) restoredAs(ctx context.Context, tenant tenancy.TenantID
 	return owner, present, err
 }
 
-// restore finds the record of a restore that goes on.
-func (c *restoreCatalog) restore(ctx context.Context, id tenancy.NamespaceID) (record[*internalv1.PurgeRecord], error) {
+// readRestore finds the record of a restore that goes on.
+func (c *restoreCatalog) readRestore(ctx context.Context, id tenancy.NamespaceID) (record[*internalv1.PurgeRecord], error) {
 	r, err := read(ctx, c.store, purgeKey(id), &internalv1.PurgeRecord{})
 	if err == nil && r.message.GetRestoreUntilMs() == 0 {
 		err = errRestoreOver
@@ -170,8 +170,8 @@ func (c *restoreCatalog) restore(ctx context.Context, id tenancy.NamespaceID) (r
 	return r, err
 }
 
-// placeOf encodes how far a restore has come: how many parts the shard has taken.
-func placeOf(parts uint64) []byte {
+// restorePosition encodes how far a restore has come: how many parts the shard has taken.
+func restorePosition(parts uint64) []byte {
 	if parts == 0 {
 		return nil
 	}
@@ -180,7 +180,7 @@ func placeOf(parts uint64) []byte {
 
 // WriteRestore sends a part of a backup, by its number, to the shard that the namespace is restored to.
 func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceID, part uint64, rows []*internalv1.MovedRow) error {
-	r, err := c.restore(ctx, id)
+	r, err := c.readRestore(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -188,23 +188,23 @@ func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceI
 	if err != nil {
 		return fmt.Errorf("restore a namespace: %w", err)
 	}
-	if err := c.goOnRestoring(ctx, id, r); err != nil {
+	if err := c.extendRestore(ctx, id, r); err != nil {
 		return err
 	}
-	answer, err := c.client.TakeMoveStep(ctx, restoredAt(id, r.message), &internalv1.MoveNamespace{
-		Step: internalv1.MoveStep_MOVE_STEP_RECEIVE, From: placeOf(part), To: placeOf(part + 1), Rows: taken,
+	response, err := c.client.TakeMoveStep(ctx, restoredAt(id, r.message), &internalv1.MoveNamespace{
+		Step: internalv1.MoveStep_MOVE_STEP_RECEIVE, From: restorePosition(part), To: restorePosition(part + 1), Rows: taken,
 	})
 	if err != nil {
 		return err
 	}
-	if string(answer.GetTo()) != string(placeOf(part+1)) {
+	if string(response.GetTo()) != string(restorePosition(part+1)) {
 		return errRestoreOver
 	}
 	return nil
 }
 
-// goOnRestoring notes now and then that somebody goes on with a restore.
-func (c *restoreCatalog) goOnRestoring(ctx context.Context, id tenancy.NamespaceID, r record[*internalv1.PurgeRecord]) error {
+// extendRestore notes now and then that somebody goes on with a restore.
+func (c *restoreCatalog) extendRestore(ctx context.Context, id tenancy.NamespaceID, r record[*internalv1.PurgeRecord]) error {
 	until := idleDeadline(c.now())
 	if r.message.GetRestoreUntilMs()+uint64(backupIdle.Milliseconds())/4 >= until {
 		return nil
@@ -228,7 +228,7 @@ type Restored struct {
 // CompleteRestore says that all parts of a namespace are there, and returns the revision at which it goes on. It may be called
 // again.
 func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.NamespaceID, what Restored) (revision uint64, err error) {
-	r, err := c.restore(ctx, id)
+	r, err := c.readRestore(ctx, id)
 	if err != nil {
 		return 0, err
 	}
@@ -239,13 +239,13 @@ func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.Namespa
 	at := restoredAt(id, r.message)
 	for _, step := range []*internalv1.MoveNamespace{
 		{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}, // there may have been nothing to take
-		{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: placeOf(what.Parts), State: state},
+		{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: restorePosition(what.Parts), State: state},
 	} {
 		if _, err := c.client.TakeMoveStep(ctx, at, step); err != nil {
 			return 0, err
 		}
 	}
-	if err := c.goOnRestoring(ctx, id, r); err != nil {
+	if err := c.extendRestore(ctx, id, r); err != nil {
 		return 0, err
 	}
 	is, err := c.client.stateOf(ctx, at.Shard, id)
@@ -268,7 +268,7 @@ func (c *restoreCatalog) EndRestore(
 	if revision, err = c.CompleteRestore(ctx, id, what); err != nil {
 		return 0, err
 	}
-	r, err := c.restore(ctx, id)
+	r, err := c.readRestore(ctx, id)
 	if err != nil {
 		return 0, err
 	}
@@ -301,7 +301,7 @@ func restoredNaming(backup *internalv1.BackupState, revision uint64) naming {
 
 // open has a namespace that has arrived on its shard be used.
 func (c *restoreCatalog) open(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
-	if err := c.name(ctx, at, tenant, name, limits, how); err != nil {
+	if err := c.assignName(ctx, at, tenant, name, limits, how); err != nil {
 		return err
 	}
 	settling := &Move{Namespace: at.Namespace, Record: &internalv1.NamespaceMoveRecord{}}
@@ -311,16 +311,16 @@ func (c *restoreCatalog) open(ctx context.Context, at Route, tenant tenancy.Tena
 	return nil
 }
 
-// name gives a namespace that has arrived its name.
-func (c *restoreCatalog) name(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
+// assignName gives a namespace that has arrived its name.
+func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
 	return retryConflicts(ctx, func() error {
-		r, err := c.restore(ctx, at.Namespace)
+		r, err := c.readRestore(ctx, at.Namespace)
 		if err != nil {
 			return err
 		}
-		owner, present, err := c.restoredAs(ctx, tenant, name, limits)
+		owner, present, err := c.readTarget(ctx, tenant, name, limits)
 		if err != nil {
 			return err
 		}
@@ -414,20 +414,20 @@ func (c *restoreCatalog) vacate(
 	if err != nil {
 		return err
 	}
-	var refused error
+	var rejected error
 	switch state := left.GetState(); {
 	case how.replaces && state.GetRevision() >= how.highest:
-		refused = stateError("the namespace has come to a higher revision than its restore", "nothing was changed, check the clocks of the nodes")
+		rejected = stateError("the namespace has come to a higher revision than its restore", "nothing was changed, check the clocks of the nodes")
 	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // since the first look
-		refused = inUse(tenant, name)
+		rejected = inUse(tenant, name)
 	case how.replaces:
-		refused = c.reconcile(ctx, by, at, false)
+		rejected = c.reconcile(ctx, by, at, false)
 	}
-	if refused != nil {
+	if rejected != nil {
 		if err := c.backups.EndBackup(ctx, Backup{namespace: id, epoch: m.message.GetEpoch(), since: m.message.GetSinceMs()}); err != nil {
 			return err
 		}
-		return refused
+		return rejected
 	}
 	t.removeAt(moveKey(id), m.revision)
 	level := uint32(machine.LevelMoves)
@@ -435,7 +435,7 @@ func (c *restoreCatalog) vacate(
 		level = machine.LevelRewinds
 	}
 	purge := purgeOf(refOf(tenant, owner), present.message, level)
-	purge.Epoch = at.Epoch + givenUp
+	purge.Epoch = at.Epoch + abortEpochs
 	t.put(purgeKey(id), purge)
 	return nil
 }

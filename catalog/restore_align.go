@@ -37,11 +37,11 @@ func (c *restoreCatalog) AlignRestore(
 ) (to []byte, keys uint64, err error) {
 	var at [2]Route
 	for i, of := range []tenancy.NamespaceID{id, source} {
-		r, err := c.restore(ctx, of)
+		r, err := c.readRestore(ctx, of)
 		if err != nil {
 			return nil, 0, err
 		}
-		if err := c.goOnRestoring(ctx, of, r); err != nil && !errors.Is(err, ErrConflict) {
+		if err := c.extendRestore(ctx, of, r); err != nil && !errors.Is(err, ErrConflict) {
 			return nil, 0, err
 		}
 		at[i] = restoredAt(of, r.message)
@@ -53,7 +53,7 @@ func (c *restoreCatalog) AlignRestore(
 	if err != nil {
 		return nil, 0, err
 	}
-	a := aligning{restoreCatalog: c, at: at[0], historySeconds: state.GetHistorySeconds(), leases: make(map[int64]bool), rewrite: rewrite}
+	a := aligner{restoreCatalog: c, at: at[0], historySeconds: state.GetHistorySeconds(), leases: make(map[int64]bool), rewrite: rewrite}
 	for began := time.Now(); ; from = to {
 		var done uint64
 		if to, done, err = a.page(ctx, at[1], revision, from); err != nil {
@@ -68,7 +68,7 @@ func (c *restoreCatalog) AlignRestore(
 // renewLeases sees that none ends before its holders can find the namespace.
 func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
 	for after, more := int64(0), true; more; {
-		list, err := answerAs[*flotillav1.ListLeasesResponse](
+		list, err := responseAs[*flotillav1.ListLeasesResponse](
 			c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.ListLeasesRequest{AfterId: after}))
 		if err != nil {
 			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
@@ -87,7 +87,7 @@ func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
 }
 
 // page brings the next keys to what they were.
-func (a *aligning) page(ctx context.Context, source Route, revision uint64, from []byte) (to []byte, keys uint64, err error) {
+func (a *aligner) page(ctx context.Context, source Route, revision uint64, from []byte) (to []byte, keys uint64, err error) {
 	is, err := a.keysFrom(ctx, a.at, 0, from)
 	if err != nil {
 		return nil, 0, err
@@ -142,7 +142,7 @@ func until(kvs []*flotillav1.KeyValue, end []byte) []*flotillav1.KeyValue {
 }
 
 func (c *restoreCatalog) keysFrom(ctx context.Context, at Route, revision uint64, from []byte) (*flotillav1.RangeResponse, error) {
-	page, err := answerAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
+	page, err := responseAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
 		Keys: &flotillav1.KeyRange{Start: from}, Revision: revision, Limit: alignedKeysMax,
 	}))
 	if err != nil {
@@ -151,8 +151,8 @@ func (c *restoreCatalog) keysFrom(ctx context.Context, at Route, revision uint64
 	return page, nil
 }
 
-// aligning is the writes that bring keys to what they were.
-type aligning struct {
+// aligner is the writes that bring keys to what they were.
+type aligner struct {
 	*restoreCatalog
 	at             Route
 	historySeconds uint64
@@ -163,7 +163,7 @@ type aligning struct {
 }
 
 // align makes of one key another one; nil is none.
-func (a *aligning) align(ctx context.Context, old, kv *flotillav1.KeyValue) error {
+func (a *aligner) align(ctx context.Context, old, kv *flotillav1.KeyValue) error {
 	if kv.GetLease() != 0 {
 		there, err := a.hasLease(ctx, kv.GetLease())
 		if err != nil {
@@ -192,7 +192,7 @@ func (a *aligning) align(ctx context.Context, old, kv *flotillav1.KeyValue) erro
 	return a.commit(ctx)
 }
 
-func (a *aligning) hasLease(ctx context.Context, id int64) (bool, error) {
+func (a *aligner) hasLease(ctx context.Context, id int64) (bool, error) {
 	if there, known := a.leases[id]; known {
 		return there, nil
 	}
@@ -204,7 +204,7 @@ func (a *aligning) hasLease(ctx context.Context, id int64) (bool, error) {
 	return err == nil, nil
 }
 
-func (a *aligning) commit(ctx context.Context) error {
+func (a *aligner) commit(ctx context.Context) error {
 	if len(a.writes) == 0 {
 		return nil
 	}

@@ -25,7 +25,7 @@ func (c *restoreCatalog) Replace(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
 	rewind *internalv1.NamespaceRewind,
 ) (revision uint64, err error) {
-	present, err := c.served(ctx, tenant, name)
+	present, err := c.requireServed(ctx, tenant, name)
 	if err != nil {
 		return 0, err
 	}
@@ -33,11 +33,11 @@ func (c *restoreCatalog) Replace(
 		state, err := c.client.stateOf(ctx, shards.ShardID(present.message.GetShardId()), id)
 		return state.GetRevision(), err
 	}
-	r, err := c.restore(ctx, id)
+	r, err := c.readRestore(ctx, id)
 	if err != nil {
 		return 0, err
 	}
-	if err := c.goOnRestoring(ctx, id, r); err != nil { // it may have to wait for a backup
+	if err := c.extendRestore(ctx, id, r); err != nil { // it may have to wait for a backup
 		return 0, err
 	}
 	at := restoredAt(id, r.message)
@@ -118,7 +118,7 @@ func (c *restoreCatalog) keepLeases(ctx context.Context, from, to Route, limits 
 	var leases [2]*internalv1.LeaseTTLsResponse
 	for i, at := range []Route{to, from} {
 		var err error
-		leases[i], err = answerAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
+		leases[i], err = responseAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
 		if err != nil {
 			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
 		}

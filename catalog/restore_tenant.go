@@ -22,8 +22,8 @@ const keysOfChangeMax = 400
 var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: somebody has resumed, deleted or restored it meanwhile",
 	"look at it with `flotilla tenant get`, and restore it again if it is not as it should be")
 
-// errTenantLeaves refuses to restore a tenant whose data is to be removed.
-func errTenantLeaves(id tenancy.TenantID) error {
+// errTenantDeleting refuses to restore a tenant whose data is to be removed.
+func errTenantDeleting(id tenancy.TenantID) error {
 	return stateError(fmt.Sprintf("the tenant %s is there already, and is being deleted", id),
 		"get it back with `flotilla tenant resume`, restore it under another name, or wait until it is gone")
 }
@@ -93,7 +93,7 @@ func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore
 		ours := bytes.Equal(present.message.GetRestore().GetBackup(), t.Digest)
 		switch {
 		case present.message.GetState() == TenantDeleting:
-			return errTenantLeaves(t.ID)
+			return errTenantDeleting(t.ID)
 		case ours && present.message.GetRestore().GetDone():
 			found.Done = true
 			return nil

@@ -16,7 +16,7 @@ type store struct {
 	now       func() time.Time
 	log       *slog.Logger
 	cache     *cache
-	trust     trust
+	freshness freshness
 	// mark is the newest backup mark that this node has read. commit reloads it if it is stale.
 	mark atomic.Pointer[knownMark]
 }
@@ -30,14 +30,14 @@ const recordsCachedMax = 393_216
 
 func (st *store) nowMS() uint64 { return uint64(st.now().UnixMilli()) }
 
-// lookUp finds a record in memory, or loads it. A record that it returns may be
+// lookup finds a record in memory, or loads it. A record that it returns may be
 // as old as K2 allows.
-func (st *store) lookUp(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
+func (st *store) lookup(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
 	f := st.cache.get(key)
-	if st.trust.usable(f) {
+	if st.freshness.usable(f) {
 		return f.value, nil
 	}
-	if st.trust.unreachable.Load() {
+	if st.freshness.unreachable.Load() {
 		// It is not kept: the watch may have shown a change of it already (K1).
 		if value, err := load(ctx, shards.Serializable); err == nil {
 			return value, nil
@@ -56,7 +56,7 @@ func (st *store) lookUp(ctx context.Context, key string, load func(context.Conte
 
 // find finds what a record says, mostly without leaving memory, or returns missing if there is no such record.
 func find[T, R any, M pointer[R]](ctx context.Context, st *store, key string, missing error, decode func(M) (T, error)) (T, error) {
-	value, err := st.lookUp(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
+	value, err := st.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
 		r, err := readAs(ctx, st, as, key, M(new(R)))
 		if err != nil || !r.exists() {
 			return nil, err

@@ -53,21 +53,21 @@ func newCache(max int) (*cache, error) {
 	return &cache{seed: maphash.MakeSeed(), records: records, awaited: make(map[string]*awaited)}, nil
 }
 
-// found is what the cache knows of a record.
-type found struct {
+// cacheResult is what the cache knows of a record.
+type cacheResult struct {
 	value any
 	// known tells that there is an entry, and old that changes of it may have
 	// been missed.
-	known, old bool
-	generation uint64
+	known, stale bool
+	generation   uint64
 }
 
 // get returns what is cached under the key, and the present generation.
-func (c *cache) get(key string) found {
+func (c *cache) get(key string) cacheResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.records.Get(key)
-	return found{value: e.value, known: ok, old: e.filled < c.since, generation: c.generation}
+	return cacheResult{value: e.value, known: ok, stale: e.filled < c.since, generation: c.generation}
 }
 
 // fill adds what was read, unless the record may have changed since the generation.
@@ -118,8 +118,8 @@ func (c *cache) wrote(keys []string, revision uint64) {
 	}
 }
 
-// show takes what the watch shows of a record that somebody waits for: so he need not read it. Others are forgotten.
-func (c *cache) show(key string, revision uint64, decode func() (any, error)) {
+// observe takes what the watch shows of a record that somebody waits for: so he need not read it. Others are forgotten.
+func (c *cache) observe(key string, revision uint64, decode func() (any, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++
@@ -161,8 +161,8 @@ func (c *cache) await(key string) (changed <-chan struct{}, leave func()) {
 	}
 }
 
-// missed makes all entries old: there may have been changes that nobody tells.
-func (c *cache) missed() {
+// markAllStale makes all entries old: there may have been changes that nobody tells.
+func (c *cache) markAllStale() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++

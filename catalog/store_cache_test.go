@@ -13,7 +13,7 @@ func TestAwaitedRecordIsShown(t *testing.T) {
 	c, err := newCache(10)
 	require.NoError(t, err)
 	show := func(revision uint64, value string) {
-		c.show("a", revision, func() (any, error) { return value, nil })
+		c.observe("a", revision, func() (any, error) { return value, nil })
 	}
 	show(1, "one")
 	require.False(t, c.get("a").known, "nobody waits for it")
@@ -42,7 +42,7 @@ func TestOnlyItsOwnChangeKeepsARecordOut(t *testing.T) {
 	for name, change := range map[string]func(c *cache, key string){
 		"dropped": func(c *cache, key string) { c.drop([]string{key}) },
 		"written": func(c *cache, key string) { c.wrote([]string{key}, 1) },
-		"shown":   func(c *cache, key string) { c.show(key, 1, nil) },
+		"shown":   func(c *cache, key string) { c.observe(key, 1, nil) },
 	} {
 		c, err := newCache(10)
 		require.NoError(t, err)
@@ -58,7 +58,7 @@ func TestOnlyItsOwnChangeKeepsARecordOut(t *testing.T) {
 		require.False(t, c.get(other).known, name)
 
 		before = c.get(other).generation
-		c.missed()
+		c.markAllStale()
 		c.fill(other, "read", before)
 		require.False(t, c.get(other).known, "it may have been among the changes that were missed")
 	}

@@ -10,22 +10,22 @@ import (
 // may hang without an end: the replica that serves it can be cut off from the
 // others.
 const (
-	// lookEvery is how often it asks which revision the system namespace has.
-	lookEvery = 500 * time.Millisecond
-	// lookTimeout is when a look that is not answered has failed. A change of the
+	// probeInterval is how often it asks which revision the system namespace has.
+	probeInterval = 500 * time.Millisecond
+	// probeTimeout is when a look that is not answered has failed. A change of the
 	// system shard's leader takes about half as long.
-	lookTimeout = 2 * time.Second
-	// showWithin is how long the watch may take to show what a look has found. Then
+	probeTimeout = 2 * time.Second
+	// watchLagMax is how long the watch may take to show what a look has found. Then
 	// memory is not used until it has.
-	showWithin = 200 * time.Millisecond
-	// hangsAfter is how long it may take until another watch takes its place. To
+	watchLagMax = 200 * time.Millisecond
+	// stallTimeout is how long it may take until another watch takes its place. To
 	// begin one costs more than to read for a moment.
-	hangsAfter = time.Second
-	// looksBehind bounds the looks that wait to be shown.
-	looksBehind = 8
+	stallTimeout = time.Second
+	// pendingProbesMax bounds the looks that wait to be shown.
+	pendingProbesMax = 8
 )
 
-// trust is how far the memory of records may be believed.
+// freshness is how far the memory of records may be believed.
 //
 // K2: while the system shard can be reached, a record in memory is used only
 // for FreshFor after a moment at which the watch is known to have shown all that
@@ -37,15 +37,15 @@ const (
 // K3: while the system shard can be reached, what is revoked at one node has ended
 // at all within 2 s, open streams included, though no watch may show it:
 //
-//	 500 ms  at most until the next look begins: one that is slow holds up no other (lookEvery)
+//	 500 ms  at most until the next look begins: one that is slow holds up no other (probeInterval)
 //	 300 ms  for its answer, and for that of the read below; 200 ms of them pass where this
 //	         node's replica is cut off, until another is asked (gateway/route)
-//	 200 ms  until the watch should have shown it: from then on requests read (showWithin)
+//	 200 ms  until the watch should have shown it: from then on requests read (watchLagMax)
 //	1000 ms  at most until an open stream asks whether its credential holds, and so reads
 //
 // A look that is slow or fails says nothing of the watch, and so has nobody read: where
 // answers take longer, the bound is longer by as much, up to FreshFor.
-type trust struct {
+type freshness struct {
 	freshFor time.Duration
 	now      func() time.Time
 	// start is what all moments count from.
@@ -60,15 +60,15 @@ type trust struct {
 
 	// mu guards the rest.
 	mu sync.Mutex
-	// shown is the revision up to which the watch has shown everything; 0 while
+	// watched is the revision up to which the watch has shown everything; 0 while
 	// there is none.
-	shown uint64
+	watched uint64
 	// confirmed is the last moment at which it is known to have shown everything;
 	// negative while there is none.
 	confirmed time.Duration
 	// behind are the looks that the watch has not caught up with, in the order of
 	// their answers.
-	behind []look
+	behind []probe
 	// reached is when the last look that was answered began; negative while there is
 	// none.
 	reached time.Duration
@@ -76,29 +76,29 @@ type trust struct {
 	ended time.Duration
 }
 
-// look is one look at the system namespace: some time between asked and answered it had
+// probe is one look at the system namespace: some time between asked and answered it had
 // this revision.
-type look struct {
-	asked, answered time.Duration
-	revision        uint64
+type probe struct {
+	started, finished time.Duration
+	revision          uint64
 }
 
-// begin sets a trust up that has nothing yet to rest on.
-func (t *trust) begin(freshFor time.Duration, now func() time.Time) {
+// init sets a trust up that has nothing yet to rest on.
+func (t *freshness) init(freshFor time.Duration, now func() time.Time) {
 	t.freshFor, t.now, t.start = freshFor, now, now()
-	t.confirmed, t.reached, t.ended = -1, -1, -hangsAfter
+	t.confirmed, t.reached, t.ended = -1, -1, -stallTimeout
 	t.freshUntil.Store(-1)
 }
 
-// moment is the time since start.
-func (t *trust) moment() time.Duration { return t.now().Sub(t.start) }
+// elapsed is the time since start.
+func (t *freshness) elapsed() time.Duration { return t.now().Sub(t.start) }
 
 // usable reports whether an entry may be given out as it is.
-func (t *trust) usable(f found) bool {
+func (t *freshness) usable(f cacheResult) bool {
 	if !f.known {
 		return false
 	}
-	if !f.old && int64(t.moment()) <= t.freshUntil.Load() {
+	if !f.stale && int64(t.elapsed()) <= t.freshUntil.Load() {
 		return true
 	}
 	// That a record does not exist is not held for true any longer: a caller
@@ -106,50 +106,50 @@ func (t *trust) usable(f found) bool {
 	return t.unreachable.Load() && f.value != nil
 }
 
-// showed notes how far the watch is.
-func (t *trust) showed(revision uint64) {
+// delivered notes how far the watch is.
+func (t *freshness) delivered(revision uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.shown = revision
-	t.settle()
+	t.watched = revision
+	t.update()
 }
 
-// answered notes that a look that began at a moment found a revision. It tells
+// succeeded notes that a look that began at a moment found a revision. It tells
 // whether the system shard could not be reached before.
-func (t *trust) answered(asked time.Duration, revision uint64) (again bool) {
+func (t *freshness) succeeded(started time.Duration, revision uint64) (again bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l := look{asked: asked, answered: t.moment(), revision: revision}
-	if len(t.behind) == looksBehind {
+	l := probe{started: started, finished: t.elapsed(), revision: revision}
+	if len(t.behind) == pendingProbesMax {
 		// The first of them is long overdue, so memory is not used, and will not be
 		// before the watch has shown the last one.
-		t.behind[looksBehind-1] = l
+		t.behind[pendingProbesMax-1] = l
 	} else {
 		t.behind = append(t.behind, l)
 	}
-	t.settle()
+	t.update()
 	before := t.reached
-	t.reached = max(t.reached, asked)
+	t.reached = max(t.reached, started)
 	return t.unreachable.Swap(false) && before >= 0
 }
 
 // failed notes that a look that began at a moment was not answered. It reports whether
 // that is news: not if one that began later was answered, or none ever was, because a
 // node that starts asks before there is anybody to answer.
-func (t *trust) failed(asked time.Duration) (news bool) {
+func (t *freshness) failed(started time.Duration) (news bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return asked > t.reached && !t.unreachable.Swap(true) && t.reached >= 0
+	return started > t.reached && !t.unreachable.Swap(true) && t.reached >= 0
 }
 
-// settle needs mu.
-func (t *trust) settle() {
+// update needs mu.
+func (t *freshness) update() {
 	waiting := t.behind[:0]
 	for _, l := range t.behind {
-		if l.revision > t.shown {
+		if l.revision > t.watched {
 			waiting = append(waiting, l)
 		} else {
-			t.confirmed = max(t.confirmed, l.asked)
+			t.confirmed = max(t.confirmed, l.started)
 		}
 	}
 	t.behind = waiting
@@ -157,19 +157,19 @@ func (t *trust) settle() {
 	if t.confirmed >= 0 {
 		until = t.confirmed + t.freshFor
 		if len(t.behind) > 0 {
-			until = min(until, t.behind[0].answered+showWithin)
+			until = min(until, t.behind[0].finished+watchLagMax)
 		}
 	}
 	t.freshUntil.Store(int64(until))
 }
 
-// hangs reports whether the watch has not shown for too long what it should have.
+// stalled reports whether the watch has not shown for too long what it should have.
 // Then the next one is given as long.
-func (t *trust) hangs() bool {
+func (t *freshness) stalled() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.moment()
-	if len(t.behind) == 0 || now-max(t.behind[0].answered, t.ended) < hangsAfter {
+	now := t.elapsed()
+	if len(t.behind) == 0 || now-max(t.behind[0].finished, t.ended) < stallTimeout {
 		return false
 	}
 	t.ended = now

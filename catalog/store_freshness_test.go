@@ -12,15 +12,15 @@ import (
 func TestReachingTheSystemShardIsNewsOnceItWasReached(t *testing.T) {
 	t.Parallel()
 	for _, reached := range []time.Duration{0, time.Second} {
-		tr := &trust{}
-		tr.begin(time.Minute, time.Now)
+		tr := &freshness{}
+		tr.init(time.Minute, time.Now)
 		if reached > 0 {
 			require.False(t, tr.failed(0), "it never was")
 			require.True(t, tr.unreachable.Load())
 		}
-		require.False(t, tr.answered(reached, 1), "for the first time")
+		require.False(t, tr.succeeded(reached, 1), "for the first time")
 		require.True(t, tr.failed(2*time.Second))
 		require.False(t, tr.failed(3*time.Second), "it is known")
-		require.True(t, tr.answered(4*time.Second, 1))
+		require.True(t, tr.succeeded(4*time.Second, 1))
 	}
 }

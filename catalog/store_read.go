@@ -150,16 +150,16 @@ func queryIn[A proto.Message](ctx context.Context, st *store, ns tenancy.Namespa
 }
 
 func queryAs[A proto.Message](ctx context.Context, st *store, as shards.Consistency, ns tenancy.NamespaceID, request proto.Message) (A, error) {
-	return answerAs[A](st.host.Query(ctx, shards.SystemShard, ns, as, request))
+	return responseAs[A](st.host.Query(ctx, shards.SystemShard, ns, as, request))
 }
 
-// answerAs is an answer of the host, whose type is known.
-func answerAs[A proto.Message](response proto.Message, err error) (A, error) {
-	answer, ok := response.(A)
+// responseAs is an answer of the host, whose type is known.
+func responseAs[A proto.Message](response proto.Message, err error) (A, error) {
+	typed, ok := response.(A)
 	if err == nil && !ok {
-		err = fmt.Errorf("the answer is a %T, and not a %T", response, answer)
+		err = fmt.Errorf("the answer is a %T, and not a %T", response, typed)
 	}
-	return answer, err
+	return typed, err
 }
 
 // decode reads a record out of a stored value.
@@ -186,7 +186,7 @@ const (
 
 // readAll answers reads of a namespace of the platform, in their order.
 func (st *store) readAll(
-	ctx context.Context, in tenancy.NamespaceID, reads []*flotillav1.TxnOperation, visit func(i int, answer *flotillav1.TxnOperationResponse) error,
+	ctx context.Context, in tenancy.NamespaceID, reads []*flotillav1.TxnOperation, visit func(i int, response *flotillav1.TxnOperationResponse) error,
 ) error {
 	for done, atOnce := 0, readsAtOnce; done < len(reads); {
 		part := reads[done:min(done+atOnce, len(reads))]
@@ -198,8 +198,8 @@ func (st *store) readAll(
 		if err != nil {
 			return fmt.Errorf("read many records of the catalog: %w", err)
 		}
-		for i, answer := range txn.GetResponses() {
-			if err := visit(done+i, answer); err != nil {
+		for i, response := range txn.GetResponses() {
+			if err := visit(done+i, response); err != nil {
 				return err
 			}
 		}
@@ -219,8 +219,8 @@ func readEachAt[R any, M pointer[R], T any](ctx context.Context, st *store, revi
 	for i := range of {
 		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Get{Get: &flotillav1.GetRequest{Key: []byte(keyOf(of[i])), Revision: revision}}}
 	}
-	return records, st.readAll(ctx, tenancy.SystemNamespace, reads, func(i int, answer *flotillav1.TxnOperationResponse) (err error) {
-		kv := answer.GetGet().GetKv()
+	return records, st.readAll(ctx, tenancy.SystemNamespace, reads, func(i int, response *flotillav1.TxnOperationResponse) (err error) {
+		kv := response.GetGet().GetKv()
 		records[i].revision = kv.GetModRevision()
 		records[i].message, err = decode(kindOf(string(kv.GetKey())), kv.GetValue(), M(new(R)))
 		return err
@@ -234,19 +234,19 @@ func (st *store) listEach(ctx context.Context, in tenancy.NamespaceID, spans []s
 		first := &flotillav1.RangeRequest{Keys: s.keys(), Revision: s.revision, Limit: firstRecords}
 		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Range{Range: first}}
 	}
-	return st.readAll(ctx, in, reads, func(i int, answer *flotillav1.TxnOperationResponse) error {
+	return st.readAll(ctx, in, reads, func(i int, response *flotillav1.TxnOperationResponse) error {
 		rest := spans[i]
-		for _, kv := range answer.GetRange().GetKvs() {
+		for _, kv := range response.GetRange().GetKvs() {
 			rest.after = string(kv.GetKey()[len(rest.prefix):])
 			if err := visit(i, rest.after, kv); err != nil {
 				return err
 			}
 		}
-		if !answer.GetRange().GetMore() {
+		if !response.GetRange().GetMore() {
 			return nil
 		}
 		if rest.limit != 0 {
-			rest.limit -= uint64(len(answer.GetRange().GetKvs()))
+			rest.limit -= uint64(len(response.GetRange().GetKvs()))
 		}
 		_, err := st.list(ctx, rest, func(name string, kv *flotillav1.KeyValue) error { return visit(i, name, kv) })
 		return err

@@ -42,8 +42,8 @@ func (st *store) readAPIKey(ctx context.Context, id string) (record[*internalv1.
 	return read(ctx, st, apiKeyKey(id), &internalv1.APIKeyRecord{})
 }
 
-// levelled reads the cluster's record, if the cluster has come to a feature level.
-func (st *store) levelled(ctx context.Context, level uint32) (*internalv1.ClusterRecord, error) {
+// clusterAtLevel reads the cluster's record, if the cluster has come to a feature level.
+func (st *store) clusterAtLevel(ctx context.Context, level uint32) (*internalv1.ClusterRecord, error) {
 	cluster, err := st.readCluster(ctx)
 	if err == nil && cluster.message.GetLevel() < level {
 		err = &shards.LevelError{Needs: level, Has: cluster.message.GetLevel()}
@@ -53,12 +53,12 @@ func (st *store) levelled(ctx context.Context, level uint32) (*internalv1.Cluste
 
 // RequireLevel returns a *shards.LevelError unless the cluster has come to a feature level.
 func (st *store) RequireLevel(ctx context.Context, level uint32) error {
-	_, err := st.levelled(ctx, level)
+	_, err := st.clusterAtLevel(ctx, level)
 	return err
 }
 
-// served reads the record of a namespace that this cluster serves.
-func (st *store) served(ctx context.Context, tenant tenancy.TenantID, name string) (record[*internalv1.NamespaceRecord], error) {
+// requireServed reads the record of a namespace that this cluster serves.
+func (st *store) requireServed(ctx context.Context, tenant tenancy.TenantID, name string) (record[*internalv1.NamespaceRecord], error) {
 	r, err := st.requireNamespace(ctx, tenant, name)
 	if err == nil {
 		err = checkHere(r.message)

@@ -251,7 +251,7 @@ func (st *store) audit(ctx context.Context, t *change, tenant tenancy.TenantRef,
 	act, _ := ctx.Value(actKey{}).(Act)
 	t.put(auditKey(st.now(), rand.Text()), &internalv1.AuditRecord{Entry: &adminv1.AuditEntry{
 		Actor: ActorOf(ctx), Address: act.Address, Act: act.Procedure, RequestId: act.RequestID,
-		Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number), Subject: subject, Detail: shortened(detail, auditDetailBytesMax),
+		Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number), Subject: subject, Detail: truncate(detail, auditDetailBytesMax),
 	}})
 }
 

@@ -149,7 +149,7 @@ func (c *transferCatalog) writeDeparture(ctx context.Context, d *departing, deta
 // BeginDeparture begins to move a namespace to another cluster, which needs the feature level that it returns. It gives up an
 // earlier move that is not committed, and goes on with one that is.
 func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.TenantID, name string) (b Backup, level uint32, err error) {
-	cluster, err := c.levelled(ctx, machine.LevelDepartures)
+	cluster, err := c.clusterAtLevel(ctx, machine.LevelDepartures)
 	if err != nil {
 		return b, 0, err
 	}
@@ -162,7 +162,7 @@ func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.Ten
 			return err
 		}
 		if d.stage() >= departureCopying {
-			if err := c.stay(ctx, &d); err != nil {
+			if err := c.abort(ctx, &d); err != nil {
 				return err
 			}
 			return ErrConflict // its epoch is another one now
@@ -309,13 +309,13 @@ func (c *transferCatalog) UndoDeparture(ctx context.Context, tenant tenancy.Tena
 		case d.stage() == departureCommitted && d.namespace.message.GetElsewhere().GetDepartureTicket() != voided:
 			return errUnfinished
 		}
-		return c.stay(ctx, &d)
+		return c.abort(ctx, &d)
 	})
 }
 
-// stay gives a move up. The mover takes the shard's steps if this stops before them.
-func (c *transferCatalog) stay(ctx context.Context, d *departing) error {
-	d.namespace.message.Elsewhere, d.namespace.message.Epoch = nil, d.move.message.GetEpoch()+givenUp
+// abort gives a move up. The mover takes the shard's steps if this stops before them.
+func (c *transferCatalog) abort(ctx context.Context, d *departing) error {
+	d.namespace.message.Elsewhere, d.namespace.message.Epoch = nil, d.move.message.GetEpoch()+abortEpochs
 	d.move.message.State = moveAborted
 	if err := c.writeDeparture(ctx, d, "stays in this cluster"); err != nil {
 		return err

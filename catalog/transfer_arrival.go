@@ -31,7 +31,7 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 		if err := c.RequireLevel(ctx, machine.LevelDepartures); err != nil {
 			return err
 		}
-		owner, present, err := c.restores.restoredAs(ctx, tenant, name, limits)
+		owner, present, err := c.restores.readTarget(ctx, tenant, name, limits)
 		if err != nil {
 			return err
 		}
@@ -75,12 +75,12 @@ func (c *transferCatalog) Arrive(
 	if err != nil || present.GetId() == uint64(id) {
 		return state.GetRevision(), err
 	}
-	r, err := c.restores.restore(ctx, id)
+	r, err := c.restores.readRestore(ctx, id)
 	if err != nil {
 		return 0, err
 	}
 	at := restoredAt(id, r.message)
-	arrived, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: placeOf(what.Parts), State: state})
+	arrived, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: restorePosition(what.Parts), State: state})
 	if err != nil {
 		return 0, err
 	}

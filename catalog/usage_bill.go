@@ -40,7 +40,7 @@ type Billed struct {
 // 0 at the end. They come in the order in which they were created. In this order their data lies on disk too, mostly: by name, each tenant of a
 // large cluster would cost a read of its own.
 func (c *usageCatalog) BillPresent(ctx context.Context, after tenancy.TenantNumber, limit, first, last uint64) (page []Billed, next tenancy.TenantNumber, err error) {
-	cluster, err := c.levelled(ctx, machine.LevelPacks)
+	cluster, err := c.clusterAtLevel(ctx, machine.LevelPacks)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -34,7 +34,7 @@ func deletedOf(name string) tenancy.NamespaceID {
 func (c *usageCatalog) keepStoredUsage(ctx context.Context, p Purge) error {
 	now := uint64(max(c.now().UnixMilli(), 0))
 	last := now / hourMS
-	stored, err := answerAs[*internalv1.StoredUsageResponse](c.client.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
+	stored, err := responseAs[*internalv1.StoredUsageResponse](c.client.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
 		StartHour: last - min(last, usageHours), EndHour: last + 1, NowMs: now, Runs: true,
 	}))
 	if _, dropped := errors.AsType[*machine.WrongEpochError](err); dropped {

@@ -68,7 +68,7 @@ func (t *totals) listPurges(ctx context.Context, after, until tenancy.TenantNumb
 // sumUp gives the first tenants of a list their totals, at least one, and returns these.
 func (t *totals) sumUp(ctx context.Context, list []Billed) ([]Billed, error) {
 	err := inParts(list, func(part []Billed) error {
-		return (&totalling{totals: t, of: part, deleted: make(map[tenancy.NamespaceID]uint64), dropped: make(map[tenancy.NamespaceID]int)}).run(ctx)
+		return (&partTotals{totals: t, of: part, deleted: make(map[tenancy.NamespaceID]uint64), dropped: make(map[tenancy.NamespaceID]int)}).run(ctx)
 	})
 	if err != nil {
 		return nil, err
@@ -79,8 +79,8 @@ func (t *totals) sumUp(ctx context.Context, list []Billed) ([]Billed, error) {
 	return list, nil
 }
 
-// totalling sums up a part of the tenants.
-type totalling struct {
+// partTotals sums up a part of the tenants.
+type partTotals struct {
 	*totals
 	of []Billed
 	// deleted is the storage that the ledger has told of deleted namespaces.
@@ -89,7 +89,7 @@ type totalling struct {
 	dropped map[tenancy.NamespaceID]int
 }
 
-func (t *totalling) run(ctx context.Context) error {
+func (t *partTotals) run(ctx context.Context) error {
 	if err := t.addLedger(ctx); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (t *totalling) run(ctx context.Context) error {
 		return err
 	}
 	for shard, all := range byShard {
-		slices.SortFunc(all, func(a, b totalled) int { return cmp.Compare(a.id, b.id) }) // as they lie on disk
+		slices.SortFunc(all, func(a, b billedNamespace) int { return cmp.Compare(a.id, b.id) }) // as they lie on disk
 		for part := range slices.Chunk(all, totalledNamespacesMax) {
 			if err := t.addStored(ctx, shard, part); err != nil {
 				return err
@@ -108,8 +108,8 @@ func (t *totalling) run(ctx context.Context) error {
 	return t.addDropped(ctx)
 }
 
-// totalled is a namespace, and the place of its tenant.
-type totalled struct {
+// billedNamespace is a namespace, and the place of its tenant.
+type billedNamespace struct {
 	id      tenancy.NamespaceID
 	owner   int
 	deleted bool
@@ -117,7 +117,7 @@ type totalled struct {
 
 // eachUsed visits what the ledger has of some of the tenants, in their order, and returns those that are left after too many rows.
 // deleted is the namespace whose storage a row has, or 0.
-func (t *totalling) eachUsed(ctx context.Context, tenants []int, visit func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage)) (left []int, err error) {
+func (t *partTotals) eachUsed(ctx context.Context, tenants []int, visit func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage)) (left []int, err error) {
 	var parts []usageSpan
 	var spans []span
 	var places []int
@@ -149,7 +149,7 @@ func (t *totalling) eachUsed(ctx context.Context, tenants []int, visit func(owne
 }
 
 // addLedger begins the totals, and leaves out the tenants that come after too many rows.
-func (t *totalling) addLedger(ctx context.Context) error {
+func (t *partTotals) addLedger(ctx context.Context) error {
 	all := make([]int, len(t.of))
 	for i := range all {
 		all[i], t.of[i].Total = i, &flotillav1.Usage{}
@@ -168,7 +168,7 @@ func (t *totalling) addLedger(ctx context.Context) error {
 }
 
 // addDropped reads the ledger again for the namespaces whose data went before their shards were asked.
-func (t *totalling) addDropped(ctx context.Context) (err error) {
+func (t *partTotals) addDropped(ctx context.Context) (err error) {
 	for left := slices.Compact(slices.Sorted(maps.Values(t.dropped))); len(left) > 0 && err == nil; {
 		left, err = t.eachUsed(ctx, left, func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage) {
 			if _, ok := t.dropped[deleted]; ok {
@@ -180,17 +180,17 @@ func (t *totalling) addDropped(ctx context.Context) (err error) {
 }
 
 // namespaces lists those of the tenants' namespaces that have data, also if they were deleted.
-func (t *totalling) namespaces(ctx context.Context) (map[shards.ShardID][]totalled, error) {
-	byShard := make(map[shards.ShardID][]totalled)
+func (t *partTotals) namespaces(ctx context.Context) (map[shards.ShardID][]billedNamespace, error) {
+	byShard := make(map[shards.ShardID][]billedNamespace)
 	add := func(owner int, r *internalv1.NamespaceRecord) {
 		shard := shards.ShardID(r.GetShardId())
-		byShard[shard] = append(byShard[shard], totalled{tenancy.NamespaceID(r.GetId()), owner, false})
+		byShard[shard] = append(byShard[shard], billedNamespace{tenancy.NamespaceID(r.GetId()), owner, false})
 	}
 	var single, others []int
 	for owner, b := range t.of {
 		for _, p := range t.purges[b.source.Tenant] {
 			shard := cmp.Or(p.Then, p.Shard)
-			byShard[shard] = append(byShard[shard], totalled{p.Namespace, owner, true})
+			byShard[shard] = append(byShard[shard], billedNamespace{p.Namespace, owner, true})
 		}
 		if b.namespaces == 1 {
 			single = append(single, owner)
@@ -225,21 +225,21 @@ func (t *totalling) namespaces(ctx context.Context) (map[shards.ShardID][]totall
 }
 
 // addStored adds what some namespaces of a shard have stored.
-func (t *totalling) addStored(ctx context.Context, shard shards.ShardID, list []totalled) error {
+func (t *partTotals) addStored(ctx context.Context, shard shards.ShardID, list []billedNamespace) error {
 	req := &internalv1.StoredTotalsRequest{StartHour: t.first, EndHour: t.last + 1, NowMs: t.nowMS()}
 	for _, one := range list {
 		req.NamespaceIds = append(req.NamespaceIds, uint64(one.id))
 	}
-	stored, err := answerAs[*internalv1.StoredTotalsResponse](t.client.query(ctx, shard, 0, req))
+	stored, err := responseAs[*internalv1.StoredTotalsResponse](t.client.query(ctx, shard, 0, req))
 	if err != nil {
 		return fmt.Errorf("read what the namespaces of shard %d have stored: %w", shard, err)
 	}
 	for i, byteSeconds := range stored.GetByteSeconds() {
 		one := list[i]
-		switch inLedger, told := t.deleted[one.id]; {
+		switch inLedger, known := t.deleted[one.id]; {
 		case !slices.Contains(stored.GetGone(), uint64(one.id)):
 			t.of[one.owner].Total.StoredByteSeconds += byteSeconds - inLedger
-		case told:
+		case known:
 		case one.deleted:
 			t.dropped[one.id] = one.owner
 		default:

@@ -31,7 +31,7 @@ func (a *Agent) serve(ctx context.Context, id shards.ShardID) (acted bool, err e
 			return true, a.giveUp(ctx, act)
 		}
 	}
-	act := a.outlook().next(id, placed, a.locally(here))
+	act := a.view().next(id, placed, a.locally(here))
 	switch act.verb {
 	case "":
 	case verbTransfer:

@@ -42,15 +42,15 @@ type local struct {
 	fresh bool
 }
 
-// outlook is what an agent acts upon: who it is, and whom it holds for fit.
-type outlook struct {
+// agentView is what an agent acts upon: who it is, and whom it holds for fit.
+type agentView struct {
 	self string
 	// alive tells of a node whether it shows signs of life.
 	alive func(node string) bool
 }
 
 // next is the next action for a shard, from its placement and what runs here.
-func (o outlook) next(shard shards.ShardID, placed *internalv1.PlacementRecord, here local) action {
+func (o agentView) next(shard shards.ShardID, placed *internalv1.PlacementRecord, here local) action {
 	if placed == nil {
 		return action{} // nobody has said anything about the shard
 	}
@@ -63,7 +63,7 @@ func (o outlook) next(shard shards.ShardID, placed *internalv1.PlacementRecord, 
 }
 
 // ownReplica is what this node's replica needs.
-func (o outlook) ownReplica(placed *internalv1.PlacementRecord, here local) action {
+func (o agentView) ownReplica(placed *internalv1.PlacementRecord, here local) action {
 	own := slices.DeleteFunc(slices.Clone(placed.GetReplicas()), func(r *internalv1.ReplicaRecord) bool { return r.GetNodeId() != o.self })
 	isHere := func(r *internalv1.ReplicaRecord) bool { return r.GetReplicaId() == here.replica }
 	if here.replica != 0 && !slices.ContainsFunc(own, isHere) {
@@ -99,7 +99,7 @@ func (o outlook) ownReplica(placed *internalv1.PlacementRecord, here local) acti
 
 // ledGroup is what the Raft group of a shard needs that this node leads. What
 // goes does so first, so that what comes is not counted on meanwhile.
-func (o outlook) ledGroup(placed *internalv1.PlacementRecord, here local) action {
+func (o agentView) ledGroup(placed *internalv1.PlacementRecord, here local) action {
 	verbs := map[internalv1.ReplicaState]verb{
 		internalv1.ReplicaState_REPLICA_STATE_REMOVING:  verbRemove,
 		internalv1.ReplicaState_REPLICA_STATE_ADDING:    verbAdd,
@@ -126,11 +126,11 @@ func (o outlook) ledGroup(placed *internalv1.PlacementRecord, here local) action
 	if here.fresh {
 		return action{} // it may be the one that should lead that has just died
 	}
-	return o.wished(placed, here)
+	return o.leaderTransfer(placed, here)
 }
 
-// wished hands leadership to the node that should have it.
-func (o outlook) wished(placed *internalv1.PlacementRecord, here local) action {
+// leaderTransfer hands leadership to the node that should have it.
+func (o agentView) leaderTransfer(placed *internalv1.PlacementRecord, here local) action {
 	for _, r := range placed.GetReplicas() {
 		if r.GetNodeId() == placed.GetLeaderNodeId() && o.mayLead(r, here) {
 			return action{verb: verbTransfer, replica: r.GetReplicaId(), node: r.GetNodeId()}
@@ -140,8 +140,8 @@ func (o outlook) wished(placed *internalv1.PlacementRecord, here local) action {
 }
 
 // handOver hands leadership to the node that should have it, or else to any.
-func (o outlook) handOver(placed *internalv1.PlacementRecord, here local) action {
-	if act := o.wished(placed, here); act.verb != "" {
+func (o agentView) handOver(placed *internalv1.PlacementRecord, here local) action {
+	if act := o.leaderTransfer(placed, here); act.verb != "" {
 		return act
 	}
 	for _, r := range placed.GetReplicas() {
@@ -153,7 +153,7 @@ func (o outlook) handOver(placed *internalv1.PlacementRecord, here local) action
 }
 
 // mayLead reports whether leadership can be handed to a replica.
-func (o outlook) mayLead(r *internalv1.ReplicaRecord, here local) bool {
+func (o agentView) mayLead(r *internalv1.ReplicaRecord, here local) bool {
 	return r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER && r.GetReplicaId() != here.replica &&
 		r.GetNodeId() != o.self && o.alive(r.GetNodeId())
 }

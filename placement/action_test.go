@@ -71,7 +71,7 @@ func TestNextAction(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			look := outlook{self: "me", alive: func(node string) bool { return node != "dead" }}
+			look := agentView{self: "me", alive: func(node string) bool { return node != "dead" }}
 			test.want.shard = 9
 			if test.placed == nil {
 				test.want.shard = 0

@@ -47,13 +47,13 @@ func checkJoin(req *Joining) error {
 	} {
 		switch {
 		case field.required && field.value == "":
-			return refuse("%s is missing", field.name)
+			return rejectJoin("%s is missing", field.name)
 		case len(field.value) > field.max:
-			return refuse("%s has %d bytes, more than %d", field.name, len(field.value), field.max)
+			return rejectJoin("%s has %d bytes, more than %d", field.name, len(field.value), field.max)
 		}
 	}
 	if strings.Contains(req.NodeID, "/") {
-		return refuse("node_id has a slash")
+		return rejectJoin("node_id has a slash")
 	}
 	return nil
 }
@@ -66,10 +66,10 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 	case cluster.GetClusterId() == "":
 		return nil, errors.New("the cluster is being set up: try again")
 	case req.ClusterID != cluster.GetClusterId():
-		return nil, refuse("this is cluster %s; the node's data directory belongs to cluster %s: use an empty directory, or join the other cluster",
+		return nil, rejectJoin("this is cluster %s; the node's data directory belongs to cluster %s: use an empty directory, or join the other cluster",
 			cluster.GetClusterId(), req.ClusterID)
 	case req.Node.GetLevel() < cluster.GetLevel():
-		return nil, refuse("the cluster uses feature level %d, and version %s of the node knows no more than %d: upgrade the node",
+		return nil, rejectJoin("the cluster uses feature level %d, and version %s of the node knows no more than %d: upgrade the node",
 			cluster.GetLevel(), cmp.Or(req.Node.GetVersion(), "?"), req.Node.GetLevel())
 	}
 	known := records.Directory.GetNodes()[req.NodeID]
@@ -82,7 +82,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 	}
 	gone := gone(records.Directory)
 	if known == nil && len(records.Directory.GetNodes())-len(gone) >= nodesMax {
-		return nil, refuse("the cluster has %d nodes on record, and no more are allowed", nodesMax)
+		return nil, rejectJoin("the cluster has %d nodes on record, and no more are allowed", nodesMax)
 	}
 	node := joined(known, req.Node, m.now())
 	catalog.SetSupportedLevel(node, req.Node.GetLevel(), cluster)
@@ -144,13 +144,13 @@ func (m *Membership) admitKnown(ctx context.Context, known *internalv1.NodeRecor
 	case known == nil:
 		return nil
 	case known.GetState() == internalv1.NodeState_NODE_STATE_REMOVED:
-		return refuse("node %s was removed from the cluster, by an operator or because a new node has its name: start with an empty data directory, and it joins as a new node", req.NodeID)
+		return rejectJoin("node %s was removed from the cluster, by an operator or because a new node has its name: start with an empty data directory, and it joins as a new node", req.NodeID)
 	case known.GetBootId() == req.Node.GetBootId():
 		return nil // it asks again
 	}
 	there := bell.ring(ctx, known.GetPeerAddress())
 	if there.GetNodeId() == req.NodeID && there.GetBootId() != req.Node.GetBootId() {
-		return refuse("node %s runs already, at %s: the data directory was copied; stop one of the two, and give the other an empty directory",
+		return rejectJoin("node %s runs already, at %s: the data directory was copied; stop one of the two, and give the other an empty directory",
 			req.NodeID, known.GetPeerAddress())
 	}
 	return nil
@@ -169,7 +169,7 @@ func (m *Membership) replaces(ctx context.Context, records *catalog.Records, req
 		there := bell.ring(ctx, other.GetPeerAddress())
 		switch {
 		case there.GetNodeId() == id:
-			return nil, refuse("the name %q is taken by node %s, which runs at %s: choose another name", other.GetName(), id, other.GetPeerAddress())
+			return nil, rejectJoin("the name %q is taken by node %s, which runs at %s: choose another name", other.GetName(), id, other.GetPeerAddress())
 		case there.GetBootId() == req.Node.GetBootId():
 			// It came with an empty directory, and has the old one's address.
 		case records.Live[id] != "":

@@ -139,7 +139,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	defer a.workers.Wait()
 	for {
 		changed := a.directory.Changed()
-		a.look(ctx)
+		a.runOnce(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -150,8 +150,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 }
 
-// look begins what seems to be due, as far as workers are free.
-func (a *Agent) look(ctx context.Context) {
+// runOnce begins what seems to be due, as far as workers are free.
+func (a *Agent) runOnce(ctx context.Context) {
 	if level := a.directory.Level(); level != 0 {
 		a.host.SetLevel(level)
 	}
@@ -161,15 +161,15 @@ func (a *Agent) look(ctx context.Context) {
 	}
 	for id, placed := range a.directory.Records().GetPlacements() {
 		here := running[shards.ShardID(id)]
-		act := a.outlook().next(shards.ShardID(id), placed, a.locally(here))
+		act := a.view().next(shards.ShardID(id), placed, a.locally(here))
 		if act.verb != "" || mustGo(placed, here) || a.comparable(shards.ShardID(id), here) || len(a.lostOf(shards.ShardID(id))) > 0 {
 			a.begin(ctx, shards.ShardID(id))
 		}
 	}
 }
 
-func (a *Agent) outlook() outlook {
-	return outlook{self: a.self, alive: func(node string) bool {
+func (a *Agent) view() agentView {
+	return agentView{self: a.self, alive: func(node string) bool {
 		n := a.directory.Node(node)
 		return n != nil && n.GetDeadSinceMs() == 0
 	}}
@@ -269,7 +269,7 @@ func (a *Agent) end(id shards.ShardID, acted bool, err error) {
 	a.mu.Unlock()
 	switch {
 	case err == nil, errors.Is(err, context.Canceled):
-	case failures == failuresTold:
+	case failures == failuresBeforeLog:
 		a.log.Warn("placement is not carried out", "shard_id", uint64(id), "err", err)
 	default:
 		a.log.Debug("placement is not carried out", "shard_id", uint64(id), "err", err)
@@ -280,6 +280,6 @@ func (a *Agent) end(id shards.ShardID, acted bool, err error) {
 	}
 }
 
-// failuresTold is after how many failures in a row an operator is told, once: a
+// failuresBeforeLog is after how many failures in a row an operator is told, once: a
 // change of leader causes one or two.
-const failuresTold = 5
+const failuresBeforeLog = 5

@@ -39,21 +39,21 @@ type Loads struct {
 	ask       LoadFunc
 
 	// mu guards what follows.
-	mu     sync.Mutex
-	said   map[string]saidLoad // by node id
-	silent map[string]bool     // the ids of those that did not answer in the last round
-	asked  time.Time           // when the last round began
-	asking chan struct{}       // closed at the end of the round that is under way; nil if none is
+	mu       sync.Mutex
+	reported map[string]reportedLoad // by node id
+	silent   map[string]bool         // the ids of those that did not answer in the last round
+	asked    time.Time               // when the last round began
+	asking   chan struct{}           // closed at the end of the round that is under way; nil if none is
 }
 
-type saidLoad struct {
+type reportedLoad struct {
 	load *internalv1.LoadResponse
 	at   time.Time
 }
 
 // NewLoads makes the loads of the nodes that a directory knows.
 func NewLoads(directory *catalog.Directory, ask LoadFunc) *Loads {
-	return &Loads{directory: directory, ask: ask, said: make(map[string]saidLoad)}
+	return &Loads{directory: directory, ask: ask, reported: make(map[string]reportedLoad)}
 }
 
 // Known is what is known at this moment, by node id. It has nodes asked if that is ten seconds old, and waits for
@@ -90,8 +90,8 @@ func (l *Loads) ofLately(ctx context.Context, age time.Duration) map[string]*int
 func (l *Loads) known() map[string]*internalv1.LoadResponse {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	known := make(map[string]*internalv1.LoadResponse, len(l.said))
-	for id, said := range l.said {
+	known := make(map[string]*internalv1.LoadResponse, len(l.reported))
+	for id, said := range l.reported {
 		if time.Since(said.at) < loadKept {
 			known[id] = said.load
 		}
@@ -138,14 +138,14 @@ func (l *Loads) round(ctx context.Context, done chan struct{}) {
 			case err != nil || load.GetNodeId() != id: // another one may have its address by now
 				silent[id] = true
 			default:
-				l.said[id] = saidLoad{load, time.Now()}
+				l.reported[id] = reportedLoad{load, time.Now()}
 			}
 		})
 	}
 	asking.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	maps.DeleteFunc(l.said, func(id string, said saidLoad) bool { return nodes[id] == nil || time.Since(said.at) >= loadKept })
+	maps.DeleteFunc(l.reported, func(id string, said reportedLoad) bool { return nodes[id] == nil || time.Since(said.at) >= loadKept })
 	l.silent, l.asking = silent, nil
 	close(done)
 }

@@ -84,9 +84,9 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.log.Info("placement loop works", "term", term)
 			l.metrics.leads.Set(1)
 			seen = &sightings{term: term}
-			l.turn(ctx, seen)
+			l.runOnce(ctx, seen)
 		default:
-			l.turn(ctx, seen)
+			l.runOnce(ctx, seen)
 		}
 		pause(ctx, loopPause)
 		select {
@@ -98,8 +98,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
-// turn observes, plans and acts once.
-func (l *Loop) turn(ctx context.Context, seen *sightings) {
+// runOnce observes, plans and acts once.
+func (l *Loop) runOnce(ctx context.Context, seen *sightings) {
 	ctx, cancel := context.WithTimeout(ctx, loopTimeout)
 	defer cancel()
 	records, err := l.records.Records(ctx)

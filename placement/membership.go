@@ -60,8 +60,8 @@ type RefusedError struct{ Why string }
 
 func (e *RefusedError) Error() string { return e.Why }
 
-// refuse is an answer that an operator must see to.
-func refuse(format string, args ...any) error {
+// rejectJoin is an answer that an operator must see to.
+func rejectJoin(format string, args ...any) error {
 	return &RefusedError{Why: fmt.Sprintf(format, args...)}
 }
 

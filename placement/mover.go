@@ -212,7 +212,7 @@ func (m *Mover) work(ctx context.Context, move *catalog.Move) {
 	if move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING {
 		if err = w.copy(ctx); err != nil && ctx.Err() == nil && m.leads() && !errors.Is(err, catalog.ErrMoveOver) {
 			m.log.Info("a namespace does not move on", "namespace_id", uint64(move.Namespace), "err", err)
-			err = w.judge(ctx, err)
+			err = w.handleFailure(ctx, err)
 		}
 	}
 	if err == nil {
@@ -396,8 +396,8 @@ func (w *moving) change(ctx context.Context, place []byte, arrived bool) error {
 
 var errPause = errors.New("its callers would have waited for too long")
 
-// judge gives a move up that has failed, if its callers wait or if it cannot succeed; else it is tried again.
-func (w *moving) judge(ctx context.Context, failed error) error {
+// handleFailure gives a move up that has failed, if its callers wait or if it cannot succeed; else it is tried again.
+func (w *moving) handleFailure(ctx context.Context, failed error) error {
 	if !w.left && !mvcc.IsRefusal(failed) && !errors.Is(failed, errMoveTime) {
 		return failed
 	}

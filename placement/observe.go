@@ -41,7 +41,7 @@ func (s *sightings) view(records *catalog.Records, now time.Time) plan.View {
 		if s.nodes[id] == nil {
 			s.nodes[id] = newSighting(node, first, now)
 		}
-		alive, since := s.nodes[id].look(node, shown, now)
+		alive, since := s.nodes[id].observe(node, shown, now)
 		v.Nodes = append(v.Nodes, plan.Node{ID: id, Record: node, Alive: alive, Since: since})
 	}
 	for id, placed := range d.GetPlacements() {
@@ -71,9 +71,9 @@ func newSighting(node *internalv1.NodeRecord, first bool, now time.Time) *sighti
 	return s
 }
 
-// look notes whether a node shows its sign of life, and tells since when it does, or
+// observe notes whether a node shows its sign of life, and tells since when it does, or
 // does not.
-func (s *sighting) look(node *internalv1.NodeRecord, shown bool, now time.Time) (alive bool, since time.Time) {
+func (s *sighting) observe(node *internalv1.NodeRecord, shown bool, now time.Time) (alive bool, since time.Time) {
 	dead := node.GetDeadSinceMs() != 0
 	switch {
 	case dead && node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED:

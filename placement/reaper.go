@@ -15,9 +15,9 @@ import (
 
 const (
 	// reaperEvery is how often the reaper looks when there was nothing to do. After many deletions a look is slow, because the catalog keeps
-	// their tombstones for an hour. So it rests idleRest times as long as the look took, up to reaperEveryMax.
+	// their tombstones for an hour. So it rests idleBackoff times as long as the look took, up to reaperEveryMax.
 	reaperEvery    = 2 * time.Second
-	idleRest       = 20
+	idleBackoff    = 20
 	reaperEveryMax = 30 * time.Second
 	// reaperPause lies between two slices, so that others' writes go before.
 	reaperPause = 10 * time.Millisecond
@@ -61,21 +61,21 @@ func (r *Reaper) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		busy, began := false, time.Now()
 		if leader, _ := r.leaders.Leader(shards.SystemShard); leader == r.self {
-			busy = r.turn(ctx)
+			busy = r.runOnce(ctx)
 		}
 		if busy {
 			pause(ctx, reaperPause)
 		} else {
 			took := time.Since(began)
-			pause(ctx, min(max(reaperEvery, idleRest*min(took, before)), reaperEveryMax))
+			pause(ctx, min(max(reaperEvery, idleBackoff*min(took, before)), reaperEveryMax))
 			before = took
 		}
 	}
 	return nil
 }
 
-// turn removes some slices. It reports whether there may be more.
-func (r *Reaper) turn(ctx context.Context) (busy bool) {
+// runOnce removes some slices. It reports whether there may be more.
+func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 	purges, err := bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) { return r.deletions.Purges(ctx, purgesSeen) })
 	if err != nil {
 		r.log.Debug("deleted namespaces cannot be listed now", "err", err)

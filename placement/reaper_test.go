@@ -288,7 +288,7 @@ func TestTenantsWaitOnlyWhileSmallNamespacesFillTheList(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d := c.deletions()
 				d.tenants["acme"] = 1
-				NewReaper("a", &leading{node: "a"}, d, slog.New(slog.DiscardHandler)).turn(t.Context())
+				NewReaper("a", &leading{node: "a"}, d, slog.New(slog.DiscardHandler)).runOnce(t.Context())
 				require.Equal(t, c.waits, len(d.tenants) == 1)
 			})
 		})

@@ -39,7 +39,7 @@ func MayDrain(v View, id string, fewerZones bool) error {
 		return fmt.Errorf("it is the last node of zone %q, and its shards' %d replicas would be in %s: start another node there first, or say that fewer zones will do",
 			n.Record.GetZone(), most, count(len(zones), "zone"))
 	}
-	if why := b.drainRoom(n); why != "" {
+	if why := b.drainProblem(n); why != "" {
 		return fmt.Errorf("%s: make room there, or start another node first", why)
 	}
 	return nil
@@ -62,7 +62,7 @@ func MayMove(v View, shard uint64, from, to string) error {
 		return fmt.Errorf("%s has no replica of it", source.name())
 	case on(target):
 		return fmt.Errorf("%s has a replica of it already", target.name())
-	case target.lost || !target.Alive || target.Record.GetState() != active || !target.hasRoom(g.load.Bytes):
+	case target.lost || !target.Alive || target.Record.GetState() != active || !target.hasCapacity(g.load.Bytes):
 		return errors.New(b.whyNot(target, g, true))
 	case g.record.GetMove() != nil && g.record.GetMove().GetUntilMs() > now:
 		return fmt.Errorf("another of its replicas is being moved, from %s to %s", b.node(g.record.GetMove().GetFromNodeId()).name(), b.node(g.record.GetMove().GetToNodeId()).name())

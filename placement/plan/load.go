@@ -136,8 +136,8 @@ func (n *node) disk(more uint64) float64 {
 	return n.Load.Disk + float64(n.arriving+more)/float64(n.Load.DiskBytes)
 }
 
-// hasRoom reports whether a node has the disk and memory for one more replica.
-func (n *node) hasRoom(bytes uint64) bool {
+// hasCapacity reports whether a node has the disk and memory for one more replica.
+func (n *node) hasCapacity(bytes uint64) bool {
 	return n.Load == nil || n.disk(bytes) < diskShort-shortMargin && n.Load.Memory < memoryShort-shortMargin
 }
 

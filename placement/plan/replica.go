@@ -138,7 +138,7 @@ func (b *board) shrink(g *group) (Step, bool) {
 		return Step{}, false
 	}
 	why := "which has more to bear"
-	if !m.node.hasRoom(0) {
+	if !m.node.hasCapacity(0) {
 		why = "which has little disk or memory left"
 	}
 	if m.node.ID == g.record.GetMove().GetFromNodeId() {

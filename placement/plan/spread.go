@@ -31,7 +31,7 @@ func (b *board) mayCome(system bool) bool { return system || b.coming < b.policy
 // takes reports whether a node may have one more replica of a shard.
 func (b *board) takes(n *node, g *group, system bool) bool {
 	busy := !system && n.coming >= b.policy.ComingPerNodeMax
-	return !n.lost && n.Alive && n.Record.GetState() == active && !busy && !n.damaged() && n.hasRoom(g.load.Bytes) &&
+	return !n.lost && n.Alive && n.Record.GetState() == active && !busy && !n.damaged() && n.hasCapacity(g.load.Bytes) &&
 		!slices.ContainsFunc(g.members, func(m member) bool { return m.node.ID == n.ID }) // Q2
 }
 
@@ -71,7 +71,7 @@ func (g *group) leaving(list []member) member {
 			cmp.Compare(one(x.node.dead()), one(y.node.dead())),
 			cmp.Compare(one(moves(x)), one(moves(y))),
 			cmp.Compare(excess(x), excess(y)),
-			cmp.Compare(one(!x.node.hasRoom(0)), one(!y.node.hasRoom(0))),
+			cmp.Compare(one(!x.node.hasCapacity(0)), one(!y.node.hasCapacity(0))),
 			cmp.Compare(g.overflow(x.node, least), g.overflow(y.node, least)),
 			cmp.Compare(sharing(list, x.node), sharing(list, y.node)),
 			cmp.Compare(x.node.replicas, y.node.replicas),
@@ -164,7 +164,7 @@ func (g *group) movable(least int) bool {
 func (b *board) roomiest() map[string][]*node {
 	zones := make(map[string][]*node)
 	for _, n := range b.sorted {
-		if !n.lost && n.Alive && n.Record.GetState() == active && n.hasRoom(0) {
+		if !n.lost && n.Alive && n.Record.GetState() == active && n.hasCapacity(0) {
 			zones[n.Record.GetZone()] = append(zones[n.Record.GetZone()], n)
 		}
 	}

@@ -131,8 +131,8 @@ func (b *board) whyNot(n *node, g *group, system bool) string {
 		return n.name() + " has no room: its disk is nearly full"
 	case n.Record.GetState() != active:
 		return n.name() + " is about to stop"
-	case !n.hasRoom(g.load.Bytes):
-		return n.noRoom(g.load.Bytes)
+	case !n.hasCapacity(g.load.Bytes):
+		return n.capacityProblem(g.load.Bytes)
 	case !system && n.coming >= b.policy.ComingPerNodeMax:
 		return n.name() + " gets other replicas first"
 	default:
@@ -140,8 +140,8 @@ func (b *board) whyNot(n *node, g *group, system bool) string {
 	}
 }
 
-// noRoom says what a node lacks for a replica of this size.
-func (n *node) noRoom(bytes uint64) string {
+// capacityProblem says what a node lacks for a replica of this size.
+func (n *node) capacityProblem(bytes uint64) string {
 	if n.Load.Memory >= memoryShort-shortMargin {
 		return fmt.Sprintf("%s has no room: it uses %s of its memory, and takes replicas below %s", n.name(), percent(n.Load.Memory), percent(memoryShort-shortMargin))
 	}
@@ -154,9 +154,9 @@ func (g *group) isOn(n *node) bool {
 	return slices.ContainsFunc(g.members, func(m member) bool { return m.node.ID == n.ID })
 }
 
-// drainRoom says which shard would have to stay on a node that is drained, as no other node has room for it; "" if
+// drainProblem says which shard would have to stay on a node that is drained, as no other node has room for it; "" if
 // there is none. The replicas are given away one after the other, as placement would do it.
-func (b *board) drainRoom(n *node) string {
+func (b *board) drainProblem(n *node) string {
 	for i := range b.groups {
 		g := &b.groups[i]
 		if !g.isOn(n) || len(g.where(notLost, func(m member) bool { return m.node != n })) >= min(g.wanted, len(g.members)) {
@@ -169,8 +169,8 @@ func (b *board) drainRoom(n *node) string {
 			case other == n || other.lost || other.dead() || g.isOn(other):
 			case other.Record.GetState() == full:
 				why = append(why, other.name()+" has no room: its disk is nearly full")
-			case !other.hasRoom(g.load.Bytes):
-				why = append(why, other.noRoom(g.load.Bytes))
+			case !other.hasCapacity(g.load.Bytes):
+				why = append(why, other.capacityProblem(g.load.Bytes))
 			case to == nil || cmp.Or(cmp.Compare(inZone(g, other), inZone(g, to)), cmp.Compare(other.replicas, to.replicas)) < 0:
 				to = other
 			}

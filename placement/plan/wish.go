@@ -23,7 +23,7 @@ func (b *board) bring(g *group) (Step, bool) {
 		end = fmt.Sprintf("%s has no replica of the shard any more", from.name())
 	case there && len(g.members) <= g.wanted:
 		end = fmt.Sprintf("the shard needs the replica on %s as well", from.name())
-	case to.lost || to.Record.GetState() != active || !there && !to.hasRoom(g.load.Bytes):
+	case to.lost || to.Record.GetState() != active || !there && !to.hasCapacity(g.load.Bytes):
 		end = fmt.Sprintf("%s takes no replicas", to.name())
 	case b.view.Now.After(time.UnixMilli(int64(move.GetUntilMs()))):
 		end = "its time is over"

@@ -82,13 +82,13 @@ func Make(shape Shape, draw func(n int) int) (plan.View, error) {
 		}
 		v.Shards = append(v.Shards, plan.Shard{ID: uint64(id + 1), Record: record})
 	}
-	bringToRest(v)
+	converge(v)
 	return v, nil
 }
 
-// bringToRest takes the steps that the planner still has for a cluster that was made up: few, and only
+// converge takes the steps that the planner still has for a cluster that was made up: few, and only
 // where zones have different numbers of nodes.
-func bringToRest(v plan.View) {
+func converge(v plan.View) {
 	var planner plan.Planner
 	for steps := planner.Plan(v, plan.Policy{}); len(steps) > 0; steps = planner.Plan(v, plan.Policy{}) {
 		for _, step := range steps {

@@ -234,11 +234,11 @@ func (c *cluster) happen(h happening) {
 		c.join(n)
 		names = append(names, n.Record.GetName())
 	}
-	c.tell(h, names)
+	c.recordEvent(h, names)
 	switch h.Verb {
 	case Kill, Revive:
 		for _, i := range h.nodes {
-			c.turn(i, h.Verb == Revive)
+			c.setNodeUp(i, h.Verb == Revive)
 		}
 		for i := range c.shards {
 			c.serve(i)
@@ -294,8 +294,8 @@ func (c *cluster) busiest() (name string, part float64) {
 	return name, part
 }
 
-// turn stops or starts a node.
-func (c *cluster) turn(i int, up bool) {
+// setNodeUp stops or starts a node.
+func (c *cluster) setNodeUp(i int, up bool) {
 	n, seen := &c.nodes[i], &c.view.Nodes[i]
 	n.up = up
 	if up {
@@ -523,8 +523,8 @@ func (c *cluster) remark(format string, args ...any) {
 	c.result.Notes = append(c.result.Notes, fmt.Sprintf(format, args...))
 }
 
-// tell begins the text of what has happened with an event.
-func (c *cluster) tell(h happening, names []string) {
+// recordEvent begins the text of what has happened with an event.
+func (c *cluster) recordEvent(h happening, names []string) {
 	const namesMax = 5
 	text := string(h.Verb)
 	switch {

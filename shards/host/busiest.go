@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// busiestCounted is how many namespaces of a shard are counted at a time, and busiestTold how many of them
+	// busiestCounted is how many namespaces of a shard are counted at a time, and busiestReported how many of them
 	// are told. With so many, one that has more than a fiftieth of the writes is surely among them.
-	busiestCounted = 64
-	busiestTold    = 5
+	busiestCounted  = 64
+	busiestReported = 5
 )
 
 // busiest finds the namespaces of a shard that have the most writes, in the same room however many there are. A
@@ -67,13 +67,13 @@ func (b *busiest) measure(passed time.Duration, first bool) {
 	clear(b.counts)
 }
 
-// tell tells the busiest ones. weight is that of all measurements.
-func (b *busiest) tell(weight float64) []shards.NamespaceLoad {
+// report tells the busiest ones. weight is that of all measurements.
+func (b *busiest) report(weight float64) []shards.NamespaceLoad {
 	if weight <= 0 {
 		return nil
 	}
 	list := sorted(b.rates)
-	list = list[:min(len(list), busiestTold)]
+	list = list[:min(len(list), busiestReported)]
 	for i := range list {
 		list[i].Writes /= weight
 	}

@@ -135,7 +135,7 @@ func (h *Host) compactSlice(ctx context.Context, s *shard) bool {
 	if purged, ok := answer.(*internalv1.PurgeSliceResponse); ok {
 		s.metrics.purged.Add(float64(purged.GetPurged()))
 	}
-	return s.compactor.answered(answer, before)
+	return s.compactor.handleResponse(answer, before)
 }
 
 // next is the next command that a shard needs, or nil. Compacting by age and purging alternate while both have work.
@@ -156,8 +156,8 @@ func (c *compactor) next(backlog machine.Backlog, agedBefore uint64, events, lev
 	return command
 }
 
-// answered takes the answer to that command, nil for none, and reports whether to go on.
-func (c *compactor) answered(answer proto.Message, agedBefore uint64) bool {
+// handleResponse takes the answer to that command, nil for none, and reports whether to go on.
+func (c *compactor) handleResponse(answer proto.Message, agedBefore uint64) bool {
 	purged, ok := answer.(*internalv1.PurgeSliceResponse)
 	if !ok {
 		return answer != nil

@@ -53,15 +53,15 @@ func TestCompactorTakesTurns(t *testing.T) {
 	require.Nil(t, c.next(machine.Backlog{}, 0, 128, machine.Level), "an idle shard gets no command")
 	for last := range uint64(3) {
 		require.NotNil(t, c.next(busy, aged, 128, machine.Level).GetCompactAged())
-		require.True(t, c.answered(&internalv1.CompactAgedResponse{}, aged))
+		require.True(t, c.handleResponse(&internalv1.CompactAgedResponse{}, aged))
 		purge := c.next(busy, aged, 128, machine.Level)
 		require.EqualValues(t, machine.LevelPurgeTurns, purge.GetLevel())
 		require.Equal(t, last, purge.GetPurgeSlice().GetAfterNamespaceId())
-		require.True(t, c.answered(&internalv1.PurgeSliceResponse{LastNamespaceId: last + 1}, aged))
+		require.True(t, c.handleResponse(&internalv1.PurgeSliceResponse{LastNamespaceId: last + 1}, aged))
 	}
 	old := c.next(busy, 0, 128, machine.LevelPurgeTurns-1)
 	require.Zero(t, old.GetLevel())
 	require.Zero(t, old.GetPurgeSlice().GetAfterNamespaceId(), "replicas of the version before would ignore it")
-	require.False(t, c.answered(&internalv1.PurgeSliceResponse{}, 0), "what is left is being moved")
-	require.False(t, c.answered(nil, aged))
+	require.False(t, c.handleResponse(&internalv1.PurgeSliceResponse{}, 0), "what is left is being moved")
+	require.False(t, c.handleResponse(nil, aged))
 }

@@ -59,8 +59,8 @@ func (s *shard) admits(c shards.Consistency) error {
 	return nil
 }
 
-// tellHistory answers another replica that compares itself.
-func (h *Host) tellHistory(ctx context.Context, s *shard, req *internalv1.HistoryRequest) (*internalv1.HistoryResponse, error) {
+// reportHistory answers another replica that compares itself.
+func (h *Host) reportHistory(ctx context.Context, s *shard, req *internalv1.HistoryRequest) (*internalv1.HistoryResponse, error) {
 	waiting, cancel := context.WithTimeout(ctx, currentTimeout)
 	defer cancel()
 	err := s.reader.current(waiting)
@@ -115,10 +115,10 @@ func (h *Host) compare(ctx context.Context, s *shard) (known bool) {
 	}
 	voters := h.voters(ctx, s.id)
 	ballot := h.askVotes(ctx, s, voters, first, last)
-	verdict, known := judge(ballot)
+	verdict, known := tallyVotes(ballot)
 	if common := commonIndex(ballot); verdict == shards.VerdictSplit && common < last {
 		// They may agree against this one where the one that is behind has come to.
-		if again, _ := judge(h.askVotes(ctx, s, voters, first, common)); again == shards.VerdictOutvoted {
+		if again, _ := tallyVotes(h.askVotes(ctx, s, voters, first, common)); again == shards.VerdictOutvoted {
 			verdict = again
 		}
 	}
@@ -251,9 +251,9 @@ func voteOf(response *internalv1.HistoryResponse, first, mine uint64) vote {
 	}
 }
 
-// judge counts the votes of all voters. known is false where too few have answered to
+// tallyVotes counts the votes of all voters. known is false where too few have answered to
 // tell anything.
-func judge(votes []vote) (verdict shards.Verdict, known bool) {
+func tallyVotes(votes []vote) (verdict shards.Verdict, known bool) {
 	count := make(map[vote]int)
 	for _, v := range votes {
 		count[v]++
@@ -327,7 +327,7 @@ func (h *Host) comparisonAsked(ctx context.Context, s *shard, b *shards.QueryBat
 	var respond func() (proto.Message, error)
 	switch req := b.Queries[0].Request.(type) {
 	case *internalv1.HistoryRequest:
-		respond = func() (proto.Message, error) { return h.tellHistory(ctx, s, req) }
+		respond = func() (proto.Message, error) { return h.reportHistory(ctx, s, req) }
 	case *internalv1.RowSlice:
 		respond = func() (proto.Message, error) { return h.rowHash(ctx, s, req) }
 	default:

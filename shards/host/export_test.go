@@ -11,12 +11,12 @@ import (
 
 // HoldTurn takes a tenant's turn to read at length, until end is called.
 func (h *Host) HoldTurn(tenant tenancy.TenantID) (end func(), ok bool) {
-	return func() { h.turns.End(tenant) }, h.turns.Try(tenant)
+	return func() { h.readSlots.End(tenant) }, h.readSlots.Try(tenant)
 }
 
 // LongReadsWaiting is how many reads wait for a turn.
 func (h *Host) LongReadsWaiting() int {
-	_, waiting := h.turns.Count()
+	_, waiting := h.readSlots.Count()
 	return waiting
 }
 

@@ -47,25 +47,25 @@ type Host struct {
 	watching *watch.Metrics
 	onHalt   func(error)
 
-	room   atomic.Uint32 // a Room
-	level  atomic.Uint32
-	agreed atomic.Uint32 // the level that SetLevel told, 0 before it
+	diskSpace atomic.Uint32 // a Room
+	level     atomic.Uint32
+	agreed    atomic.Uint32 // the level that SetLevel told, 0 before it
 	// repairedLog is what RepairedLog returns.
 	repairedLog atomic.Pointer[raftlog.DamagedError]
 	// terms is what SetTerms told.
 	terms atomic.Pointer[Terms]
-	// unlevelled holds a token when shards may have to come to it.
-	unlevelled chan struct{}
-	accounts   watch.Accounts
-	turns      *turns.Turns
-	slices     chan struct{} // has one element for each slice of compaction on its way
-	waitRoom   *waitRoom
-	ctx        context.Context //nolint:containedctx // the host's own life
-	stop       context.CancelFunc
-	workers    sync.WaitGroup
-	deposed    chan *shard  // replicas that lead no more
-	lost       chan *shard  // replicas that have lost entries, or are halted
-	loaded     atomic.Int64 // replicas that the engine has not closed yet
+	// levelChanged holds a token when shards may have to come to it.
+	levelChanged chan struct{}
+	accounts     watch.Accounts
+	readSlots    *turns.Turns
+	slices       chan struct{} // has one element for each slice of compaction on its way
+	waitBudget   *waitBudget
+	ctx          context.Context //nolint:containedctx // the host's own life
+	stop         context.CancelFunc
+	workers      sync.WaitGroup
+	deposed      chan *shard  // replicas that lead no more
+	lost         chan *shard  // replicas that have lost entries, or are halted
+	loaded       atomic.Int64 // replicas that the engine has not closed yet
 
 	// changing is held while a replica starts or is dropped, before mu.
 	changing waitlock.Mutex
@@ -93,12 +93,12 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	}
 	h := &Host{
 		cfg: cfg, log: log, halted: make(map[shards.ShardID]*shard), markers: markers, metrics: newMetrics(reg),
-		shards: make(map[shards.ShardID]*shard), onHalt: onHalt, waitRoom: newWaitRoom(), deposed: make(chan *shard, 1024),
-		lost: make(chan *shard, 1024), retired: make(map[replicaKey]bool), unlevelled: make(chan struct{}, 1),
-		turns: turns.New(cfg.LongReadsMax), slices: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		shards: make(map[shards.ShardID]*shard), onHalt: onHalt, waitBudget: newWaitBudget(), deposed: make(chan *shard, 1024),
+		lost: make(chan *shard, 1024), retired: make(map[replicaKey]bool), levelChanged: make(chan struct{}, 1),
+		readSlots: turns.New(cfg.LongReadsMax), slices: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 	h.store.Store(st)
-	h.metrics.watchTurns(h.turns)
+	h.metrics.watchReadSlots(h.readSlots)
 	h.watching = watch.NewMetrics(reg, &h.accounts)
 	h.level.Store(machine.Level)
 	var err error
@@ -107,7 +107,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 		Transport: cfg.Transport, RTT: cfg.RTT, LogStores: cfg.LogStores, Listener: h,
 		HeartbeatInterval: (heartbeatTicks - 1) * cfg.RTT, TakeoverTimeout: electionTicks * cfg.RTT / 2,
 		Hooks: engine.Hooks{
-			Rejects: h.refuses, AdmitsSnapshot: h.admitsSnapshot, AwaitSaved: h.awaitSaved,
+			Rejects: h.rejects, AdmitsSnapshot: h.admitsSnapshot, AwaitSaved: h.awaitSaved,
 			WithholdsSnapshots: func(id shards.ShardID, replica uint64) bool {
 				s, err := h.shard(id)
 				return err != nil || s.replicaID != replica || h.withholdsSnapshots(s)
@@ -124,7 +124,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	h.ctx, h.stop = ctx, stop
 	h.engine.Gate.Open()
 	h.workers.Go(func() { h.maintain(ctx) })
-	h.workers.Go(func() { h.reclaimRoom(ctx) })
+	h.workers.Go(func() { h.reclaimSpace(ctx) })
 	h.workers.Go(func() { h.expireLeases(ctx) })
 	h.workers.Go(func() { h.compareAll(ctx) })
 	h.workers.Go(func() { h.settleDeposed(ctx) })
@@ -207,12 +207,12 @@ func (h *Host) running() []*shard {
 
 // SetRoom tells what the disk has room for.
 func (h *Host) SetRoom(room shards.Room) {
-	h.room.Store(uint32(room))
+	h.diskSpace.Store(uint32(room))
 	h.engine.Gate.SetPaused(room == shards.RoomForNothing)
 }
 
 // Room is what SetRoom told.
-func (h *Host) Room() shards.Room { return shards.Room(h.room.Load()) }
+func (h *Host) Room() shards.Room { return shards.Room(h.diskSpace.Load()) }
 
 // ReadOnly reports whether writes are refused for want of room.
 func (h *Host) ReadOnly() bool { return h.Room() != shards.RoomForAll }

@@ -78,11 +78,11 @@ func (l *load) measure(now time.Time) {
 	l.since, l.counted = now, counts
 }
 
-// tell fills in what was measured.
-func (l *load) tell(told *shards.Load) {
+// report fills in what was measured.
+func (l *load) report(told *shards.Load) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	told.DiskBytes, told.Busiest = l.diskBytes, l.busiest.tell(l.weight)
+	told.DiskBytes, told.Busiest = l.diskBytes, l.busiest.report(l.weight)
 	if l.weight > 0 {
 		told.Writes, told.Reads, told.AppliedBytes = l.rates[0]/l.weight, l.rates[1]/l.weight, l.rates[2]/l.weight
 		told.Applying = min(l.rates[3]/l.weight/float64(time.Second), 1)
@@ -123,7 +123,7 @@ func (h *Host) Loads() []shards.Load {
 	list := make([]shards.Load, len(running))
 	for i, s := range running {
 		list[i] = shards.Load{Shard: s.id, Replica: s.replicaID, Leads: s.leads(), Applied: s.replica.AppliedIndex()}
-		s.load.tell(&list[i])
+		s.load.report(&list[i])
 	}
 	return list
 }

@@ -19,7 +19,7 @@ func TestLoadIsSmoothed(t *testing.T) {
 		t.Helper()
 		l := &load{}
 		told := func() (told shards.Load) {
-			l.tell(&told)
+			l.report(&told)
 			return told
 		}
 		pass := func(writes uint64, d time.Duration) shards.Load {

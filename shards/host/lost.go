@@ -17,9 +17,9 @@ import (
 // So such a replica is stopped before the engine hears of it, and never starts again:
 // another one, with an id of its own, takes its place.
 
-// refuses reports whether a message is kept from its replica. It is called for each message
+// rejects reports whether a message is kept from its replica. It is called for each message
 // that comes in, and does not block.
-func (h *Host) refuses(m *raftpb.Message) bool {
+func (h *Host) rejects(m *raftpb.Message) bool {
 	s, err := h.shard(shards.ShardID(m.ShardID))
 	if err != nil || s.replicaID != m.To {
 		return false

@@ -26,7 +26,7 @@ func (h *Host) maintain(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-		case <-h.unlevelled:
+		case <-h.levelChanged:
 		}
 		if h.agreed.Load() >= machine.LevelValuesApart && h.Store().Damage() == nil {
 			if err := h.Store().KeepValuesApart(); err != nil && ctx.Err() == nil {
@@ -47,13 +47,13 @@ func (h *Host) maintain(ctx context.Context) {
 const (
 	// reclaimEvery is how often it is looked whether deletions hide much room.
 	reclaimEvery = time.Second
-	// reclaimRest is for how many times as long as it took to give room back nothing more is
+	// reclaimBackoff is for how many times as long as it took to give room back nothing more is
 	// done, for requests to have the disk; there is no rest while the disk is nearly full.
-	reclaimRest = 4
+	reclaimBackoff = 4
 )
 
-// reclaimRoom has the store give back the room of what was deleted, range by range.
-func (h *Host) reclaimRoom(ctx context.Context) {
+// reclaimSpace has the store give back the room of what was deleted, range by range.
+func (h *Host) reclaimSpace(ctx context.Context) {
 	for wait := reclaimEvery; ; {
 		pause(ctx, wait)
 		if ctx.Err() != nil {
@@ -66,7 +66,7 @@ func (h *Host) reclaimRoom(ctx context.Context) {
 			h.log.Warn("room of what was deleted is not given back: tried again", "err", err)
 		}
 		if (worked || err != nil) && !urgent {
-			wait = max(wait, reclaimRest*time.Since(began))
+			wait = max(wait, reclaimBackoff*time.Since(began))
 		}
 	}
 }
@@ -75,8 +75,8 @@ func (h *Host) reclaimRoom(ctx context.Context) {
 // replicas that lag.
 const logOverheadEntries = 128
 
-// logShareWithoutRoom is by how much less a log may grow while the disk is nearly full.
-const logShareWithoutRoom = 16
+// logShareOnFullDisk is by how much less a log may grow while the disk is nearly full.
+const logShareOnFullDisk = 16
 
 // logOverheadEntriesMore is how many it keeps if it is their number that bounds it, and not
 // what they take.
@@ -106,7 +106,7 @@ func (h *Host) boundLog(ctx context.Context, s *shard) {
 		entries += uint64(s.ahead() * float64(h.cfg.SnapshotEntries))
 	}
 	if room := h.Room(); room != shards.RoomForAll && room != shards.RoomForNothing { // it takes a little itself
-		most /= logShareWithoutRoom
+		most /= logShareOnFullDisk
 		if !s.bounded.Load() {
 			grown = most
 		}
@@ -250,7 +250,7 @@ func (h *Host) proposeMaintenance(ctx context.Context, s *shard, command *intern
 // would do what callers ask first as a former version does it. It must not block.
 func (h *Host) levelSoon() {
 	select {
-	case h.unlevelled <- struct{}{}:
+	case h.levelChanged <- struct{}{}:
 	default:
 	}
 }

@@ -131,8 +131,8 @@ func (m *metrics) watchReplica(shard shards.ShardID, r *replica.Replica, now fun
 	return shown
 }
 
-// watchTurns shows how many long reads there are.
-func (m *metrics) watchTurns(t *turns.Turns) {
+// watchReadSlots shows how many long reads there are.
+func (m *metrics) watchReadSlots(t *turns.Turns) {
 	gauge := func(name, help string, value func(running, waiting int) int) {
 		m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
 			func() float64 { return float64(value(t.Count())) }))

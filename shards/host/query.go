@@ -39,7 +39,7 @@ func (h *Host) QueryBatch(ctx context.Context, id shards.ShardID, b *shards.Quer
 			s.metrics.readWait.Observe(current.Since(began).Seconds())
 		}
 		b.Times.Current += current.Since(began)
-		long, err = v.answerBatch(ctx, b, h.turns)
+		long, err = v.serveBatch(ctx, b, h.readSlots)
 		return err
 	})
 	if current == 0 { // it did not come to that
@@ -49,7 +49,7 @@ func (h *Host) QueryBatch(ctx context.Context, id shards.ShardID, b *shards.Quer
 		if err != nil {
 			break
 		}
-		err = h.answerLong(ctx, s, b, i)
+		err = h.serveLong(ctx, s, b, i)
 	}
 	if b.Left() == 0 {
 		return nil
@@ -63,12 +63,12 @@ func (h *Host) Query(ctx context.Context, id shards.ShardID, ns tenancy.Namespac
 	return shards.Ask(ctx, h, id, tenancy.SystemTenant, c, shards.Query{Namespace: ns, Request: request})
 }
 
-// answerLong answers one query when its turn has come. The replica was current when
+// serveLong answers one query when its turn has come. The replica was current when
 // the others were answered, so it is current enough; but it may be gone meanwhile.
-func (h *Host) answerLong(ctx context.Context, s *shard, b *shards.QueryBatch, i int) error {
+func (h *Host) serveLong(ctx context.Context, s *shard, b *shards.QueryBatch, i int) error {
 	var lost error
 	began := shards.Now()
-	response, err := h.turns.AtLength(ctx, b.Tenant, s.id, func(interrupted func() error) (response proto.Message, err error) {
+	response, err := h.readSlots.AtLength(ctx, b.Tenant, s.id, func(interrupted func() error) (response proto.Message, err error) {
 		b.Times.Turn += shards.Now().Since(began)
 		defer func() { began = shards.Now() }() // it may have to wait again
 		if present, err := h.shard(s.id); err != nil || present != s {
@@ -76,7 +76,7 @@ func (h *Host) answerLong(ctx context.Context, s *shard, b *shards.QueryBatch, i
 			return nil, lost
 		}
 		lost = h.readPresent(s, func(v *View) error {
-			response, err = v.answer(&b.Queries[i], interrupted)
+			response, err = v.serve(&b.Queries[i], interrupted)
 			if v.isAtFault(err) {
 				return err
 			}
@@ -90,9 +90,9 @@ func (h *Host) answerLong(ctx context.Context, s *shard, b *shards.QueryBatch, i
 	return lost
 }
 
-// answerBatch answers the queries that are not answered yet. Those that are long it
+// serveBatch answers the queries that are not answered yet. Those that are long it
 // leaves, and returns their places. It also leaves those that meet damage, and returns that error.
-func (v *View) answerBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Turns) (long []int, fault error) {
+func (v *View) serveBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Turns) (long []int, fault error) {
 	if b.Begin != nil {
 		end, err := b.Begin(ctx)
 		if err != nil {
@@ -110,7 +110,7 @@ func (v *View) answerBatch(ctx context.Context, b *shards.QueryBatch, t *turns.T
 				continue
 			}
 		}
-		response, err := v.answerShort(ctx, b, i, t)
+		response, err := v.serveShort(ctx, b, i, t)
 		switch {
 		case errors.Is(err, turns.ErrLong):
 			long = append(long, i)
@@ -123,21 +123,21 @@ func (v *View) answerBatch(ctx context.Context, b *shards.QueryBatch, t *turns.T
 	return long, fault
 }
 
-// answerShort answers one query, or says that it is long.
-func (v *View) answerShort(ctx context.Context, b *shards.QueryBatch, i int, t *turns.Turns) (proto.Message, error) {
+// serveShort answers one query, or says that it is long.
+func (v *View) serveShort(ctx context.Context, b *shards.QueryBatch, i int, t *turns.Turns) (proto.Message, error) {
 	q := &b.Queries[i]
 	if _, one := q.Request.(*flotillav1.GetRequest); one { // what there is most of
-		return v.answer(q, ctx.Err)
+		return v.serve(q, ctx.Err)
 	}
 	if b.Tenant == tenancy.SystemTenant { // the platform waits for no tenant
-		return v.answer(q, ctx.Err)
+		return v.serve(q, ctx.Err)
 	}
-	return t.Briefly(ctx, b.Tenant, func(interrupted func() error) (proto.Message, error) { return v.answer(q, interrupted) })
+	return t.Briefly(ctx, b.Tenant, func(interrupted func() error) (proto.Message, error) { return v.serve(q, interrupted) })
 }
 
-// answer answers a query from this state. Its error may be a refusal. A long read
+// serve answers a query from this state. Its error may be a refusal. A long read
 // asks interrupted now and then, and ends with its error.
-func (v *View) answer(q *shards.Query, interrupted func() error) (proto.Message, error) {
+func (v *View) serve(q *shards.Query, interrupted func() error) (proto.Message, error) {
 	switch req := q.Request.(type) { // also of a namespace that is moving, and not served
 	case *internalv1.ExportNamespace:
 		return machine.Export(v.rows, q.Namespace, req)

@@ -23,8 +23,8 @@ type reader struct {
 	timeout time.Duration
 	rtt     time.Duration
 	metrics *shardMetrics
-	// patience is the timer of the question that was asked last.
-	patience *time.Timer
+	// retryTimer is the timer of the question that was asked last.
+	retryTimer *time.Timer
 	// stalled is set while the engine waits for the disk: see stall.go.
 	stalled atomic.Bool
 
@@ -45,8 +45,8 @@ type reader struct {
 // answer, may have been lost on the way, as it mostly is on a replica that has just
 // joined. It includes applying what was committed before.
 const (
-	readIndexPatienceMin = 250 * time.Millisecond
-	readIndexPatienceMax = time.Second
+	readIndexRetryMin = 250 * time.Millisecond
+	readIndexRetryMax = time.Second
 )
 
 // retryTicks is after how long a read is asked again that was dropped: a new
@@ -60,7 +60,7 @@ type round struct {
 
 func newReader(shard shards.ShardID, node *dragonboat.NodeHost, cfg Config, m *shardMetrics) *reader {
 	r := &reader{
-		shard: shard, node: node, timeout: cfg.ProposeTimeout, rtt: cfg.RTT, metrics: m, patience: time.NewTimer(0),
+		shard: shard, node: node, timeout: cfg.ProposeTimeout, rtt: cfg.RTT, metrics: m, retryTimer: time.NewTimer(0),
 		wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), closing: make(chan struct{}),
 	}
 	r.done.Go(r.run)
@@ -130,9 +130,9 @@ func (r *reader) leaderChanged() {
 func (r *reader) readIndex() error {
 	r.metrics.readRounds.Inc()
 	giveUp := time.Now().Add(r.timeout)
-	var late lateAnswers
+	var late lateResponses
 	defer late.end()
-	for patience := readIndexPatienceMin; !r.stalled.Load(); patience = min(2*patience, readIndexPatienceMax) {
+	for patience := readIndexRetryMin; !r.stalled.Load(); patience = min(2*patience, readIndexRetryMax) {
 		err := r.readIndexOnce(patience, &late)
 		if err == nil || !errors.Is(err, dragonboat.ErrShardNotReady) && !errors.Is(err, dragonboat.ErrSystemBusy) {
 			return err
@@ -152,7 +152,7 @@ func (r *reader) readIndex() error {
 	return &shards.NotLeaderError{Shard: r.shard}
 }
 
-func (r *reader) readIndexOnce(patience time.Duration, late *lateAnswers) error {
+func (r *reader) readIndexOnce(patience time.Duration, late *lateResponses) error {
 	select {
 	case <-r.changed: // an earlier change is none of this attempt
 	default:
@@ -166,13 +166,13 @@ func (r *reader) readIndexOnce(patience time.Duration, late *lateAnswers) error 
 	case err != nil:
 		return err
 	}
-	r.patience.Reset(patience)
-	defer r.patience.Stop()
+	r.retryTimer.Reset(patience)
+	defer r.retryTimer.Stop()
 	var result dragonboat.RequestResult
 	select {
 	case result = <-request.ResultC():
 		request.Release()
-	case <-r.patience.C:
+	case <-r.retryTimer.C:
 		late.await(request)
 		return dragonboat.ErrShardNotReady
 	case <-late.completed: // here and below the request is left to the engine, which still has it
@@ -194,14 +194,14 @@ func (r *reader) readIndexOnce(patience time.Duration, late *lateAnswers) error 
 	}
 }
 
-// lateAnswers are the questions of one round that are still open. The zero value has none, and its channels are nil.
-type lateAnswers struct {
+// lateResponses are the questions of one round that are still open. The zero value has none, and its channels are nil.
+type lateResponses struct {
 	// completed holds a token once one of them is answered.
 	completed chan struct{}
 	ended     chan struct{}
 }
 
-func (l *lateAnswers) await(request *dragonboat.RequestState) {
+func (l *lateResponses) await(request *dragonboat.RequestState) {
 	if l.completed == nil {
 		l.completed, l.ended = make(chan struct{}, 1), make(chan struct{})
 	}
@@ -220,7 +220,7 @@ func (l *lateAnswers) await(request *dragonboat.RequestState) {
 	}()
 }
 
-func (l *lateAnswers) end() {
+func (l *lateResponses) end() {
 	if l.ended != nil {
 		close(l.ended)
 	}

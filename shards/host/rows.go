@@ -147,11 +147,11 @@ func (c rowComparison) diskBytesBefore(next []byte) (size uint64) {
 // checkSlice takes steps 1 to 3 for one slice.
 func (c rowComparison) checkSlice(ctx context.Context, position []byte) (next []byte, agrees bool, err error) {
 	h, s := c.host, c.shard
-	verdict, next, err := c.judgeSlice(ctx, position)
+	verdict, next, err := c.sliceVerdict(ctx, position)
 	if err == nil && verdict != shards.VerdictAgrees {
 		h.log.Info("a row hash does not match, and will be compared again", "shard_id", uint64(s.id), "replica_id", s.replicaID)
 		pause(ctx, confirmAfter)
-		verdict, next, err = c.judgeSlice(ctx, position)
+		verdict, next, err = c.sliceVerdict(ctx, position)
 	}
 	if err != nil || verdict == shards.VerdictAgrees {
 		return next, err == nil, err
@@ -165,14 +165,14 @@ func (c rowComparison) checkSlice(ctx context.Context, position []byte) (next []
 	return nil, false, h.recordMismatch(s, &store.Mismatch{Position: position, Outvoted: true})
 }
 
-func (c rowComparison) judgeSlice(ctx context.Context, position []byte) (verdict shards.Verdict, next []byte, err error) {
+func (c rowComparison) sliceVerdict(ctx context.Context, position []byte) (verdict shards.Verdict, next []byte, err error) {
 	err = c.retry(ctx, func() error {
 		b, err := c.poll(ctx, c.host.voters(ctx, c.shard.id), position, rowBallot.agrees)
 		if err != nil {
 			return err
 		}
 		var known bool
-		if verdict, known = b.judge(); !known {
+		if verdict, known = b.tally(); !known {
 			return errTooFewHashes
 		}
 		next = b.own.GetNext()

@@ -93,8 +93,8 @@ func (h *Host) rowHash(ctx context.Context, s *shard, slice *internalv1.RowSlice
 	return s.replica.RowHash(ctx, slice)
 }
 
-// judge counts the hashes like histories, except that a single voter does not outvote a non-voting replica.
-func (b rowBallot) judge() (verdict shards.Verdict, known bool) {
+// tally counts the hashes like histories, except that a single voter does not outvote a non-voting replica.
+func (b rowBallot) tally() (verdict shards.Verdict, known bool) {
 	switch {
 	case b.agrees():
 		return shards.VerdictAgrees, true

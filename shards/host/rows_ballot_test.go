@@ -26,7 +26,7 @@ func TestRowBallot(t *testing.T) {
 				}
 			}
 			got := "unknown"
-			if verdict, known := b.judge(); known {
+			if verdict, known := b.tally(); known {
 				got = verdict.String()
 			}
 			require.Equal(t, want, got, letters)

@@ -268,7 +268,7 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	s.clock = replica.NewClock(proposer, replica.SystemMonotonic())
 	s.leaderless.Store(time.Now().UnixNano())
 	s.watches = h.newHub(s, h.watching)
-	s.waits = newWaits(h.waitRoom, func(fresh bool, read func(*View) error) error { return h.readForWaits(s, fresh, read) })
+	s.waits = newWaits(h.waitBudget, func(fresh bool, read func(*View) error) error { return h.readForWaits(s, fresh, read) })
 	s.replica = replica.New(s.rows, s.clock, &applyListener{host: h, shard: s}, s.watches)
 	s.proposer = newProposer(id, h.node, h.cfg, proposer, s.clock, m, func() error {
 		if s.leads() {

@@ -66,33 +66,33 @@ func (c *standInConn) SendMessageBatch(batch raftpb.MessageBatch) error {
 	if !c.standIn.speaks.Load() {
 		return nil
 	}
-	answers := raftpb.MessageBatch{SourceAddress: c.node, DeploymentId: batch.DeploymentId, BinVer: batch.BinVer}
+	responses := raftpb.MessageBatch{SourceAddress: c.node, DeploymentId: batch.DeploymentId, BinVer: batch.BinVer}
 	for i := range batch.Requests {
-		if answer, ok := agree(&batch.Requests[i]); ok {
-			answers.Requests = append(answers.Requests, answer)
+		if response, ok := agree(&batch.Requests[i]); ok {
+			responses.Requests = append(responses.Requests, response)
 		}
 	}
-	if len(answers.Requests) > 0 {
-		c.messages(answers)
+	if len(responses.Requests) > 0 {
+		c.messages(responses)
 	}
 	return nil
 }
 
 // agree is what a member answers that has all that the sender has, and has voted for nobody else.
 // ok is false for what needs no answer.
-func agree(m *raftpb.Message) (answer raftpb.Message, ok bool) {
-	answer = raftpb.Message{ShardID: m.ShardID, From: m.To, To: m.From, Term: m.Term}
+func agree(m *raftpb.Message) (response raftpb.Message, ok bool) {
+	response = raftpb.Message{ShardID: m.ShardID, From: m.To, To: m.From, Term: m.Term}
 	switch m.Type {
 	case raftpb.RequestPreVote:
-		answer.Type = raftpb.RequestPreVoteResp
+		response.Type = raftpb.RequestPreVoteResp
 	case raftpb.RequestVote:
-		answer.Type = raftpb.RequestVoteResp
+		response.Type = raftpb.RequestVoteResp
 	case raftpb.Replicate:
-		answer.Type, answer.LogIndex = raftpb.ReplicateResp, m.LogIndex+uint64(len(m.Entries))
+		response.Type, response.LogIndex = raftpb.ReplicateResp, m.LogIndex+uint64(len(m.Entries))
 	case raftpb.Heartbeat:
-		answer.Type, answer.Hint, answer.HintHigh = raftpb.HeartbeatResp, m.Hint, m.HintHigh
+		response.Type, response.Hint, response.HintHigh = raftpb.HeartbeatResp, m.Hint, m.HintHigh
 	default:
 		return raftpb.Message{}, false
 	}
-	return answer, true
+	return response, true
 }

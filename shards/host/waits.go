@@ -23,63 +23,63 @@ import (
 const (
 	// waitsMax bounds the waits at a node, of which a tenant has a quarter at most.
 	waitsMax = 1 << 20
-	// looksMax is how many waits are looked at in one state.
-	looksMax = 512
-	// waitAnswerBytesMax is how large an answer may be that is brought to whoever waits. Thousands may get one at
+	// checksMax is how many waits are looked at in one state.
+	checksMax = 512
+	// waitResponseBytesMax is how large an answer may be that is brought to whoever waits. Thousands may get one at
 	// the same time: what is larger they read by themselves.
-	waitAnswerBytesMax = 32 << 10
-	// lookMax bounds how long the leader may take to become current for new waits.
-	lookMax = time.Second
+	waitResponseBytesMax = 32 << 10
+	// checkTimeout bounds how long the leader may take to become current for new waits.
+	checkTimeout = time.Second
 )
 
-// A waitRoom is the room for the waits of a node.
-type waitRoom struct {
-	mu   sync.Mutex
-	room *fair.Room[tenancy.TenantID]
+// A waitBudget is the room for the waits of a node.
+type waitBudget struct {
+	mu     sync.Mutex
+	shares *fair.Room[tenancy.TenantID]
 }
 
-// newWaitRoom makes one that is free.
-func newWaitRoom() *waitRoom {
-	return &waitRoom{room: fair.NewRoom(waitsMax, tenancy.SystemTenant)}
+// newWaitBudget makes one that is free.
+func newWaitBudget() *waitBudget {
+	return &waitBudget{shares: fair.NewRoom(waitsMax, tenancy.SystemTenant)}
 }
 
 // take takes room for a wait, and refuses if the tenant has too many.
-func (r *waitRoom) take(shard shards.ShardID, tenant tenancy.TenantID) error {
+func (r *waitBudget) take(shard shards.ShardID, tenant tenancy.TenantID) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.room.Fits(tenant, 1) {
+	if !r.shares.Fits(tenant, 1) {
 		return &shards.BusyError{Shard: shard, Queue: "waits", RetryAfter: time.Second}
 	}
-	r.room.Take(tenant, 1)
+	r.shares.Take(tenant, 1)
 	return nil
 }
 
 // giveBack gives it back.
-func (r *waitRoom) giveBack(tenant tenancy.TenantID) {
+func (r *waitBudget) giveBack(tenant tenancy.TenantID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.room.GiveBack(tenant, 1)
+	r.shares.GiveBack(tenant, 1)
 }
 
 // waits are those at one replica.
 type waits struct {
-	room *waitRoom
+	budget *waitBudget
 	// read calls read with a state in which all is applied that was signalled. For new
 	// waits it is as new as any that was shown to anybody.
 	read func(fresh bool, read func(*View) error) error
 
 	mu sync.Mutex
 	// parked are the lines of those who wait for the same.
-	parked map[machine.Signal]*parkedLine
+	parked map[machine.Signal]*parkedQueue
 	// fresh are those that were never looked at, and signalled those to look at again. They take turns:
 	// freshNext is whose it is.
-	fresh, signalled waitLine
+	fresh, signalled waitQueue
 	freshNext        bool
 	// later are signals of which others will be looked at soon.
-	later   map[machine.Signal]struct{}
-	looking bool
-	ended   error
-	looker  sync.WaitGroup
+	later    map[machine.Signal]struct{}
+	checking bool
+	ended    error
+	checker  sync.WaitGroup
 }
 
 // A parked wait is one that has no answer yet. What it has besides is guarded by the mu of its waits.
@@ -92,15 +92,15 @@ type parked struct {
 	prev, next *parked // in the line of those who wait for the same
 }
 
-// A parkedLine is those who wait for the same, whoever has waited longest first.
-type parkedLine struct{ first, last *parked }
+// A parkedQueue is those who wait for the same, whoever has waited longest first.
+type parkedQueue struct{ first, last *parked }
 
 // placesMax is how many others somebody is let past in a line who has waited for longer at a former leader. Most
 // have not, and after a change of leaders very many may come at once.
 const placesMax = 1000
 
 // add puts a wait behind those who have waited for longer.
-func (l *parkedLine) add(one *parked) {
+func (l *parkedQueue) add(one *parked) {
 	before := l.last
 	for passed := 0; before != nil && passed < placesMax && before.Since.After(one.Since); passed++ {
 		before = before.prev
@@ -118,8 +118,8 @@ func (l *parkedLine) add(one *parked) {
 	}
 }
 
-func newWaits(room *waitRoom, read func(fresh bool, read func(*View) error) error) *waits {
-	return &waits{room: room, read: read, parked: make(map[machine.Signal]*parkedLine), later: make(map[machine.Signal]struct{})}
+func newWaits(room *waitBudget, read func(fresh bool, read func(*View) error) error) *waits {
+	return &waits{budget: room, read: read, parked: make(map[machine.Signal]*parkedQueue), later: make(map[machine.Signal]struct{})}
 }
 
 // Await asks a wait of the replica on this node, which must lead the shard. An error says
@@ -147,7 +147,7 @@ func (h *Host) readForWaits(s *shard, fresh bool, read func(*View) error) error 
 		if !s.leads() {
 			return h.notLeader(s)
 		}
-		ctx, cancel := context.WithTimeoutCause(h.ctx, lookMax, &shards.NotLeaderError{Shard: s.id})
+		ctx, cancel := context.WithTimeoutCause(h.ctx, checkTimeout, &shards.NotLeaderError{Shard: s.id})
 		defer cancel()
 		if err := s.showsAll(ctx); err != nil {
 			return err
@@ -157,13 +157,13 @@ func (h *Host) readForWaits(s *shard, fresh bool, read func(*View) error) error 
 }
 
 func (w *waits) park(shard shards.ShardID, one *parked) error {
-	if err := w.room.take(shard, one.Tenant); err != nil {
+	if err := w.budget.take(shard, one.Tenant); err != nil {
 		return err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ended != nil {
-		w.room.giveBack(one.Tenant)
+		w.budget.giveBack(one.Tenant)
 		return w.ended
 	}
 	if one.Since.IsZero() {
@@ -171,14 +171,14 @@ func (w *waits) park(shard shards.ShardID, one *parked) error {
 	}
 	line := w.parked[one.signal]
 	if line == nil {
-		line = &parkedLine{}
+		line = &parkedQueue{}
 		w.parked[one.signal] = line
 	}
 	line.add(one)
 	one.due = true
 	one.HeldBy(one, 0)
 	w.fresh.add(one)
-	w.startLooking()
+	w.startChecking()
 	return nil
 }
 
@@ -210,7 +210,7 @@ func (w *waits) leave(one *parked) bool {
 		delete(w.parked, one.signal)
 	}
 	one.prev, one.next = nil, nil
-	w.room.giveBack(one.Tenant)
+	w.budget.giveBack(one.Tenant)
 	return true
 }
 
@@ -228,23 +228,23 @@ func (w *waits) signal(signals []machine.Signal) {
 	for _, s := range signals {
 		most := s.Most
 		if s.Most = 0; s.Name != "" {
-			w.lookAgain(w.parked[s], most)
+			w.recheck(w.parked[s], most)
 			continue
 		}
 		for other, line := range w.parked { // the namespace is gone
 			if other.Namespace == s.Namespace {
-				w.lookAgain(line, 0)
+				w.recheck(line, 0)
 			}
 		}
 	}
 	if !w.signalled.empty() {
-		w.startLooking()
+		w.startChecking()
 	}
 }
 
-// lookAgain has those looked at who wait for the same, or as many of them at most: who have waited longest. It
+// recheck has those looked at who wait for the same, or as many of them at most: who have waited longest. It
 // needs mu.
-func (w *waits) lookAgain(line *parkedLine, most int) {
+func (w *waits) recheck(line *parkedQueue, most int) {
 	if line == nil {
 		return
 	}
@@ -275,28 +275,28 @@ func (w *waits) leaveRest(s machine.Signal) {
 		if w.ended != nil {
 			return
 		}
-		if w.lookAgain(w.parked[s], 1); !w.signalled.empty() {
-			w.startLooking()
+		if w.recheck(w.parked[s], 1); !w.signalled.empty() {
+			w.startChecking()
 		}
 	})
 }
 
-// startLooking needs mu.
-func (w *waits) startLooking() {
-	if !w.looking {
-		w.looking = true
-		w.looker.Go(w.look)
+// startChecking needs mu.
+func (w *waits) startChecking() {
+	if !w.checking {
+		w.checking = true
+		w.checker.Go(w.check)
 	}
 }
 
-// look looks for answers for as long as there is somebody to look for.
-func (w *waits) look() {
+// check looks for answers for as long as there is somebody to look for.
+func (w *waits) check() {
 	for {
 		due, fresh := w.take()
 		if len(due) == 0 {
 			return
 		}
-		w.answer(due, fresh)
+		w.respond(due, fresh)
 	}
 }
 
@@ -309,8 +309,8 @@ func (w *waits) take() (due []*parked, fresh bool) {
 		from = &w.fresh
 	}
 	w.freshNext = !fresh
-	if due = from.take(looksMax); len(due) == 0 {
-		w.looking = false
+	if due = from.take(checksMax); len(due) == 0 {
+		w.checking = false
 		return nil, false
 	}
 	for _, one := range due {
@@ -327,8 +327,8 @@ type question struct {
 	request   string
 }
 
-// answer answers those for whom there is an answer.
-func (w *waits) answer(due []*parked, fresh bool) {
+// respond answers those for whom there is an answer.
+func (w *waits) respond(due []*parked, fresh bool) {
 	answers, errs := make([]*internalv1.CallAnswer, len(due)), make([]error, len(due))
 	err := w.read(fresh, func(v *View) error {
 		same := make(map[question]int)
@@ -346,7 +346,7 @@ func (w *waits) answer(due []*parked, fresh bool) {
 				return errs[i]
 			}
 			// A long read would delay all waits of the shard, so the caller repeats it with a slot. Only a wait that is ready reads that much.
-			if len(answers[i].GetAnswer()) > waitAnswerBytesMax || errors.Is(errs[i], turns.ErrLong) {
+			if len(answers[i].GetAnswer()) > waitResponseBytesMax || errors.Is(errs[i], turns.ErrLong) {
 				answers[i], errs[i] = &internalv1.CallAnswer{Withheld: true}, nil
 			}
 		}
@@ -414,5 +414,5 @@ func (w *waits) close(err error) {
 	w.ended = err
 	w.mu.Unlock()
 	w.endAll(err)
-	w.looker.Wait()
+	w.checker.Wait()
 }

@@ -268,20 +268,20 @@ func (b *Batch) usable(table Table) error {
 // set reserves room for a row in the batch; its key and value are then written
 // in place.
 func (b *Batch) set(keyBytes, valueBytes int) (*pebble.DeferredBatchOp, error) {
-	if err := b.room(keyBytes + valueBytes); err != nil {
+	if err := b.checkCapacity(keyBytes + valueBytes); err != nil {
 		return nil, err
 	}
 	return b.writes.SetDeferred(keyBytes, valueBytes), nil
 }
 
 func (b *Batch) delete(keyBytes int) (*pebble.DeferredBatchOp, error) {
-	if err := b.room(keyBytes); err != nil {
+	if err := b.checkCapacity(keyBytes); err != nil {
 		return nil, err
 	}
 	return b.writes.DeleteDeferred(keyBytes), nil
 }
 
-func (b *Batch) room(bytes int) error {
+func (b *Batch) checkCapacity(bytes int) error {
 	switch {
 	case b.err != nil:
 		return b.err

@@ -275,7 +275,7 @@ func (b *Batch) forgetWritten() {
 
 // PutEvent implements mvcc.Writer.
 func (n *namespaceBatch) PutEvent(rev mvcc.Revision, sub uint32, key []byte) error {
-	if err := n.b.room(eventBytes + len(key)); err != nil {
+	if err := n.b.checkCapacity(eventBytes + len(key)); err != nil {
 		return err
 	}
 	n.b.eventsPut++
@@ -291,7 +291,7 @@ func (b *Batch) EventsPut() int { return b.eventsPut }
 // DeleteEvent implements mvcc.Writer.
 func (n *namespaceBatch) DeleteEvent(rev mvcc.Revision, sub uint32) error {
 	n.b.noteGarbage(n.ns, eventBytes)
-	if err := n.b.room(eventBytes); err != nil {
+	if err := n.b.checkCapacity(eventBytes); err != nil {
 		return err
 	}
 	op := n.b.eventWrites().DeleteDeferred(eventBytes)

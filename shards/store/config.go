@@ -38,10 +38,10 @@ type Config struct {
 	// are full. Default: 32 MiB.
 	MemTableBytes uint64
 
-	// Values are kept apart from apartBytesMin on, and what is left in their files is written again when these are
-	// older than apartAge: tests have less.
-	apartBytesMin int
-	apartAge      time.Duration
+	// Values are kept apart from blobBytesMin on, and what is left in their files is written again when these are
+	// older than blobAge: tests have less.
+	blobBytesMin int
+	blobAge      time.Duration
 
 	// SnapshotBytesPerSecond bounds what all streamed snapshots together
 	// write, after compression. Default: 0, no bound.
@@ -72,8 +72,8 @@ const (
 	headBytesDefault     = 256 << 20
 	memTableBytesDefault = 32 << 20
 	// A reference to a value that is kept apart takes about ten bytes, and reading it another block.
-	apartBytesDefault = 128
-	apartAgeDefault   = 30 * time.Second
+	blobBytesDefault = 128
+	blobAgeDefault   = 30 * time.Second
 
 	memTableBytesMin = 256 << 10
 	memTableBytesMax = 1 << 30
@@ -85,8 +85,8 @@ func (c Config) WithDefaults() Config {
 	c.HeadBytes = cmp.Or(c.HeadBytes, headBytesDefault)
 	c.MemTableBytes = cmp.Or(c.MemTableBytes, memTableBytesDefault)
 	c.fewRows = cmp.Or(c.fewRows, fewRowsDefault)
-	c.apartBytesMin = cmp.Or(c.apartBytesMin, apartBytesDefault)
-	c.apartAge = cmp.Or(c.apartAge, apartAgeDefault)
+	c.blobBytesMin = cmp.Or(c.blobBytesMin, blobBytesDefault)
+	c.blobAge = cmp.Or(c.blobAge, blobAgeDefault)
 	if c.FS == nil {
 		c.FS = DefaultFS()
 	}

@@ -252,7 +252,7 @@ func TestRestoreFailureLeavesTheOldState(t *testing.T) {
 // who asks from then on. The store is abandoned: Pebble holds its locks.
 func TestFatalErrorReachesTheOwner(t *testing.T) {
 	t.Parallel()
-	for _, file := range []string{"MANIFEST", apartSuffix} {
+	for _, file := range []string{"MANIFEST", blobSuffix} {
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
 			s, files, faults, fatal := faultyStore(t)

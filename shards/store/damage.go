@@ -80,7 +80,7 @@ type rewriteGuard struct {
 // Create implements vfs.FS.
 func (f rewriteGuard) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if input := f.store.rewriting.Load(); category == rewriteFiles && input != nil {
-		if err := f.store.scrubFile(f.store.intact, f.store.cfg.FS, input.DiskFileNum.String()+apartSuffix, input.Size, unpaced); err != nil {
+		if err := f.store.scrubFile(f.store.intact, f.store.cfg.FS, input.DiskFileNum.String()+blobSuffix, input.Size, unpaced); err != nil {
 			return nil, err
 		}
 	}
@@ -101,7 +101,7 @@ func (f checkedFiles) Open(name string, opts ...vfs.OpenOption) (vfs.File, error
 	if err != nil {
 		return nil, fileError(name, err)
 	}
-	if !strings.HasSuffix(name, apartSuffix) {
+	if !strings.HasSuffix(name, blobSuffix) {
 		return checkedFile{file, name}, nil
 	}
 	blob, err := openBlob(checkedFile{file, name})

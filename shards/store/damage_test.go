@@ -172,7 +172,7 @@ func TestTruncatedManifest(t *testing.T) {
 func TestMissingAndDamagedFiles(t *testing.T) {
 	t.Parallel()
 	im := newImage(t, true)
-	manifest, table, blob, options := im.last("db/MANIFEST"), im.last(tableSuffix), im.last(apartSuffix), im.last(optionsPrefix)
+	manifest, table, blob, options := im.last("db/MANIFEST"), im.last(tableSuffix), im.last(blobSuffix), im.last(optionsPrefix)
 	var firstTable string
 	for name := range im {
 		if strings.HasSuffix(name, tableSuffix) && (firstTable == "" || name < firstTable) {

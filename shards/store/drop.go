@@ -19,7 +19,7 @@ func (b *Batch) DropNamespace(ns tenancy.NamespaceID) error {
 		return b.err
 	}
 	start, end := namespaceBounds(b.shard.number, ns)
-	if err := b.room(len(start) + len(end)); err != nil {
+	if err := b.checkCapacity(len(start) + len(end)); err != nil {
 		return err
 	}
 	if err := b.joinEvents(); err != nil { // which it hides, too
@@ -78,7 +78,7 @@ func (b *Batch) fewKeys(start, end []byte) (keys [][]byte, few bool, err error) 
 	for ; more && len(keys) < b.shard.store.cfg.fewRows; more = it.Next() {
 		keys, size = append(keys, bytes.Clone(it.Key())), size+len(it.Key())
 	}
-	return keys, !more && b.room(size) == nil, errors.Join(it.Error(), b.closeScan(it))
+	return keys, !more && b.checkCapacity(size) == nil, errors.Join(it.Error(), b.closeScan(it))
 }
 
 // ReopenNamespace has a namespace that was dropped, and is empty, be written again.

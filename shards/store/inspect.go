@@ -335,7 +335,7 @@ func (in *inspection) read(name string) ([]byte, error) {
 }
 
 func isDataFile(name string) bool {
-	return strings.HasSuffix(name, tableSuffix) || strings.HasSuffix(name, apartSuffix)
+	return strings.HasSuffix(name, tableSuffix) || strings.HasSuffix(name, blobSuffix)
 }
 
 // inspectedFiles is the file system of the read-only open. Pebble sees exactly the records that were checked.

@@ -12,8 +12,8 @@ const (
 	// formatPebble is the format of Pebble's own files in a new store. It has
 	// columnar blocks, which make version lookups cheap, and excise.
 	formatPebble = pebble.FormatTableFormatV6
-	// formatApart is the format of a store after KeepValuesApart.
-	formatApart = pebble.FormatValueSeparation
+	// formatBlobs is the format of a store after KeepValuesApart.
+	formatBlobs = pebble.FormatValueSeparation
 )
 
 const (
@@ -24,16 +24,16 @@ const (
 
 	bloomBitsPerKey = 10 // 1 % false positives
 
-	// apartFilesMax is how many files a table's values may lie in, about. The next compaction writes
+	// blobFilesMax is how many files a table's values may lie in, about. The next compaction writes
 	// them again, in order: hundreds of megabytes within seconds, for which the log's syncs wait. So it is rare.
-	apartFilesMax = 1000
-	// While all these files have less than fewApartBytes, writing them again costs little, and fewApartFilesMax holds instead. Else a
+	blobFilesMax = 1000
+	// While all these files have less than fewBlobBytes, writing them again costs little, and fewBlobFilesMax holds instead. Else a
 	// store that is written slowly would keep a small file, open, of each flush of its last days.
-	fewApartBytes, fewApartFilesMax = 64 << 20, 8
-	// apartGarbage is which part of those files may be values that were deleted; the second figure is for a disk
+	fewBlobBytes, fewBlobFilesMax = 64 << 20, 8
+	// blobGarbage is which part of those files may be values that were deleted; the second figure is for a disk
 	// that is nearly full.
-	apartGarbage       = 0.25
-	apartGarbageUrgent = 0.05
+	blobGarbage       = 0.25
+	blobGarbageUrgent = 0.05
 
 	// tableBytes is how large a table grows on any level but L0.
 	tableBytes = 16 << 20
@@ -46,7 +46,7 @@ const (
 func (s *Store) options() *pebble.Options {
 	compactions := newScheduler()
 	o := &pebble.Options{
-		FS:                 &pacedFiles{&apartFiles{&orderedFiles{FS: rewriteGuard{checkedFiles{s.cfg.FS}, s}, fail: s.fail}, s.fail}, s.pace},
+		FS:                 &pacedFiles{&blobFiles{&orderedFiles{FS: rewriteGuard{checkedFiles{s.cfg.FS}, s}, fail: s.fail}, s.fail}, s.pace},
 		Comparer:           newComparer(),
 		FormatMajorVersion: formatPebble,
 		Logger:             &engineLogger{s},
@@ -98,22 +98,22 @@ func (s *Store) options() *pebble.Options {
 	// An ingested file that waits in memory for its turn to be flushed is lost
 	// in a crash when there is no write-ahead log; see Restore.
 	o.Experimental.DisableIngestAsFlushable = func() bool { return true }
-	// It has no effect before formatApart.
+	// It has no effect before formatBlobs.
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
-		garbage := apartGarbage
+		garbage := blobGarbage
 		if s.urgent.Load() {
-			garbage = apartGarbageUrgent
+			garbage = blobGarbageUrgent
 		}
 		if s.Damage() != nil {
 			garbage = 1 // no rewrites, because Pebble would repeat a failed one without a pause
 		}
-		files := apartFilesMax
-		if s.fewApart.Load() {
-			files = fewApartFilesMax
+		files := blobFilesMax
+		if s.fewBlobs.Load() {
+			files = fewBlobFilesMax
 		}
 		return pebble.ValueSeparationPolicy{
-			Enabled: true, MinimumSize: s.cfg.apartBytesMin, MaxBlobReferenceDepth: files,
-			RewriteMinimumAge: s.cfg.apartAge, TargetGarbageRatio: garbage,
+			Enabled: true, MinimumSize: s.cfg.blobBytesMin, MaxBlobReferenceDepth: files,
+			RewriteMinimumAge: s.cfg.blobAge, TargetGarbageRatio: garbage,
 		}
 	}
 	o.EnsureDefaults()

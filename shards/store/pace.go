@@ -33,8 +33,8 @@ type pace struct {
 	looked time.Time
 }
 
-// rest returns how long to rest after a spell.
-func (p *pace) rest() time.Duration {
+// pauseTime returns how long to rest after a spell.
+func (p *pace) pauseTime() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.looked) > depthKnownFor {
@@ -92,7 +92,7 @@ func (f *pacedFile) Write(b []byte) (int, error) {
 	if time.Since(f.began) >= spell {
 		if commits := f.pace.commits.Load(); commits != f.commits {
 			f.commits = commits
-			<-time.After(f.pace.rest())
+			<-time.After(f.pace.pauseTime())
 		}
 		f.began = time.Now()
 	}

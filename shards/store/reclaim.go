@@ -236,9 +236,9 @@ func (c *candidate) worth(urgent bool) bool {
 	return gain >= reclaimBytesMin && gain >= c.usage/reclaimShare
 }
 
-// rest is what is written again when a measured range is compacted, for which there has to
+// remainder is what is written again when a measured range is compacted, for which there has to
 // be room before the rest is given back.
-func (c *candidate) rest() int64 { return max(0, c.usage-c.bytes) }
+func (c *candidate) remainder() int64 { return max(0, c.usage-c.bytes) }
 
 // freeBytes is the room on the disk, as far as the file system tells.
 func (s *Store) freeBytes() int64 {
@@ -268,7 +268,7 @@ func (s *Store) Reclaim(ctx context.Context, urgent bool) (worked bool, err erro
 
 func (s *Store) reclaimOne(ctx context.Context, urgent bool) (worked bool, err error) {
 	now := time.Now()
-	s.fewApart.Store(s.db.Metrics().BlobFiles.LiveSize < fewApartBytes)
+	s.fewBlobs.Store(s.db.Metrics().BlobFiles.LiveSize < fewBlobBytes)
 	s.wakeRewrites(urgent, now)
 	if err := s.lookForGarbage(now); err != nil {
 		return false, err
@@ -284,7 +284,7 @@ func (s *Store) reclaimOne(ctx context.Context, urgent bool) (worked bool, err e
 	list = slices.DeleteFunc(list, func(c candidate) bool { return !c.worth(urgent) })
 	if len(list) > 0 { // it takes some room itself
 		room := s.freeBytes()/2 - int64(s.db.Metrics().MemTable.Size)
-		list = slices.DeleteFunc(list, func(c candidate) bool { return c.rest() > room })
+		list = slices.DeleteFunc(list, func(c candidate) bool { return c.remainder() > room })
 	}
 	if len(list) == 0 {
 		return false, nil
@@ -293,7 +293,7 @@ func (s *Store) reclaimOne(ctx context.Context, urgent bool) (worked bool, err e
 	slices.SortStableFunc(list, func(a, b candidate) int {
 		less := cmp.Compare(a.usage, b.usage)
 		if urgent {
-			less = cmp.Compare(a.rest(), b.rest())
+			less = cmp.Compare(a.remainder(), b.remainder())
 		}
 		if less == 0 && a.whole != b.whole { // the shard has nothing else
 			return map[bool]int{false: -1, true: 1}[a.whole]
@@ -307,7 +307,7 @@ func (s *Store) reclaimOne(ctx context.Context, urgent bool) (worked bool, err e
 // and some may be too young then.
 func (s *Store) wakeRewrites(urgent bool, now time.Time) {
 	becameUrgent := !s.urgent.Swap(urgent) && urgent
-	if !becameUrgent && now.Sub(s.woken) < s.cfg.apartAge {
+	if !becameUrgent && now.Sub(s.woken) < s.cfg.blobAge {
 		return
 	}
 	s.woken = now

@@ -83,7 +83,7 @@ func dataFiles(db *pebble.DB) (map[string]uint64, error) {
 			}
 		}
 		for blob := range version.BlobFiles.All() {
-			files[blob.Physical.FileNum.String()+apartSuffix] = blob.Physical.Size
+			files[blob.Physical.FileNum.String()+blobSuffix] = blob.Physical.Size
 		}
 		return files, pin.Close()
 	}

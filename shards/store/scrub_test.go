@@ -30,7 +30,7 @@ func scrubValue(key int, rev mvcc.Revision) string {
 
 func scrubConfig(files vfs.FS) Config {
 	cfg := smallConfig(files)
-	cfg.apartBytesMin = apartBytesDefault
+	cfg.blobBytesMin = blobBytesDefault
 	return cfg
 }
 
@@ -71,7 +71,7 @@ func TestScrubFindsFlippedBits(t *testing.T) {
 	im := newScrubImage(t)
 	files := im.files(t)
 	s := openStore(t, scrubConfig(files))
-	for _, suffix := range []string{tableSuffix, apartSuffix} {
+	for _, suffix := range []string{tableSuffix, blobSuffix} {
 		intact, name := im[im.last(suffix)], "999999"+suffix
 		for _, at := range offsets(len(intact), 23) {
 			writeFile(t, files, s.path(name), []byte(flip(intact, at, at%8)))
@@ -86,7 +86,7 @@ func TestScrubFindsFlippedBits(t *testing.T) {
 func TestScrubFindsLostFiles(t *testing.T) {
 	t.Parallel()
 	im := newScrubImage(t)
-	for _, part := range []string{tableSuffix, apartSuffix} {
+	for _, part := range []string{tableSuffix, blobSuffix} {
 		for _, fault := range []string{"deleted", "truncated", "unreadable", "out of descriptors"} {
 			files, name := im.files(t), im.last(part)
 			var failing atomic.Bool
@@ -176,7 +176,7 @@ func readScrubKeys(t *testing.T, s *Store) (errs []error) {
 func TestDamagedReadsFailAndNameTheFile(t *testing.T) { // S7
 	fakeclock.Test(t, func(t *testing.T) {
 		im := newScrubImage(t)
-		for _, name := range []string{im.last(tableSuffix), im.last(apartSuffix)} {
+		for _, name := range []string{im.last(tableSuffix), im.last(blobSuffix)} {
 			failed := 0
 			for _, at := range offsets(len(im[name]), 1500) {
 				s := openStore(t, scrubConfig(im.with(name, flip(im[name], at, at%8)).files(t)))
@@ -224,7 +224,7 @@ func TestBackgroundWorkBacksOffOnDamage(t *testing.T) {
 func TestBlobRewriteSurvivesDamage(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		im := newScrubImage(t)
-		name := im.last(apartSuffix)
+		name := im.last(blobSuffix)
 		s := openStore(t, scrubConfig(im.with(name, flip(im[name], 100, 0)).files(t)))
 		for round := 0; s.Damage() == nil; round++ { // most values become garbage, but not the damaged one
 			require.Less(t, round, 5)

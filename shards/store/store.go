@@ -36,7 +36,7 @@ type Store struct {
 	throttle  *throttle
 	pace      *pace
 	garbage   garbage
-	restoring turns // the snapshots that are taken in
+	restoring semaphore // the snapshots that are taken in
 
 	tableBytes uint64 // of restores; smaller in tests
 
@@ -45,7 +45,7 @@ type Store struct {
 	reclaimed atomic.Uint64 // bytes that Reclaim gave back
 	restores  atomic.Uint64 // numbers the directories of restores
 	urgent    atomic.Bool   // the disk is nearly full
-	fewApart  atomic.Bool   // the values that lie apart are few: see fewApartBytes
+	fewBlobs  atomic.Bool   // the values that lie apart are few: see fewBlobBytes
 	woken     time.Time     // when wakeRewrites last did; Reclaim's
 	fatalOnce sync.Once
 	// intact ends with the first damage as its cause.
@@ -98,7 +98,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		newest:     rowcache.NewVersions(cfg.newestBytes()),
 		fresh:      rowcache.NewRows(),
 		throttle:   &throttle{bytesPerSecond: cfg.SnapshotBytesPerSecond},
-		restoring:  make(turns, restoresMax),
+		restoring:  make(semaphore, restoresMax),
 		tableBytes: tableBytes,
 		snapshots:  make(map[*Snapshot]struct{}),
 		unopened:   make(chan error, 1),
@@ -122,7 +122,7 @@ func Open(cfg Config) (_ *Store, err error) {
 
 func (s *Store) open() error {
 	dir := s.cfg.FS.PathJoin(s.cfg.Dir, databaseName)
-	if err := refuseNewer(s.cfg.FS, dir, formatApart); err != nil {
+	if err := rejectNewer(s.cfg.FS, dir, formatBlobs); err != nil {
 		return err
 	}
 	if err := s.inspect(dir); err != nil {
@@ -197,18 +197,18 @@ func (s *Store) KeepValuesApart() error {
 		return err
 	}
 	defer s.release()
-	if s.db.FormatMajorVersion() >= formatApart {
+	if s.db.FormatMajorVersion() >= formatBlobs {
 		return nil
 	}
-	if err := s.db.RatchetFormatMajorVersion(formatApart); err != nil {
+	if err := s.db.RatchetFormatMajorVersion(formatBlobs); err != nil {
 		return fmt.Errorf("keep values apart: %w", err)
 	}
 	return nil
 }
 
-// refuseNewer refuses a database whose files are newer than a format: a
+// rejectNewer refuses a database whose files are newer than a format: a
 // Pebble that knows theirs would open it and go on writing it.
-func refuseNewer(files vfs.FS, dir string, newest pebble.FormatMajorVersion) error {
+func rejectNewer(files vfs.FS, dir string, newest pebble.FormatMajorVersion) error {
 	names, err := files.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

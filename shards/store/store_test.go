@@ -20,7 +20,7 @@ const (
 
 // testConfig is a small store on files.
 func testConfig(files vfs.FS) Config {
-	return Config{Dir: "data", FS: files, CacheBytes: 1 << 20, MemTableBytes: memTableBytesMin, apartBytesMin: 2, apartAge: 1, fewRows: 3}
+	return Config{Dir: "data", FS: files, CacheBytes: 1 << 20, MemTableBytes: memTableBytesMin, blobBytesMin: 2, blobAge: 1, fewRows: 3}
 }
 
 // openStore opens a store and closes it when the test ends.

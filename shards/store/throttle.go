@@ -7,14 +7,14 @@ import (
 
 // A turn at one of the things of which a node does few at a time, because each takes
 // memory: the others wait.
-type turns chan struct{}
+type semaphore chan struct{}
 
 // Each takes some 15 MiB, of which the consensus library has most.
 const restoresMax = 4
 
 // take waits for a turn, which free gives back. It returns ErrStopped when stop is
 // closed.
-func (t turns) take(stop <-chan struct{}) (free func(), err error) {
+func (t semaphore) take(stop <-chan struct{}) (free func(), err error) {
 	select {
 	case <-stop:
 		return nil, ErrStopped

@@ -87,15 +87,15 @@ func (w *snapshotChunks) endBlock() {
 }
 
 // end sends the end of the file: what the engine would end it with, but for the size.
-func (w *snapshotChunks) end(engines []byte) error {
-	if len(engines) != trailerBytes {
+func (w *snapshotChunks) end(trailer []byte) error {
+	if len(trailer) != trailerBytes {
 		return errEngineFormat
 	}
 	if w.block > 0 {
 		w.endBlock()
 	}
 	w.data = binary.LittleEndian.AppendUint64(w.data, w.total)
-	w.data = append(w.data, engines[8:]...)
+	w.data = append(w.data, trailer[8:]...)
 	return w.send()
 }
 

@@ -11,7 +11,7 @@ import (
 
 func TestTenantsThatWaitTakeTurns(t *testing.T) {
 	t.Parallel()
-	line := &waitLine{}
+	line := &waitQueue{}
 	for tenant, n := range map[tenancy.TenantID]int{"loud": 10_000, "quiet": 2, "other": 300} {
 		for range n {
 			line.add(&parked{Wait: &shards.Wait{Tenant: tenant}})
@@ -45,7 +45,7 @@ func TestTenantsThatWaitTakeTurns(t *testing.T) {
 
 func TestWaitsOfATenantAreBounded(t *testing.T) {
 	t.Parallel()
-	room := newWaitRoom()
+	room := newWaitBudget()
 	taken := 0
 	for ; room.take(2, "loud") == nil; taken++ {
 	}

@@ -41,7 +41,7 @@ func TestValuesMoveApart(t *testing.T) {
 	write(old, 1)
 	require.Zero(t, old.db.Metrics().BlobFiles.LiveCount)
 	require.NoError(t, old.Close())
-	require.NoError(t, refuseNewer(files, "data/db", formatPebble), "versions before can go back to it until then")
+	require.NoError(t, rejectNewer(files, "data/db", formatPebble), "versions before can go back to it until then")
 
 	s := openStore(t, testConfig(files))
 	write(s, 2)
@@ -49,8 +49,8 @@ func TestValuesMoveApart(t *testing.T) {
 	require.NoError(t, s.db.Compact(t.Context(), shardBound(1), shardBound(2), false))
 	require.NoError(t, s.Close())
 	var newer *NewerFormatError
-	require.ErrorAs(t, refuseNewer(files, "data/db", formatPebble), &newer)
-	require.Equal(t, NewerFormatError{What: "database in the data directory", Stored: uint32(formatApart), Supported: uint32(formatPebble)}, *newer)
+	require.ErrorAs(t, rejectNewer(files, "data/db", formatPebble), &newer)
+	require.Equal(t, NewerFormatError{What: "database in the data directory", Stored: uint32(formatBlobs), Supported: uint32(formatPebble)}, *newer)
 
 	s = openStore(t, testConfig(files))
 	view := s.Shard(1).NewView()
@@ -82,7 +82,7 @@ func TestFewValuesShareFewFiles(t *testing.T) {
 			require.NoError(t, s.db.Compact(t.Context(), shardBound(1), shardBound(2), false))
 		}
 	}
-	require.LessOrEqual(t, s.db.Metrics().BlobFiles.LiveCount, uint64(2*fewApartFilesMax))
+	require.LessOrEqual(t, s.db.Metrics().BlobFiles.LiveCount, uint64(2*fewBlobFilesMax))
 	view := s.Shard(1).NewView()
 	defer func() { require.NoError(t, view.Close()) }()
 	require.Len(t, valuesAt(t, view, flushes, false), flushes+2)

@@ -32,7 +32,7 @@ func TestJudge(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			verdict, known := judge(tt.votes)
+			verdict, known := tallyVotes(tt.votes)
 			require.Equal(t, tt.verdict, verdict)
 			require.Equal(t, tt.known, known)
 		})
