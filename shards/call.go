@@ -90,7 +90,7 @@ func Await(ctx context.Context, tenant tenancy.TenantID, command *internalv1.Com
 	}
 	answered := make(chan machine.Result, 1)
 	call := &Call{
-		Tenant: tenant, Command: encoded, FreesSpace: freesSpace(command),
+		Tenant: tenant, Command: encoded, FreesSpace: FreesSpace(command),
 		Done: func(r machine.Result) { answered <- r },
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -110,11 +110,11 @@ func Await(ctx context.Context, tenant tenancy.TenantID, command *internalv1.Com
 	}
 }
 
-// freesSpace tells which commands are let in on a full disk. Those that renew
+// FreesSpace tells which commands are let in on a full disk. Those that renew
 // and end leases write what was there before, or remove it; without them all
 // leases of the node's tenants would end, or none. The rest of maintenance waits
 // for a level to be raised.
-func freesSpace(c *internalv1.Command) bool {
+func FreesSpace(c *internalv1.Command) bool {
 	switch op := c.GetOperation().(type) {
 	case *internalv1.Command_CompactAged, *internalv1.Command_PurgeSlice, *internalv1.Command_ExpireLeases,
 		*internalv1.Command_DropNamespaceSlice, *internalv1.Command_RaiseLevel:

@@ -55,7 +55,7 @@ func deletes(encoded []byte) bool {
 	if proto.Unmarshal(encoded, &c) != nil {
 		return false // whoever decodes it next says so
 	}
-	if freesSpace(&c) {
+	if FreesSpace(&c) {
 		return true
 	}
 	req := mvcc.Chosen(&c)

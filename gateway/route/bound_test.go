@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/flotillakv/flotilla/gateway/route"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -22,11 +23,12 @@ type oneCommand struct {
 	fakeHost
 	last   internalv1.Command
 	weight int
+	frees  bool
 }
 
 func (h *oneCommand) Submit(_ shards.ShardID, call *shards.Call) error {
 	h.last.Reset()
-	h.weight = call.Weight
+	h.weight, h.frees = call.Weight, call.FreesSpace
 	if err := proto.Unmarshal(call.Command, &h.last); err != nil {
 		return err
 	}
@@ -173,4 +175,17 @@ func TestCommandsHaveTheWeightOfTheirTenant(t *testing.T) {
 		require.ErrorIs(t, err, tenancy.ErrPermissionDenied)
 		require.Zero(t, host.weight, "what the platform does for a tenant is not in the tenant's line")
 	}
+}
+
+// A nearly full disk accepts only the calls that are marked as freeing space.
+func TestPipelinedReleaseFreesSpace(t *testing.T) {
+	t.Parallel()
+	host := &oneCommand{}
+	release, err := anypb.New(&flotillav1.ReleaseLockRequest{Name: "a", Token: 1})
+	require.NoError(t, err)
+	pipeline := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil).
+		NewPipeline(time.Minute, func(*flotillav1.Operation, proto.Message, error) {}, nil)
+	pipeline.Start(asTenant(t.Context(), tenancy.FullAccess()), []*flotillav1.Operation{{Operation: &flotillav1.Operation_Call{Call: release}}})
+	pipeline.Wait()
+	require.True(t, host.frees)
 }

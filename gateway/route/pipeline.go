@@ -262,7 +262,7 @@ func (p *Pipeline) submit(ctx context.Context, op *operation) {
 		}
 	}
 	call := &shards.Call{
-		Tenant: op.tenant, Weight: op.weight, Command: op.encoded, Deadline: op.deadline,
+		Tenant: op.tenant, Weight: op.weight, Command: op.encoded, Deadline: op.deadline, FreesSpace: shards.FreesSpace(op.command),
 		Done: func(r machine.Result) { p.answered(ctx, op, r) },
 	}
 	if err := p.exec.router.attempt(op.node, op.route.Shard, call, &op.timing, op.span); err != nil {
