@@ -1,0 +1,239 @@
+package protocols_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/flotillakv/flotilla/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/gateway/access"
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/shardstest"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// outcomes holds the expected result for each family, as a regular expression. An entry for a protocol overrides it.
+type outcomes map[string]string
+
+// except names a deliberate difference.
+func (o outcomes) except(protocol, outcome string) outcomes {
+	o = maps.Clone(o)
+	o[protocol] = outcome
+	return o
+}
+
+func everywhere(outcome string) outcomes {
+	return outcomes{"native": outcome, "etcd": outcome, "SQS": outcome}
+}
+
+var (
+	unauthenticated = outcomes{"native": "UNAUTHENTICATED", "etcd": rpctypes.ErrInvalidAuthToken.Error(), "SQS": "UnrecognizedClientException"}
+	denied          = outcomes{"native": "PERMISSION_DENIED", "etcd": rpctypes.ErrPermissionDenied.Error(), "SQS": "AccessDeniedException"}
+	throttled       = outcomes{"native": "QUOTA_EXCEEDED", "etcd": rpctypes.ErrTooManyRequests.Error(), "SQS": "RequestThrottled"}
+	full            = outcomes{"native": "QUOTA_EXCEEDED", "etcd": rpctypes.ErrNoSpace.Error(), "SQS": "OverLimit"}
+	tooLarge        = outcomes{"native": "TOO_LARGE", "etcd": rpctypes.ErrRequestTooLarge.Error(), "SQS": "InvalidParameterValueException"}
+	internal        = outcomes{"native": "INTERNAL", "etcd": "flotilla: .*server.*", "SQS": "InternalFailure"}
+
+	// large is just over the size at which a response counts toward the response buffer.
+	large = strings.Repeat("v", intercept.SmallAnswerBytes+1)
+)
+
+var checks = []struct {
+	name string
+	run  func(f *fixture, connect func() client) string
+	want outcomes
+}{
+	{"revocation during a wait", func(f *fixture, connect func() client) string {
+		defer func() { require.Zero(f.t, f.stored(), "the caller lost its position") }()
+		return f.interrupt(connect(), func() { require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID)) })
+	}, unauthenticated},
+	{"suspension during a wait", func(f *fixture, connect func() client) string {
+		return f.interrupt(connect(), func() {
+			_, err := f.catalog.SuspendTenant(f.t.Context(), f.tenant)
+			require.NoError(f.t, err)
+		})
+	}, denied.except("native", "TENANT_SUSPENDED")},
+	// An SQS client polls again after an empty response, but may exit after an error.
+	{"shutdown during a wait", func(f *fixture, connect func() client) string {
+		return f.interrupt(connect(), func() { go f.stop() })
+	}, outcomes{"native": "SHUTTING_DOWN", "etcd": rpctypes.ErrStopped.Error(), "SQS": empty}},
+
+	{"a revoked key", func(f *fixture, connect func() client) string {
+		c := connect()
+		require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID))
+		return f.writeUntilRejected(c, 1)
+	}, unauthenticated},
+	{"a missing permission", func(f *fixture, connect func() client) string {
+		c := connect()
+		f.newKey(tenancy.Permissions{{Actions: tenancy.ActionRead}})
+		return f.writeUntilRejected(c, 1)
+	}, denied},
+
+	{"requests_per_second", exceed(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 2}, 3), throttled},
+	{"bytes_per_second", exceed(&flotillav1.Limits{BytesPerSecond: 1, BytesBurst: 3000}, 3), throttled},
+	{"request_bytes_max", exceed(&flotillav1.Limits{RequestBytesMax: 1500}, 1), tooLarge},
+	{"stored_bytes_max", exceed(&flotillav1.Limits{StoredBytesMax: 3000}, 3), full},
+	{"keys_max and messages_max", exceed(&flotillav1.Limits{KeysMax: 2, MessagesMax: 2}, 3), full},
+	// Messages have no keys, and each queue has its own limit for bodies. etcd has no error for a long key.
+	{"value_bytes_max", exceed(&flotillav1.Limits{ValueBytesMax: 1500}, 1), tooLarge.except("SQS", ok)},
+	{"key_bytes_max", exceed(&flotillav1.Limits{KeyBytesMax: 2}, 1), tooLarge.except("SQS", ok).except("etcd", ".*key_bytes_max.*")},
+	{"connections_max", func(f *fixture, connect func() client) string {
+		f.limit(&flotillav1.Limits{ConnectionsMax: 1})
+		require.Equal(f.t, ok, connect().write("first", "v"))
+		return f.writeUntilRejected(connect(), 1)
+	}, throttled.except("SQS", "OverLimit")},
+
+	// Receiving a message changes it, so it costs write units, as it does in the native API.
+	{"the bill for a write and a read", func(f *fixture, connect func() client) string {
+		c := connect()
+		before := f.usage()
+		require.Equal(f.t, ok, c.write("key", strings.Repeat("v", 2500)))
+		require.Equal(f.t, ok, c.read("key"))
+		after := f.usage()
+		return fmt.Sprintf("%d requests, %d write units, %d read units",
+			after.GetRequests()-before.GetRequests(), after.GetWriteUnits()-before.GetWriteUnits(), after.GetReadUnits()-before.GetReadUnits())
+	}, everywhere("2 requests, 3 write units, 1 read units").except("SQS", "2 requests, 4 write units, 1 read units")},
+	{"the access log", func(f *fixture, connect func() client) string {
+		require.Equal(f.t, ok, connect().write("key", "v"))
+		synctest.Wait()
+		var line access.Line
+		for text := range strings.Lines(f.access.String()) {
+			require.NoError(f.t, json.Unmarshal([]byte(text), &line))
+		}
+		require.Equal(f.t, f.tenant, line.Tenant)
+		require.Contains(f.t, line.Credential, f.keyID)
+		require.NotEmpty(f.t, line.RequestID)
+		require.NotContains(f.t, line.Procedure, "other")
+		return line.Code
+	}, everywhere(ok)},
+
+	{"an unread response", func(f *fixture, connect func() client) string {
+		c := connect()
+		// The response must be larger than the connection's buffer. A message is smaller, until it is escaped.
+		if c.write("key", strings.Repeat("v", 1400<<10)) != ok {
+			require.Equal(f.t, ok, c.write("key", strings.Repeat(`"`, 700<<10)))
+		}
+		synctest.Wait()
+		f.frozen.Store(true)
+		go c.read("key")
+		<-time.After(5 * time.Second)
+		require.Greater(f.t, f.unread.Bytes(), 1<<20, "it counts toward the response buffer")
+		<-time.After(intercept.TimeoutMax + intercept.StallDefault)
+		for i := 0; i < 100 && f.unread.Bytes() > 0; i++ {
+			runtime.GC() // grpc-go leaves the buffers of a closed connection to the collector
+		}
+		return fmt.Sprintf("%d bytes", f.unread.Bytes())
+	}, everywhere("0 bytes")},
+	// A pipeline buffers all of its results, however small, so it is closed instead.
+	{"a small response with a full buffer", withFullBuffer(func(c client) string { return c.write("small", "v") }), everywhere(ok).except("pipeline", "OUTCOME_UNKNOWN")},
+	// SQS polls never fail for a limit. The messages are redelivered after their visibility timeout.
+	{"a large read with a full buffer", withFullBuffer(func(c client) string { return c.read("key") }), throttled.except("pipeline", "OUTCOME_UNKNOWN").except("SQS", empty)},
+	{
+		"an applied write with a full buffer", withFullBuffer(func(c client) string { return c.swap("key") }),
+		outcomes{"native": "OUTCOME_UNKNOWN", "etcd": rpctypes.ErrTimeout.Error(), "SQS": empty},
+	},
+
+	{"a panic in a write", withPanic(func(c client) string { return c.write("key", "v") }), internal},
+	{"a panic in a read", withPanic(func(c client) string { return c.read("key") }), internal},
+}
+
+func TestProtocols(t *testing.T) {
+	t.Parallel()
+	for _, p := range protocols {
+		t.Run(p.name, func(t *testing.T) {
+			fakeclock.Test(t, func(t *testing.T) {
+				if !fakeclock.Active() {
+					t.Skip("the checks depend on the fake clock and the buffer size of the in-memory network")
+				}
+				h := shardstest.Start(t, prometheus.NewRegistry(), 2)
+				cat := catalogtest.New(t, catalogtest.NewHost(h), 2)
+				for i, check := range checks {
+					t.Log(check.name) // subtests are not possible on the fake clock
+					f := newFixture(t, h, cat, tenancy.TenantID(fmt.Sprint("tenant-", i)))
+					end := sync.OnceFunc(func() { close(f.closed); f.stop() })
+					t.Cleanup(end)
+					got, want := check.run(f, func() client { return p.connect(f) }), cmp.Or(check.want[p.name], check.want[p.family])
+					if !regexp.MustCompile("^" + want + "$").MatchString(got) {
+						t.Errorf("%s: got %q, want %q", check.name, got, want)
+					}
+					end()
+				}
+			})
+		})
+	}
+}
+
+// interrupt starts a wait, and returns how it ends after event.
+func (f *fixture) interrupt(c client, event func()) string {
+	done := make(chan string, 1)
+	go func() { done <- c.wait() }()
+	select {
+	case outcome := <-done:
+		return "returned early: " + outcome
+	case <-time.After(3 * time.Second):
+	}
+	event()
+	select {
+	case outcome := <-done:
+		return outcome
+	case <-time.After(2 * intercept.StillValidEvery):
+		return "still waiting"
+	}
+}
+
+// writeUntilRejected returns the first error of some writes, and checks that the rejected write changed nothing.
+func (f *fixture) writeUntilRejected(c client, writes int) string {
+	for i := range writes {
+		before := f.stored()
+		if outcome := c.write(fmt.Sprint("key-", i), strings.Repeat("v", 2000)); outcome != ok {
+			require.Equal(f.t, before, f.stored(), "after %s", outcome)
+			return outcome
+		}
+		require.Equal(f.t, before+1, f.stored())
+	}
+	return ok
+}
+
+func exceed(limits *flotillav1.Limits, writes int) func(*fixture, func() client) string {
+	return func(f *fixture, connect func() client) string {
+		c := connect()
+		f.limit(limits)
+		return f.writeUntilRejected(c, writes)
+	}
+}
+
+func withFullBuffer(call func(client) string) func(*fixture, func() client) string {
+	return func(f *fixture, connect func() client) string {
+		c := connect()
+		require.Equal(f.t, ok, c.write("key", large))
+		synctest.Wait()
+		f.fillBuffer()
+		return call(c)
+	}
+}
+
+func withPanic(call func(client) string) func(*fixture, func() client) string {
+	return func(f *fixture, connect func() client) string {
+		c := connect()
+		f.shards.broken.Store(true)
+		outcome := call(c)
+		f.shards.broken.Store(false)
+		require.Equal(f.t, ok, c.write("key", "v"), "the server still works")
+		require.Regexp(f.t, `request_id=\w+ err="panic: planted`, f.log.String())
+		return outcome
+	}
+}

@@ -1,0 +1,218 @@
+package protocols_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/gateway"
+	"github.com/flotillakv/flotilla/gateway/access"
+	"github.com/flotillakv/flotilla/gateway/etcd"
+	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/gateway/route"
+	"github.com/flotillakv/flotilla/gateway/sqs"
+	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/auth"
+)
+
+// A fixture is a new tenant, and new servers for all protocols. The fixtures of a test share their shards.
+type fixture struct {
+	t       *testing.T
+	catalog *catalog.Catalog
+	shards  *faultyHost
+	exec    *route.Executor
+	unread  *unread.Answers
+	log     lockedBuffer
+	access  lockedBuffer
+	stop    func()
+
+	api, etcd, sqs string // addresses
+
+	tenant                tenancy.TenantID
+	keyID, key, awsSecret string
+	// frozen makes the clients' connections stop reading.
+	frozen atomic.Bool
+	closed chan struct{}
+}
+
+func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy.TenantID) *fixture {
+	t.Helper()
+	f := &fixture{t: t, catalog: cat, shards: &faultyHost{Host: h}, tenant: tenant, unread: unread.New(unread.BytesMax), closed: make(chan struct{})}
+	ctx := t.Context()
+	require.NoError(t, cat.CreateTenant(ctx, tenant))
+	_, err := cat.CreateNamespaces(ctx, tenant, []string{"default"}, tenancy.Limits{}.WithDefaults())
+	require.NoError(t, err)
+	f.newKey(tenancy.FullAccess())
+
+	reg, log, logged := prometheus.NewRegistry(), slog.New(slog.NewTextHandler(&f.log, nil)), access.New(&f.access)
+	f.exec = route.NewExecutor(route.NewRouter(route.RouterConfig{Local: h}), cat, nil)
+	exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: f.shards}), cat,
+		meter.New(meter.Config{NodeID: catalogtest.NodeID, Ledger: cat, BootID: catalogtest.BootID}, reg))
+	authenticator := intercept.NewAuthenticator(intercept.AuthConfig{Records: cat, Guard: intercept.NewGuard(time.Now, reg), Now: time.Now})
+	metrics := intercept.NewMetrics(reg)
+	apiServer := gateway.New(gateway.Config{Unread: f.unread, Access: logged}, exec, cat, authenticator, metrics, log)
+	etcdServer := etcd.New(etcd.Config{Unread: f.unread, Access: logged, TempDir: t.TempDir()}, exec, h, authenticator, reg, log)
+	sqsServer := sqs.New(sqs.Config{Unread: f.unread, Access: logged, Region: sqs.RegionDefault}, exec, cat, authenticator, metrics, log)
+
+	var serving sync.WaitGroup
+	listen := func(serve func(net.Listener) error) string {
+		listener, err := fakeclock.Listen(ctx)
+		require.NoError(t, err)
+		serving.Go(func() { _ = serve(listener) }) // the clients notice a server that fails
+		return listener.Addr().String()
+	}
+	f.api, f.etcd, f.sqs = listen(apiServer.Serve), listen(etcdServer.Serve), listen(sqsServer.Serve)
+	f.stop = sync.OnceFunc(func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+		defer cancel()
+		serving.Go(func() { _ = apiServer.Stop(ctx) })
+		serving.Go(func() { etcdServer.Stop(ctx) })
+		serving.Go(func() { sqsServer.Stop(ctx) })
+		serving.Wait()
+	})
+	return f
+}
+
+// newKey switches the clients to a new API key.
+func (f *fixture) newKey(permissions tenancy.Permissions) {
+	key, text, err := auth.GenerateAPIKey(rand.Reader)
+	require.NoError(f.t, err)
+	hash := key.Hash()
+	_, err = f.catalog.CreateAPIKey(f.t.Context(), catalog.APIKey{ID: key.ID(), Tenant: f.tenant, SecretHash: hash[:], Permissions: permissions})
+	require.NoError(f.t, err)
+	pairKey, err := f.catalog.PairKey(f.t.Context())
+	require.NoError(f.t, err)
+	f.keyID, f.key, f.awsSecret = key.ID(), text, pairKey.Secret(key.ID(), hash[:])
+}
+
+func (f *fixture) limit(limits *flotillav1.Limits) {
+	_, err := f.catalog.SetTenantLimits(f.t.Context(), f.tenant, catalog.TenantLimits{Own: limits})
+	require.NoError(f.t, err)
+}
+
+// direct returns a context for calls to f.exec, which bypass the servers and their limits.
+func (f *fixture) direct() context.Context {
+	return tenancy.NewContext(f.t.Context(), &tenancy.Principal{Tenant: f.tenant, Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
+}
+
+// stored counts the tenant's keys and messages.
+func (f *fixture) stored() int {
+	keys, err := route.Do[*flotillav1.RangeResponse](f.direct(), f.exec, &flotillav1.RangeRequest{KeysOnly: true})
+	require.NoError(f.t, err)
+	messages, err := route.Do[*flotillav1.PeekMessagesResponse](f.direct(), f.exec, &flotillav1.PeekMessagesRequest{Queue: queue, Limit: 10})
+	require.NoError(f.t, err)
+	return len(keys.GetKvs()) + len(messages.GetMessages())
+}
+
+func (f *fixture) usage() *flotillav1.Usage {
+	<-time.After(2 * time.Second) // usage is saved at most once per second
+	response, err := flotillav1connect.NewTenantServiceClient(f.httpClient(false), "http://"+f.api).GetUsage(f.t.Context(), &flotillav1.GetUsageRequest{})
+	require.NoError(f.t, err)
+	return response.GetTotal()
+}
+
+// fillBuffer uses up the tenant's share of the response buffer.
+func (f *fixture) fillBuffer() {
+	hold := f.unread.Hold(f.tenant)
+	for bytes := unread.BytesMax; bytes > 0; {
+		if hold.Add(bytes) != nil {
+			bytes /= 2
+		}
+	}
+}
+
+func (f *fixture) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := fakeclock.Dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		<-f.closed
+		_ = conn.Close()
+	}()
+	return freezingConn{conn, f}, nil
+}
+
+type freezingConn struct {
+	net.Conn
+	f *fixture
+}
+
+func (c freezingConn) Read(p []byte) (int, error) {
+	if c.f.frozen.Load() {
+		<-c.f.closed
+	}
+	return c.Conn.Read(p)
+}
+
+// httpClient returns a client with its own connection. It sends the API key unless a request is already signed.
+func (f *fixture) httpClient(http2 bool) *http.Client {
+	transport := &http.Transport{DialContext: f.dial, DisableCompression: true, Protocols: new(http.Protocols)}
+	transport.Protocols.SetHTTP1(!http2)
+	transport.Protocols.SetUnencryptedHTTP2(http2)
+	return &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+		r.Header.Set("Authorization", cmp.Or(r.Header.Get("Authorization"), "Bearer "+f.key))
+		return transport.RoundTrip(r)
+	})}
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (rt roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return rt(r) }
+
+// faultyHost panics in every read and write while broken is set.
+type faultyHost struct {
+	*host.Host
+	broken atomic.Bool
+}
+
+func (h *faultyHost) Submit(shard shards.ShardID, call *shards.Call) error {
+	if h.broken.Load() {
+		panic("planted")
+	}
+	return h.Host.Submit(shard, call)
+}
+
+func (h *faultyHost) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
+	if h.broken.Load() {
+		panic("planted")
+	}
+	return h.Host.QueryBatch(ctx, shard, batch)
+}
+
+type lockedBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (b *lockedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *lockedBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}
