@@ -4,38 +4,38 @@ import type { APIKey } from "./gen/flotilla/v1/tenant_pb.js";
 import { type Permission, permissionOf } from "./permission.js";
 
 export interface ApiKeyOptions extends CallOptions {
-  /** What it is for. */
+  /** A description of the key's purpose. */
   readonly description?: string;
-  /** When it ends. Default: never. */
+  /** When the key expires. Default: never. */
   readonly expires?: Date;
-  /** What it allows. Default: everything in the tenant. */
+  /** The key's permissions. Default: full access to the tenant. */
   readonly permissions?: readonly Permission[];
 }
 
 export interface RotateOptions extends CallOptions {
-  /** For how long the former key is still good, up to 30 days. Default: 24 hours. */
+  /** How long the old key stays valid, up to 30 days. Default: 24 hours. */
   readonly overlapMs?: number;
-  /** When the new key ends. Default: after as long as the former one had, from now on. */
+  /** When the new key expires. Default: it gets the same lifetime as the old key, starting now. */
   readonly expires?: Date;
 }
 
-/** An API key, but never its secret. */
+/** An API key, without its secret. */
 export interface ApiKeyInfo {
-  /** Names the key; it is the middle of the secret. */
+  /** The key's ID, which is also the middle part of the secret. */
   readonly id: string;
-  /** What it is for. */
+  /** A description of the key's purpose. */
   readonly description: string;
-  /** When it was made. */
+  /** The creation time. */
   readonly createdAt: Date | undefined;
-  /** When it ends; `undefined` if it does not. */
+  /** The expiration time, or `undefined` if there is none. */
   readonly expires: Date | undefined;
-  /** What it allows; none is everything in the tenant. */
+  /** The key's permissions. An empty list means full access to the tenant. */
   readonly permissions: readonly Permission[];
-  /** When it was used last, give or take ten minutes; `undefined` if it never was. */
+  /** When the key was last used, to within ten minutes, or `undefined` if it was never used. */
   readonly lastUsedAt: Date | undefined;
-  /** The id of the key that was made to take its place. */
+  /** The ID of the key that replaced this key. */
   readonly replacedBy: string | undefined;
-  /** It may not delete namespaces, whatever it allows, nor may what is made with it. */
+  /** If true, neither this key nor credentials created with it can delete namespaces, regardless of their permissions. */
   readonly keepsNamespaces: boolean;
 }
 

@@ -1,26 +1,26 @@
 import { invalid } from "./errors.js";
 import type { KeyRange } from "./gen/flotilla/v1/kv_pb.js";
 
-/** Bytes of a key or a value. A string stands for its UTF-8. */
+/** A key or a value. Strings are encoded as UTF-8. */
 export type Data = string | Uint8Array;
 
-/** Which keys are meant: one, those that begin with a prefix, or those from `start` up to before `end`. */
+/** A single key, all keys with a prefix, or the range from `start` (inclusive) to `end` (exclusive). */
 export type Keys =
   | Data
   | {
-      /** What the keys begin with. */
+      /** The prefix of the keys. */
       readonly prefix: Data;
     }
   | {
-      /** The first key. Default: the first one that there is. */
+      /** The start of the range, inclusive. Default: no lower bound. */
       readonly start?: Data;
-      /** The key before which to end. Default: none, so the last one is the last that there is. */
+      /** The end of the range, exclusive. Default: no upper bound. */
       readonly end?: Data;
       readonly prefix?: never;
     };
 
 const encoder = new TextEncoder();
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // which keeps it: it is a part of the key, or of the value
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // keeps a BOM, because it is part of the key or value
 
 export function encode(data: Data): Uint8Array<ArrayBuffer> {
   if (typeof data === "string") {
@@ -29,7 +29,7 @@ export function encode(data: Data): Uint8Array<ArrayBuffer> {
   if (!ArrayBuffer.isView(data)) {
     throw invalid(`keys and values are text or a Uint8Array, and this is ${data === null ? "null" : typeof data}: json(value) writes JSON`);
   }
-  // What protobuf is given must not be backed by memory that another thread changes.
+  // Protobuf requires a buffer that is not shared with another thread.
   return data as Uint8Array<ArrayBuffer>;
 }
 
@@ -39,7 +39,7 @@ export function decode(bytes: Uint8Array): string {
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** dataOf is text where the bytes are UTF-8, so that it stands for the same bytes again. */
+/** Returns a string if the bytes are valid UTF-8, and the bytes otherwise, so that the result encodes to the same bytes. */
 export function dataOf(bytes: Uint8Array): Data {
   try {
     return strict.decode(bytes);
@@ -48,12 +48,12 @@ export function dataOf(bytes: Uint8Array): Data {
   }
 }
 
-/** parse reads JSON, also with a byte-order mark. */
+/** Parses JSON, ignoring a byte order mark. */
 export function parse(bytes: Uint8Array): unknown {
   return JSON.parse(decode(bytes).replace(/^\uFEFF/, ""));
 }
 
-/** Encodes a value as JSON, to be written with `put`. */
+/** Encodes a value as JSON, for use with `put`. */
 export function json(value: unknown): string {
   const text = JSON.stringify(value);
   if (text === undefined) {
@@ -62,7 +62,7 @@ export function json(value: unknown): string {
   return text;
 }
 
-/** keyRange is the range that some keys are, as requests have it. */
+/** Converts keys to a protobuf range. */
 export function keyRange(keys: Keys): Pick<KeyRange, "prefix" | "start" | "end"> {
   const none = new Uint8Array();
   if (typeof keys === "string" || keys instanceof Uint8Array) {

@@ -10,32 +10,33 @@ import { type Lease, Leases } from "./lease.js";
 import { lossOf } from "./loss.js";
 import { background, backoff, durationOf, pause } from "./time.js";
 
-/** How long one call waits for its turn. Answers that are lost on the way are found out by the next one. */
+/** The duration of one long poll. If a response is lost, the next poll detects the change. */
 const awaitMs = 15_000;
-/** When an answer to such a call is surely lost. */
+/** The timeout after which the response to a long poll is considered lost. */
 const awaitLostMs = 20_000;
-/** How long a lock outlives a holder that has died. */
+/** How long a lock stays held after its holder crashes. */
 const ttlMsDefault = 15_000;
-/** How long a caller who gives up is held up by telling the server. */
+/** The timeout for leaving the wait queue after the caller gives up. */
 const leaveMs = 2000;
 
 export type ClaimOptions = {
-  /** Ends the wait. */
+  /** Cancels the wait. */
   readonly signal?: AbortSignal;
 } & (
   | {
-      /** After how long without a sign of its holder others may have it. Default: 15 s. */
+      /** How long after the holder's last heartbeat another client can take over. Default: 15 s. */
       readonly ttlMs?: number;
       /**
-       * How long before that it is told to be lost at the latest, for programs that need time to stop: up to half of
-       * `ttlMs`. Default: 0.
+       * Reports the loss at least this long before the TTL expires, so that the application has time to stop. At
+       * most half of `ttlMs`. Default: 0.
        */
       readonly noticeMs?: number;
       readonly lease?: never;
     }
   | {
       /**
-       * One that is held, to go with. Default: one of its own. If it cannot be given back it is free when the lease ends.
+       * A held lease to attach the claim to. If releasing fails, the claim is freed when the lease ends. Default: a
+       * dedicated lease.
        */
       readonly lease: Lease;
       readonly ttlMs?: never;
@@ -43,36 +44,36 @@ export type ClaimOptions = {
     }
 );
 
-/** @internal A Line is how a lock or a leadership is asked for, awaited and given back. */
+/** @internal The calls that request, wait for and release a lock or leadership. */
 export interface Line {
-  /** join takes a place under a request id, which makes a retry safe. */
+  /** Joins the wait queue. The request ID makes retries safe. */
   join(requestId: string, lease: bigint, options: CallOptions): Promise<{ token: bigint; waiting: boolean }>;
-  /** wait returns whether there is still to wait after so long. */
+  /** Waits up to the given duration, and returns true if the claim is still waiting. */
   wait(token: bigint, wait: Duration, options: CallOptions): Promise<boolean>;
   leave(requestId: string, token: bigint, options: CallOptions): Promise<void>;
-  /** loss asks when the token has lost what it holds. */
+  /** Builds the request that waits until the token's claim is lost. */
   loss(token: bigint): Any;
 }
 
-/** A lock or a leadership that is held. */
+/** A held lock or leadership. */
 export class Claim extends Holding {
-  /** The name of its namespace. */
+  /** The name of the namespace. */
   readonly namespace: string;
-  /** Its name. */
+  /** The name of the lock or election. */
   readonly name: string;
-  /** The fencing token: greater than that of every holder before. */
+  /** The fencing token, which is greater than the token of every previous holder. */
   readonly token: bigint;
   readonly #lease: Lease;
-  /** The lease has nothing else, and ends with it. */
+  /** Whether the lease is dedicated to this claim and ends with it. */
   readonly #own: boolean;
   readonly #line: Line;
   readonly #connection: Connection;
   readonly #lost = () => this.end(this.#lease.lost);
-  /** @internal until when others are kept out, however soon it is given back, by `performance.now`. */
+  /** @internal The end of the minimum hold time, on the `performance.now` clock. */
   keptUntil = 0;
-  /** How many transactions are under way that may give it back. */
+  /** The number of in-flight transactions that may release the claim. */
   #leaving = 0;
-  /** Why it is gone, if none of them has given it back. */
+  /** The loss to report, unless one of those transactions released the claim. */
   #gone: FlotillaError | undefined;
 
   /** @internal */
@@ -103,17 +104,17 @@ export class Claim extends Holding {
     }
   }
 
-  /** For writes: they are refused once it is not held any more, also of a program that does not know yet. */
+  /** Pass this to writes. The server rejects them once the claim is lost, even if this process has not noticed yet. */
   get fence(): Fence {
     return { lock: this.name, token: this.token };
   }
 
-  /** When it is told to be lost at the latest, unless its lease is renewed before: see `Lease.lostBy`. */
+  /** The latest time at which the claim is reported as lost, unless its lease is renewed first. See `Lease.lostBy`. */
   get lostBy(): Date {
     return this.#lease.lostBy;
   }
 
-  /** Gives it back. If that fails it is free after its time; to do it again does nothing. */
+  /** Releases the claim. If the call fails, the claim is freed when its TTL expires. Further calls do nothing. */
   async release(options: CallOptions = {}): Promise<void> {
     if (this.signal.aborted) {
       return;
@@ -131,7 +132,7 @@ export class Claim extends Holding {
         this.#connection
           .lasting(true)
           .persist(this.#lease.signal, () => leave({ signal: this.#lease.signal }))
-          .catch(() => {}); // or the lease ends, which may go on for long
+          .catch(() => {}); // retry in the background, because the caller's lease may last a long time
       }
       throw error;
     } finally {
@@ -140,8 +141,8 @@ export class Claim extends Holding {
   }
 
   /**
-   * runOut gives it back once its least time is over: by this program if it still runs then, and otherwise by the end of the lease,
-   * which is renewed once more if it would end before.
+   * Releases the claim after its minimum hold time. If the process exits first, the lease expires instead. The
+   * lease is renewed once more if it would expire too early.
    */
   async #runOut(options: CallOptions): Promise<void> {
     const lease = this.#lease;
@@ -157,7 +158,7 @@ export class Claim extends Holding {
     }
   }
 
-  /** @internal does something that may give it back, and calls `released` then: it is not taken for lost meanwhile. */
+  /** @internal Runs an action that may release the claim and then call `released`. No loss is reported while it runs. */
   async whileLeaving<T>(act: () => Promise<T>): Promise<T> {
     this.#leaving++;
     try {
@@ -168,20 +169,20 @@ export class Claim extends Holding {
     }
   }
 
-  /** @internal ends what is left of a claim that was given back, also by a transaction. */
+  /** @internal Cleans up after the claim was released, either directly or by a transaction. */
   async released(): Promise<void> {
     this.end();
     this.#lease.signal.removeEventListener("abort", this.#lost);
     if (this.#own) {
-      await this.#lease.release().catch(() => this.#lease.leave()); // it has nothing any more, and ends by itself
+      await this.#lease.release().catch(() => this.#lease.leave()); // nothing is attached, so it can simply expire
     }
   }
 }
 
-/** @internal What a claim is made of. */
+/** @internal The constructor arguments of a claim. */
 export type Held = ConstructorParameters<typeof Claim>;
 
-/** @internal take joins a line, and waits there over any outage until the claim is held, or `once` says not to wait. */
+/** @internal Joins a wait queue and waits, across outages, until the claim is held. With `once`, it does not wait. */
 export async function take<C extends Claim>(
   connection: Connection,
   namespace: string,
@@ -205,7 +206,7 @@ export async function take<C extends Claim>(
         if (!lost) {
           throw failure;
         }
-        await pause(backoff(places), options.signal); // whose lease has ended lines up again
+        await pause(backoff(places), options.signal); // the lease expired, so join the wait queue again
       }
     }
   } finally {
@@ -213,7 +214,7 @@ export async function take<C extends Claim>(
   }
 }
 
-/** @internal keptFor is a least time, checked. */
+/** @internal Validates and returns the minimum hold time. */
 export function keptFor(atLeastMs: number, { ttlMs = ttlMsDefault, lease }: ClaimOptions): number {
   if (!(atLeastMs >= 0)) {
     throw invalid("cannot be negative", "atLeastMs");
@@ -233,7 +234,7 @@ function check({ ttlMs = ttlMsDefault, noticeMs = 0 }: ClaimOptions): void {
   }
 }
 
-/** A Place is one place in a line. */
+/** One position in a wait queue. */
 class Place {
   readonly #connection: Connection;
   readonly #leases: Leases;
@@ -276,12 +277,12 @@ class Place {
     return [this.#connection, name, token, lease, this.#own, this.#line];
   }
 
-  /** own says that the lease has nothing else. */
+  /** Whether the lease is dedicated to this claim and ends with it. */
   get #own(): boolean {
     return this.#options.lease === undefined;
   }
 
-  /** lost tells whether the place ended with its lease, though nobody gave it up, and another one can be taken. */
+  /** Reports whether the position was lost only because its lease expired, in which case the caller can join again. */
   async lost(failure: unknown): Promise<boolean> {
     const lease = this.#lease;
     if (!this.#own || lease === undefined || this.#options.signal?.aborted) {
@@ -289,30 +290,31 @@ class Place {
     }
     const reason = failure instanceof FlotillaError ? failure.reason : undefined;
     if (reason === "FENCING_TOKEN_STALE" && lease.lost === undefined) {
-      // The lease may not know yet. If it lives then an administrator has put the caller out of the line.
+      // The expiry may not have been noticed yet. If the lease is alive, an administrator removed the caller from the
+      // wait queue.
       return !(await this.#lasting.persist(this.#options.signal, () => this.#connection.keeper.lives(lease)).catch(() => true));
     }
     return lease.lost !== undefined || reason === "LEASE_NOT_FOUND";
   }
 
-  /** giveUp leaves the line, for a caller who waits no longer. */
+  /** Leaves the wait queue after the caller has stopped waiting. */
   async giveUp(why: unknown): Promise<void> {
     const lease = this.#lease;
     if (this.#own) {
-      await lease?.release().catch(() => lease.leave()); // the line is left with it, at the latest after its time
+      await lease?.release().catch(() => lease.leave()); // the position ends with the lease, at the latest after the TTL
     } else if (lease !== undefined && (this.#token !== undefined || this.#options.signal?.aborted || fromCall(why).outcomeUnknown)) {
       const options = { timeoutMs: leaveMs };
       try {
-        // Who does not know the token, because no answer came, asks again: the request is the same.
+        // If the response with the token was lost, repeat the same request to get it.
         const token = this.#token ?? (await this.#line.join(this.#joinId, lease.id, options)).token;
         await this.#line.leave(this.#connection.requestId(), token, options);
       } catch {
-        // it is left with the lease
+        // The position is freed when the lease ends.
       }
     }
   }
 
-  /** persist does something again and again until it is done, its error is final, or nobody waits any more. */
+  /** Retries until the attempt succeeds, fails permanently, or the caller stops waiting. */
   async #persist<T>(attempt: (options: CallOptions) => Promise<T>, timeoutMs?: number): Promise<T> {
     const leased = this.#lease?.signal;
     const end = either(this.#connection.closed, this.#options.signal, leased);

@@ -14,28 +14,28 @@ import { Tenant } from "./tenant.js";
 import { type Transaction, type TransactionResult, transact } from "./transaction.js";
 import { WorkGroups } from "./workgroup.js";
 
-/** How many namespaces a client keeps the handles of. */
+/** The maximum number of namespace handles that a client caches. */
 const namespacesMax = 1000;
 
-/** What there is in one namespace. */
+/** The APIs of one namespace. */
 export class Namespace {
-  /** Its name. */
+  /** The name of the namespace. */
   readonly name: string;
-  /** Its keys. */
+  /** Keys and watches. */
   readonly kv: KV;
-  /** Time-bound ownership, which keys and locks go with. */
+  /** Leases, which keys and locks can be attached to. */
   readonly leases: Leases;
-  /** Names that one at a time can hold, or some. */
+  /** Locks and semaphores. */
   readonly locks: Locks;
-  /** One of many leads. */
+  /** Leader elections. */
   readonly elections: Elections;
-  /** Messages that are sent at their time. */
+  /** Cron jobs and scheduled messages. */
   readonly schedules: Schedules;
-  /** Who serves what, and where. */
+  /** Service discovery. */
   readonly registry: Registry;
   /** Configuration documents. */
   readonly configs: Configs;
-  /** Work that is divided among processes. */
+  /** Work groups, which divide work among processes. */
   readonly workGroups: WorkGroups;
   readonly #ofNamespace: Connection;
 
@@ -53,20 +53,20 @@ export class Namespace {
     this.#ofNamespace = connection;
   }
 
-  /** Does several things in one commit, with one revision, or others if conditions do not hold. */
+  /** Runs several steps atomically, at one revision. If a condition fails, it runs the `else` steps instead. */
   transaction(transaction: Transaction, options: CallOptions = {}): Promise<TransactionResult> {
     return transact(this.#ofNamespace, this.name, transaction, options);
   }
 
-  /** A queue of messages, which need not be there: it is with its first message. */
+  /** Returns a handle to a queue. The queue is created when its first message is sent. */
   queue(name: string): Queue {
     return new Queue(this.#ofNamespace, this.name, name);
   }
 
-  /** Lists the queues, in the order of their names. */
+  /** Lists the queues, sorted by name. */
   queues(
     options: CallOptions & {
-      /** What their names begin with. Default: all. */
+      /** Lists only names with this prefix. Default: all names. */
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<QueueInfo, void, undefined> {
@@ -74,9 +74,9 @@ export class Namespace {
   }
 }
 
-/** A client of one tenant, and the handles of its default namespace. Make one, and use it everywhere. */
+/** A client for one tenant, with the APIs of its default namespace. Create one client and share it. */
 export class Client extends Namespace {
-  /** What an administrator of the tenant does. */
+  /** Tenant administration. */
   readonly tenant: Tenant;
   readonly #connection: Connection;
   readonly #namespaces = new Map<string, Namespace>();
@@ -89,17 +89,18 @@ export class Client extends Namespace {
   }
 
   /**
-   * Whether the client can do its work; if not, since when, and why. It costs nothing, and suits a readiness probe. All that the program
-   * has begun reports to it, and it finds out by itself when an outage is over. `onStateChange` of `createClient` hears of each change.
+   * Whether the client is connected and, if not, since when and why. Reading it makes no request, so it suits a
+   * readiness probe. It reflects all calls and background operations, and recovers automatically after an outage.
+   * Pass `onStateChange` to `createClient` to be notified of changes.
    */
   get state(): ClientState {
     return this.#connection.health.state;
   }
 
-  /** The handles of another namespace: the same ones each time, as long as a program uses no more than a thousand. */
+  /** Returns a handle to another namespace. The 1,000 most recently used handles are cached. */
   namespace(name: string): Namespace {
     const namespace = this.#namespaces.get(name) ?? new Namespace(this.#connection, name);
-    this.#namespaces.delete(name); // it becomes the last one to be forgotten
+    this.#namespaces.delete(name); // marks it as the most recently used
     this.#namespaces.set(name, namespace);
     for (const oldest of this.#namespaces.keys()) {
       if (this.#namespaces.size <= namespacesMax) {
@@ -110,7 +111,7 @@ export class Client extends Namespace {
     return namespace;
   }
 
-  /** Ends the client: calls and watches under way fail. */
+  /** Closes the client. Calls and watches in progress fail. */
   close(): void {
     this.#connection.close();
   }
@@ -120,7 +121,7 @@ export class Client extends Namespace {
   }
 }
 
-/** Makes a client. It connects with its first call. */
+/** Creates a client. It connects on the first call. */
 export function createClient(options: ClientOptions): Client {
   return new Client(connect(options), options.namespace ?? "default");
 }

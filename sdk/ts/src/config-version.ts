@@ -2,42 +2,42 @@ import { timestampDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode, parse } from "./bytes.js";
 import type { ConfigDocument, GetConfigResponse, Rollout as RolloutMessage } from "./gen/flotilla/v1/config_pb.js";
 
-/** Who is served a version before all others are. */
+/** Selects the clients that receive a version first. */
 export interface Rollout {
-  /** To how many of those with the labels, by their subjects, in percent. Default: all. */
+  /** The percentage of subjects with matching labels that receive the version. Default: 100. */
   readonly percent?: number;
-  /** What callers must have. */
+  /** The labels that a client must have. */
   readonly labels?: Readonly<Record<string, string>>;
 }
 
-/** A rollout that is under way. */
+/** A rollout in progress. */
 export interface RolloutInfo extends Rollout {
-  /** The version that is rolled out. */
+  /** The version being rolled out. */
   readonly version: bigint;
 }
 
-/** What is said of a document when it is published. */
+/** Options for publishing a document. */
 export interface DocumentOptions {
-  /** What the document is: `json`, `yaml`, `toml`, or a media type. Default: JSON. */
+  /** The document's format: `json`, `yaml`, `toml` or a media type. Default: JSON. */
   readonly contentType?: string;
-  /** Why, for those who read the history. */
+  /** A comment for the version history. */
   readonly comment?: string;
-  /** Refuses the document unless this is the newest version; 0 is a document that does not exist. */
+  /** Publishes only if this is the latest version. Use 0 to require that the document does not exist. */
   readonly ifVersion?: bigint;
-  /** A JSON Schema that holds from now on; an empty one is none. Default: the one that the document has. */
+  /** A JSON Schema for this and later versions. An empty string removes the schema. Default: the current schema. */
   readonly schema?: string;
-  /** Serves the version to some first. Default: to all at once, unless it replaces a rollout. */
+  /** Serves the version to some clients first. Default: all clients, unless the version replaces a rollout. */
   readonly rollout?: Rollout;
   /**
-   * The version that is being rolled out, which this one replaces: without it nothing is published beside a rollout. The new version keeps
+   * The version being rolled out, which the new version replaces. Required during a rollout. The new version keeps
    * that rollout's audience, unless `rollout` or `promote` is set.
    */
   readonly replacesRollout?: bigint;
-  /** Serves the version to everybody, and ends the rollout that it replaces. */
+  /** Serves the version to all clients, and ends the rollout that it replaces. */
   readonly promote?: boolean;
 }
 
-/** documentRequest is a document as requests to publish it have it. */
+/** Builds the request that publishes a document. */
 export function documentRequest(name: string, body: Data, options: DocumentOptions) {
   const { contentType = "json", comment = "", ifVersion, schema, rollout, replacesRollout = 0n, promote = false } = options;
   return {
@@ -61,19 +61,19 @@ export function rolloutMessage({ percent, labels }: Rollout) {
 export interface PublishedVersion {
   /** The document's name. */
   readonly name: string;
-  /** Its number, from 1 on. */
+  /** The version number, starting at 1. */
   readonly version: bigint;
   /** The media type that it was published with. */
   readonly contentType: string;
-  /** Why it was published. */
+  /** The comment that it was published with. */
   readonly comment: string;
   /** The credential that it was published with. */
   readonly author: string;
   /** When it was published. */
   readonly publishedAt: Date | undefined;
-  /** The version that it repeats, if it comes of a rollback. */
+  /** The version that it restores, if it was created by a rollback. */
   readonly rollbackTo: bigint | undefined;
-  /** Its rollout was ended, or replaced by another version: most were never served it. */
+  /** Whether its rollout was aborted or replaced, so that it was never served to all clients. */
   readonly aborted: boolean;
 }
 
@@ -87,23 +87,23 @@ export function publishedVersion(document: ConfigDocument): PublishedVersion {
 export class ConfigVersion implements PublishedVersion {
   /** The document's name. */
   readonly name: string;
-  /** Its number, from 1 on. */
+  /** The version number, starting at 1. */
   readonly version: bigint;
   /** The document as it was published. */
   readonly body: Uint8Array;
   /** The media type that it was published with. */
   readonly contentType: string;
-  /** Why it was published. */
+  /** The comment that it was published with. */
   readonly comment: string;
   /** The credential that it was published with. */
   readonly author: string;
   /** When it was published. */
   readonly publishedAt: Date | undefined;
-  /** The version that it repeats, if it comes of a rollback. */
+  /** The version that it restores, if it was created by a rollback. */
   readonly rollbackTo: bigint | undefined;
-  /** Its rollout was ended, or replaced by another version: most were never served it. */
+  /** Whether its rollout was aborted or replaced, so that it was never served to all clients. */
   readonly aborted: boolean;
-  /** @internal differs from that of every other version in the namespace. */
+  /** @internal Unique among all versions in the namespace. */
   readonly serial: bigint;
   readonly #json: Uint8Array;
 
@@ -128,34 +128,34 @@ export class ConfigVersion implements PublishedVersion {
     return decode(this.body);
   }
 
-  /** What a document in JSON, YAML or TOML means. */
+  /** Parses a JSON, YAML or TOML document. */
   json(): unknown {
     return parse(this.#json.length > 0 ? this.#json : this.body);
   }
 
-  /** What the document means if it is JSON, YAML or TOML; else its text. */
+  /** Returns the parsed document if it is JSON, YAML or TOML, and its text otherwise. */
   value(): unknown {
     return this.#json.length > 0 || /^[^;]*[/+]json\s*(;|$)/.test(this.contentType) ? this.json() : this.text();
   }
 }
 
-/** A document, and what is served of it. */
+/** A document and the versions being served. */
 export interface ConfigInfo {
   /** The document's name. */
   readonly name: string;
   /** The newest version. */
   readonly newest: bigint;
-  /** The version that is served where no rollout reaches; 0 if there is none yet. */
+  /** The version served to clients outside the rollout, or 0 if there is none yet. */
   readonly current: bigint;
-  /** The rollout that is under way, if there is one. */
+  /** The rollout in progress, if any. */
   readonly rollout: RolloutInfo | undefined;
 }
 
-/** All that holds for a document. */
+/** A document's versions, schema and rollout. */
 export interface ConfigDetails extends ConfigInfo {
-  /** The version that was served before the current one; 0 if there was none, or it is not kept. */
+  /** The previously served version, or 0 if there was none or it is no longer retained. */
   readonly former: bigint;
-  /** The oldest version that is kept. */
+  /** The oldest retained version. */
   readonly oldest: bigint;
   /** The JSON Schema that new versions must satisfy. */
   readonly schema: string | undefined;

@@ -6,51 +6,57 @@ import { Holding } from "./holding.js";
 import { type Schema, validated } from "./schema.js";
 import { pause } from "./time.js";
 
-/** How long a program waits for the server before it starts with what was saved. */
+/** How long to wait for the server before starting with the saved version. */
 const startWaitMsDefault = 2000;
 
 /**
- * Where the newest good version is kept, such as a file or `localStorage`:
+ * Storage for the latest valid version, such as a file or `localStorage`:
  *
  * ```ts
  * { load: () => readFile(path, "utf8").catch(() => undefined), save: (text) => writeFile(path, text) }
  * ```
  */
 export interface ConfigStore {
-  /** Returns what was saved last, if anything was. */
+  /** Returns the most recently saved text, if any. */
   load(): string | null | undefined | Promise<string | null | undefined>;
-  /** Keeps the text in the place of the one before. */
+  /** Saves the text, replacing the previous text. */
   save(text: string): unknown;
 }
 
 export type WatchConfigOptions<T = unknown> = Subject & {
-  /** Ends the watch; the value stays. */
+  /** Stops the watch. The last value remains available. */
   readonly signal?: AbortSignal;
-  /** The value while there is no such document, and until one is known. Default: `watch` fails if there is none. */
+  /**
+   * The value to use while the document does not exist or has not loaded yet. Without it, `watch` fails if the
+   * document does not exist.
+   */
   readonly fallback?: T;
-  /** Keeps the newest good version, so that the program can start while the server is away. Default: nothing does. */
+  /** Saves the latest valid version, so that the application can start during an outage. Default: nothing is saved. */
   readonly store?: ConfigStore;
   /**
-   * How long to wait for the server before the program starts with the version that was saved, or with the fallback. Default: 2 s.
-   * Without either `watch` waits for as long as it takes.
+   * How long to wait for the server before starting with the saved version or the fallback. If there is neither,
+   * `watch` waits indefinitely. Default: 2 s.
    */
   readonly startWaitMs?: number;
-  /** Is told why a version is not good, and an older one holds; or why it could not be saved, or `onChange` failed. */
+  /**
+   * Called when a version is invalid and an older version stays in use, when saving fails, or when an `onChange`
+   * listener throws.
+   */
   readonly onError?: (error: unknown) => void;
 };
 
-/** State is a value, and the document's version that it is of. */
+/** A value and the document version that it came from. */
 interface State<T> {
   readonly value: T;
   readonly version: bigint;
-  /** It was saved, or is the fallback, and the server has not confirmed it yet. */
+  /** Whether the value is a saved version or the fallback, and has not been confirmed by the server yet. */
   readonly stale: boolean;
 }
 
-/** How many versions are tried if the newest ones are not good. */
+/** The maximum number of older versions to try when the latest version is invalid. */
 const triedMax = 20;
 
-/** The value of a configuration document, which changes while the program runs. */
+/** The value of a configuration document, which updates automatically. */
 export class WatchedConfig<T> extends Holding {
   readonly #configs: Configs;
   readonly #name: string;
@@ -58,7 +64,7 @@ export class WatchedConfig<T> extends Holding {
   readonly #options: WatchConfigOptions<T>;
   readonly #left = new AbortController();
   readonly #changes = new Set<(value: T) => void>();
-  /** There is none only until `begin` has returned. */
+  /** Always set once `begin` has returned. */
   #state: State<T> | undefined;
   #error: unknown;
 
@@ -82,39 +88,39 @@ export class WatchedConfig<T> extends Holding {
     }
   }
 
-  /** The newest good value. */
+  /** The latest valid value. */
   get value(): T {
     return this.#state?.value as T;
   }
 
-  /** The document's version that the value is of; 0 for the fallback. */
+  /** The document version that the value came from, or 0 for the fallback. */
   get version(): bigint {
     return this.#state?.version ?? 0n;
   }
 
-  /** The value is one that was saved, or the fallback, and the server has not confirmed it yet. */
+  /** Whether the value is a saved version or the fallback, and has not been confirmed by the server yet. */
   get stale(): boolean {
     return this.#state?.stale ?? true;
   }
 
-  /** Why the newest version is not good; `undefined` if it is. */
+  /** Why the latest version is invalid, or `undefined` if it is valid. */
   get error(): unknown {
     return this.#error;
   }
 
-  /** Has a function called with each new value, and returns what ends that. */
+  /** Calls a listener with each new value. Returns a function that removes the listener. */
   onChange(changed: (value: T) => void): () => void {
     this.#changes.add(changed);
     return () => this.#changes.delete(changed);
   }
 
-  /** Ends the watch; the value stays. */
+  /** Stops the watch. The last value remains available. */
   async release(): Promise<void> {
     this.#left.abort();
     this.end();
   }
 
-  /** start returns once there is a value: the server's, or another one if that does not come in time. */
+  /** Waits for the first value. Uses the saved version or the fallback if the server does not respond in time. */
   async #start(): Promise<void> {
     const { fallback, signal, startWaitMs = startWaitMsDefault } = this.#options;
     const saved = await this.#load();
@@ -134,14 +140,14 @@ export class WatchedConfig<T> extends Holding {
       throw this.#error;
     }
     if (saved === undefined && this.lost?.reason === "INVALID_FIELD") {
-      throw this.lost; // no version can ever come, which the fallback would hide
+      throw this.lost; // the fallback would hide that no version can ever arrive
     }
   }
 
-  /** follow takes each version that is served, and tells when the first one is taken. */
+  /** Applies each version that is served, and calls `onLoaded` afterwards. */
   async #follow(signal: AbortSignal, told: () => void): Promise<void> {
     try {
-      // Who has a value can wait until a mistake is mended.
+      // A watch that already has a value can wait for a misconfiguration to be fixed.
       const served = this.#configs.observeFrom([this.#name], { ...this.#options, signal }, this.#state !== undefined);
       for await (const versions of served) {
         await this.#take(versions.get(this.#name));
@@ -158,7 +164,7 @@ export class WatchedConfig<T> extends Holding {
     }
   }
 
-  /** take makes a version the value, or the newest one before it that is good. */
+  /** Sets the value from a version or, if that version is invalid, from the latest valid version before it. */
   async #take(version: ConfigVersion | undefined): Promise<void> {
     try {
       this.#state = await this.#stateOf(version);
@@ -167,7 +173,7 @@ export class WatchedConfig<T> extends Holding {
       const older = version && (await this.#goodBefore(version.version));
       this.#fail(error);
       if (older === undefined) {
-        return; // the value from before stays
+        return; // keep the previous value
       }
       this.#state = older;
     }
@@ -175,7 +181,7 @@ export class WatchedConfig<T> extends Holding {
       try {
         changed(this.value);
       } catch (error) {
-        report(this.#options.onError, error); // the value is good all the same
+        report(this.#options.onError, error); // the value is still valid
       }
     }
   }
@@ -185,7 +191,10 @@ export class WatchedConfig<T> extends Holding {
     report(this.#options.onError, error);
   }
 
-  /** goodBefore looks for the newest good version before one that is not; undefined if that is the present value, or cannot be had. */
+  /**
+   * Finds the latest valid version before an invalid one. Returns undefined if it is already in use or cannot be
+   * loaded.
+   */
   async #goodBefore(bad: bigint): Promise<State<T> | undefined> {
     const { version: present = 0n, stale = true } = this.#state ?? {};
     if (!stale && present === bad - 1n) {
@@ -208,12 +217,12 @@ export class WatchedConfig<T> extends Holding {
         }
       }
     } catch {
-      // the value stays what it is
+      // Keep the current value.
     }
     return undefined;
   }
 
-  /** stateOf is what a version makes the value; undefined is that there is none. */
+  /** Validates and saves a version. An undefined version means that the document does not exist. */
   async #stateOf(version: ConfigVersion | undefined): Promise<State<T>> {
     const { fallback, store, onError } = this.#options;
     if (version === undefined) {
@@ -232,7 +241,7 @@ export class WatchedConfig<T> extends Holding {
     return { value, version: version.version, stale: false };
   }
 
-  /** load returns what was saved, if that is good. */
+  /** Returns the saved version if it is valid. */
   async #load(): Promise<State<T> | undefined> {
     const name = this.#name;
     try {
@@ -256,7 +265,7 @@ export class WatchedConfig<T> extends Holding {
   }
 }
 
-/** ended returns once a signal has ended. */
+/** Resolves when the signal aborts. */
 function ended(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     whenEnded(signal, resolve);

@@ -21,36 +21,39 @@ import { type ConfigDocument, ConfigService, type GetConfigResponse } from "./ge
 import type { Fence } from "./kv-options.js";
 import type { Schema } from "./schema.js";
 
-/** To whom a version is served while it is rolled out. */
+/** Identifies a client for rollouts. */
 export interface Subject {
-  /** Who asks, such as a user: the same one is always served the same. Default: nobody, whom only complete rollouts reach. */
+  /**
+   * An identity, such as a user ID. The same subject always gets the same version. Without a subject, only 100%
+   * rollouts apply.
+   */
   readonly subject?: string;
-  /** What rollouts by labels go by. */
+  /** Labels to match against a rollout's labels. */
   readonly labels?: Readonly<Record<string, string>>;
 }
 
-/** What every change of a document takes. */
+/** Options for all changes to a document. */
 export interface ConfigChangeOptions extends CallOptions {
-  /** Refuses the change unless this lock is still held. */
+  /** Rejects the request unless this lock is still held. */
   readonly fence?: Fence;
-  /** Names the change, so that a retry of the program's own takes effect once. */
+  /** An idempotency key. If your application retries with the same ID, the request is applied only once. */
   readonly requestId?: string;
 }
 
 export interface PublishOptions extends ConfigChangeOptions, DocumentOptions {
-  /** Is called with each of the server's warnings about the document, such as a number that YAML 1.1 and 1.2 read differently. */
+  /** Called with each server warning about the document, such as a number that YAML 1.1 and 1.2 parse differently. */
   readonly onWarning?: (warning: string) => void;
 }
 
 export interface RollbackOptions
   extends ConfigChangeOptions,
     Pick<DocumentOptions, "comment" | "ifVersion" | "replacesRollout" | "promote"> {
-  /** The version to go back to. Default: the one that was served before. */
+  /** The version to restore. Default: the previously served version. */
   readonly version?: bigint;
 }
 
 export interface RolloutOptions extends ConfigChangeOptions {
-  /** The version that is being rolled out: it is refused if that is another one. Default: whichever is. */
+  /** Rejects the call unless this is the version being rolled out. Default: any version. */
   readonly version?: bigint;
 }
 
@@ -65,7 +68,7 @@ export class Configs {
     this.#namespace = namespace;
   }
 
-  /** Publishes a document, and tells its version. */
+  /** Publishes a document and returns its new version. */
   async publish(name: string, body: Data, options: PublishOptions = {}): Promise<bigint> {
     const request = { ...documentRequest(name, body, options), ...this.#change(options) };
     const { version, warnings } = await this.#connection.unary(ConfigService.method.publishConfig, request, options);
@@ -76,8 +79,8 @@ export class Configs {
   }
 
   /**
-   * Reads the version that is served to a subject, or the one that is named; `undefined` if there is no such document,
-   * or version.
+   * Reads a specific version, or the version served to a subject. Returns `undefined` if the document or version
+   * does not exist.
    */
   async get(
     name: string,
@@ -100,16 +103,16 @@ export class Configs {
     return found?.version ? new ConfigVersion(found) : undefined;
   }
 
-  /** Tells what holds for a document: its versions, its schema and its rollout; `undefined` if there is none. */
+  /** Returns a document's versions, schema and rollout, or `undefined` if it does not exist. */
   async info(name: string, options: CallOptions = {}): Promise<ConfigDetails | undefined> {
     const found = await this.#get(name, { withoutBody: true }, options);
     return found.newestVersion === 0n ? undefined : configDetails(name, found);
   }
 
-  /** Lists the documents, in the order of their names. */
+  /** Lists the documents, sorted by name. */
   async *list(
     options: CallOptions & {
-      /** What their names begin with. Default: all. */
+      /** Lists only names with this prefix. Default: all names. */
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<ConfigInfo, void, undefined> {
@@ -126,7 +129,7 @@ export class Configs {
     }
   }
 
-  /** Shows the versions of a document without their bodies, the newest first. */
+  /** Lists a document's versions without their bodies, newest first. */
   async *history(name: string, options: CallOptions = {}): AsyncGenerator<PublishedVersion, void, undefined> {
     for (let before = 0n; ; ) {
       const request = { namespace: this.#namespace, name, before };
@@ -141,13 +144,13 @@ export class Configs {
     }
   }
 
-  /** Tells the changes from one version to another, as a unified diff. Default: from the one before the newest to that. */
+  /** Returns a unified diff between two versions. By default, it compares the two latest versions. */
   async diff(
     name: string,
     options: CallOptions & {
-      /** The version from which the changes are told. */
+      /** The old version. */
       readonly from?: bigint;
-      /** The version up to which they are told. */
+      /** The new version. */
       readonly to?: bigint;
     } = {},
   ): Promise<string> {
@@ -155,7 +158,7 @@ export class Configs {
     return (await this.#connection.unary(ConfigService.method.diffConfig, request, options)).diff;
   }
 
-  /** Publishes what was served before again, as a new version, or another one. */
+  /** Republishes an earlier version as a new version, and returns the new version number. */
   async rollback(name: string, options: RollbackOptions = {}): Promise<bigint> {
     const { comment = "", ifVersion, replacesRollout = 0n, promote = false } = options;
     const version = options.version ?? (await this.#get(name, { withoutBody: true }, options)).formerVersion;
@@ -164,21 +167,21 @@ export class Configs {
     return (await this.#connection.unary(ConfigService.method.rollbackConfig, request, options)).version;
   }
 
-  /** Changes who is served the version that is being rolled out. To raise the percentage only adds to those who are. */
+  /** Changes the audience of a rollout. When the percentage increases, subjects that already have the version keep it. */
   async setRollout(name: string, rollout: Rollout, options: RolloutOptions = {}): Promise<void> {
     const version = options.version ?? (await this.#rolledOut(name, options));
     const request = { ...this.#change(options), name, rollout: { ...rolloutMessage(rollout), version } };
     await this.#connection.unary(ConfigService.method.setRollout, request, options);
   }
 
-  /** Serves the version that is rolled out to all, or to none. */
+  /** Ends a rollout. `promote` serves its version to all clients, and `abort` stops serving it. */
   async endRollout(name: string, how: "promote" | "abort", options: RolloutOptions = {}): Promise<void> {
     const version = options.version ?? (await this.#rolledOut(name, options));
     const request = { ...this.#change(options), name, promote: how === "promote", version };
     await this.#connection.unary(ConfigService.method.endRollout, request, options);
   }
 
-  /** rolledOut is the version that is being rolled out. */
+  /** Returns the version being rolled out. */
   async #rolledOut(name: string, options: CallOptions): Promise<bigint> {
     const { rollout } = await this.#get(name, { withoutBody: true }, options);
     if (rollout === undefined) {
@@ -187,16 +190,16 @@ export class Configs {
     return rollout.version;
   }
 
-  /** Removes a document with all its versions, and tells whether there was one. */
+  /** Deletes a document and all its versions. Returns whether it existed. */
   async delete(name: string, options: ConfigChangeOptions = {}): Promise<boolean> {
     return (await this.#connection.unary(ConfigService.method.deleteConfig, { ...this.#change(options), name }, options)).deleted;
   }
 
-  /** Shows the version that is served, and each one after it, over any outage; `undefined` while there is none. */
+  /** Yields the served version and each later version, or `undefined` while there is none. Resumes after outages. */
   async *observe(
     name: string,
     options: Subject & {
-      /** Ends it, without an error. */
+      /** Ends the iteration without an error. */
       readonly signal?: AbortSignal;
     } = {},
   ): AsyncGenerator<ConfigVersion | undefined, void, undefined> {
@@ -206,20 +209,20 @@ export class Configs {
   }
 
   /**
-   * Shows several documents as they are served, by their names, and all of them again after each change, over any outage.
-   * Those that were published in one transaction change together; one that does not exist is left out.
+   * Yields the served versions of several documents by name, initially and after each change. Documents published
+   * in one transaction change together, and missing documents are omitted. Resumes after outages.
    */
   async *observeAll<const Name extends string>(
     names: readonly Name[],
     options: Subject & {
-      /** Ends it, without an error. */
+      /** Ends the iteration without an error. */
       readonly signal?: AbortSignal;
     } = {},
   ): AsyncGenerator<ReadonlyMap<Name, ConfigVersion>, void, undefined> {
     yield* this.observeFrom(names, options, false);
   }
 
-  /** @internal `worked` says that it is a part of something that goes on already. */
+  /** @internal `worked` is true if this continues an operation that has already succeeded. */
   async *observeFrom<const Name extends string>(
     names: readonly Name[],
     options: Subject & { readonly signal?: AbortSignal },
@@ -235,7 +238,7 @@ export class Configs {
         if (served !== undefined && documents.length === 0) {
           return undefined;
         }
-        const next = new Map(served); // the caller may keep the one from before
+        const next = new Map(served); // copied, because the caller may keep the previous map
         for (const name of names) {
           const document = documents.find((one) => one.name === name);
           if (document?.version) {
@@ -252,9 +255,10 @@ export class Configs {
   }
 
   /**
-   * Holds the newest good value of a document, typed and checked by a schema, until it is released. The value is that of the newest
-   * version that the schema lets through, else the one that was saved, else the fallback: neither a bad version nor an outage keeps a
-   * program from starting. A name that the server refuses as invalid fails the call, even with a fallback.
+   * Keeps a typed, validated copy of a document up to date until it is released. The value is the latest version
+   * that satisfies the schema. If there is none, it is the saved version, and then the fallback, so an application
+   * can start despite an invalid version or an outage. An invalid document name fails the call even with a
+   * fallback.
    *
    * ```ts
    * await using limits = await client.configs.watch("limits", z.object({ ordersMax: z.number() }));

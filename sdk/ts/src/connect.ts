@@ -8,35 +8,35 @@ import type { ClientState } from "./health.js";
 export type ClientOptions = (
   | (Credential & {
       /**
-       * The base URL of the API, such as `http://127.0.0.1:7700`, or those of several nodes: another one is asked when one
-       * cannot be reached.
+       * The base URL of the API, such as `http://127.0.0.1:7700`. With a list of URLs, the client fails over when a
+       * node is unreachable.
        */
       readonly url: string | readonly string[];
       readonly transport?: never;
     })
   | {
-      /** Carries the calls in the place of the client's own transport, with a credential. */
+      /** A custom transport to use instead of the built-in one. It must add the credential itself. */
       readonly transport: Transport;
       readonly url?: never;
     }
 ) & {
-  /** The namespace of the client's own handles. Default: `default`. */
+  /** The client's default namespace. Default: `default`. */
   readonly namespace?: string;
-  /** How long a call may take, with all attempts, in milliseconds. Default: 10,000. */
+  /** The timeout of a call in milliseconds, including retries. Default: 10,000. */
   readonly timeoutMs?: number;
   /**
-   * Tells the trace that a call is a part of, as the header `traceparent` of W3C Trace Context has it. With OpenTelemetry:
+   * Returns the W3C Trace Context `traceparent` header for the current call. With OpenTelemetry:
    *
    * ```ts
    * () => { const carrier = { traceparent: undefined }; propagation.inject(context.active(), carrier); return carrier.traceparent; }
    * ```
    */
   readonly traceparent?: () => string | undefined;
-  /** Is called when the client is interrupted, and when it is connected again: see `Client.state`. */
+  /** Called when the client disconnects or reconnects. See `Client.state`. */
   readonly onStateChange?: (state: ClientState) => void;
 };
 
-/** @internal connect is what all handles of a client share. Nothing is sent before the first call. */
+/** @internal Creates the connection that all handles of a client share. Nothing is sent before the first call. */
 export function connect(options: ClientOptions): Connection {
   const { timeoutMs = 10_000, traceparent, onStateChange } = options;
   if (options.transport !== undefined) {
@@ -53,7 +53,7 @@ export function connect(options: ClientOptions): Connection {
   });
 }
 
-/** anyOf carries calls to one node, which a client chooses at random, and to the next one when that cannot be reached. */
+/** Sends calls to a randomly chosen node, and fails over to the next node when it is unreachable. */
 function anyOf(transports: Transport[]): Transport {
   const [first] = transports;
   if (first === undefined) {

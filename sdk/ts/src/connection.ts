@@ -15,41 +15,41 @@ import { randomHex } from "./random.js";
 import { type Attempt, Retries } from "./retry.js";
 import { Watches } from "./watches.js";
 
-/** What every call takes. */
+/** Options for every call. */
 export interface CallOptions {
-  /** Ends the call; it then fails with the signal's reason, and a change may have taken place. */
+  /** Cancels the call, which then rejects with the signal's reason. A write may still have been applied. */
   readonly signal?: AbortSignal;
   /**
-   * How long the call may take, with all attempts, in milliseconds. Default: the client's. It is tried until then; but a change that may
-   * have taken place is given up after nine minutes, as the server knows requests for ten.
+   * The timeout in milliseconds, including retries. Default: the client's timeout. A write with an unknown outcome
+   * is retried for at most nine minutes, because the server remembers request IDs for ten.
    */
   readonly timeoutMs?: number;
 }
 
-/** @internal What a connection can do that it need not. */
+/** @internal Optional features of a connection. */
 export interface Extras {
   readonly openStreams?: OpenStreams | undefined;
   readonly openWaits?: (closed: AbortSignal) => Awaiting | undefined;
-  /** Tells the trace that a call is a part of, as `traceparent` of W3C Trace Context has it. */
+  /** Returns the W3C Trace Context `traceparent` header for the current call. */
   readonly traceparent?: (() => string | undefined) | undefined;
-  /** Is told when the client is interrupted, and when it is connected again. */
+  /** Called when the client disconnects or reconnects. See `Client.state`. */
   readonly onStateChange?: ((state: ClientState) => void) | undefined;
 }
 
-/** How long the question takes at most whether the server can be reached again. */
+/** The timeout of a connectivity probe. */
 const probeMs = 5000;
-/** What the API says of a method that changes nothing. */
+/** The idempotency level of read-only methods. */
 const noSideEffects = 1 satisfies MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
 
-/** @internal A Connection is what all handles of a client share: how calls travel, are tried again and end. */
+/** @internal Sends, batches, retries and cancels calls. All handles of a client share one connection. */
 export class Connection {
   readonly transport: Transport;
-  /** How long a call may take that does not say. */
+  /** The default timeout of a call. */
   readonly timeoutMs: number;
   readonly #traceparent: () => string | undefined;
   readonly #gathering: Gathering;
   readonly #closing = new AbortController();
-  /** Begins the request ids of the client: no two clients have one in common. */
+  /** A random prefix that makes request IDs unique across clients. */
   readonly #prefix = `${randomHex(14)}.`;
   readonly #awaiting: Awaiting | undefined;
   #keeper: Keeper | undefined;
@@ -70,12 +70,15 @@ export class Connection {
     this.#awaiting = openWaits?.(this.#closing.signal);
   }
 
-  /** lasting is for something that goes on over failures; `worked` says that it is an earlier thing that goes on. */
+  /**
+   * Creates the retry state of a long-running operation. `worked` is true if it continues an operation that has
+   * already succeeded.
+   */
   lasting(worked = false): Lasting {
     return new Lasting(this.health, worked);
   }
 
-  /** probe asks the server for nothing, and returns why that failed. */
+  /** Sends an empty request and returns its error, if any. */
   async #probe(): Promise<FlotillaError | undefined> {
     try {
       await this.transport.unary(KVService.method.batch, this.closed, probeMs, undefined, create(BatchRequestSchema));
@@ -85,30 +88,30 @@ export class Connection {
     }
   }
 
-  /** requestId names a change, so that it takes effect once however often it is sent. */
+  /** Returns a new request ID, which makes retries of a write idempotent. */
   requestId(): string {
     this.#requests++;
     return this.#prefix + this.#requests.toString(36);
   }
 
-  /** keeper keeps the client's leases alive. */
+  /** Keeps the client's leases alive. */
   get keeper(): Keeper {
     this.#keeper ??= new Keeper(this);
     return this.#keeper;
   }
 
-  /** watches has the client's watches share streams. */
+  /** Multiplexes the client's watches over shared streams. */
   get watches(): Watches {
     this.#watches ??= new Watches(this);
     return this.#watches;
   }
 
-  /** awaiting waits for what may take long, where a transport can. */
+  /** The channel for long waits, if the transport has one. */
   get awaiting(): Awaiting | undefined {
     return this.#awaiting;
   }
 
-  /** closed ends with the client. */
+  /** Aborts when the client is closed. */
   get closed(): AbortSignal {
     return this.#closing.signal;
   }
@@ -117,7 +120,7 @@ export class Connection {
     this.#closing.abort(closed());
   }
 
-  /** unary makes a call of its own, for what waits or is rare. */
+  /** Sends a call as a separate request. Use it for long polls and infrequent calls. */
   async unary<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     input: MessageInitShape<I>,
@@ -134,7 +137,7 @@ export class Connection {
     return this.#retry(options, { changes, make: send, check: () => void encoded(() => toBinary(method.input, request)) });
   }
 
-  /** operate has an operation travel together with others that are made at the same time. */
+  /** Sends an operation in a batch with concurrent operations. */
   async operate(
     operation: Operation["operation"],
     bytes: number,
@@ -149,7 +152,7 @@ export class Connection {
     });
   }
 
-  /** call is unary for what waits for nothing: it travels together with others, as operate does. */
+  /** Like `unary`, but batched like `operate`. Use it only for calls that do not wait. */
   async call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     input: MessageInitShape<I>,
@@ -179,15 +182,15 @@ export class Connection {
   }
 }
 
-/** reads tells whether an operation changes nothing. */
+/** Reports whether an operation is read-only. */
 function reads({ case: kind, value }: Operation["operation"]): boolean {
   return kind === "get" || kind === "range" || (kind === "txn" && value.requestId === "");
 }
 
-/** No timer waits for longer. */
+/** The longest delay that `setTimeout` supports. */
 const timerMaxMs = 2 ** 31 - 1;
 
-/** @internal encoded says what is wrong with a request that has no binary form, such as a count that is not whole. */
+/** @internal Runs an encoder, and converts a failure, such as a fractional count, to an `INVALID_FIELD` error. */
 export function encoded<T>(encode: () => T): T {
   try {
     return encode();

@@ -8,46 +8,47 @@ import type { Queue } from "./queue.js";
 import { after, restMs } from "./time.js";
 
 export interface ConsumeOptions {
-  /** Ends the consumer: nothing more is received, and what nobody has begun with goes back at once. */
+  /** Stops the consumer. It receives no more messages, and immediately nacks those that no handler has started. */
   readonly signal?: AbortSignal;
   /**
-   * How many messages are dealt with at the same time. Default: 10. The next message may come before the acknowledgement
-   * of the one before it has arrived.
+   * The maximum number of concurrent handlers. A handler may start before the previous message's acknowledgement
+   * reaches the server. Default: 10.
    */
   readonly concurrency?: number;
   /**
-   * After how long others have the messages of a consumer that is gone; it renews them by itself. One that is cut off goes on until
-   * others have them, or the queue's own time is over. Default: 30 s.
+   * The visibility timeout, which the consumer extends automatically. If the consumer crashes, its messages are
+   * redelivered after this time. If it is disconnected, handlers continue until their messages are redelivered or
+   * the queue's visibility timeout expires. Default: 30 s.
    */
   readonly visibilityMs?: number;
-  /** How long a message waits that failed. Default: about a second, twice as long each time, up to 5 minutes. */
+  /** The delay before a failed message is retried. Default: about one second, doubling up to 5 minutes. */
   readonly backoffMs?: (deliveries: number) => number;
   /**
-   * How long handlers may go on once the consumer ends, before their signals end too. Default: 30 s. What they have done is told to the
-   * server for ten seconds more, if it is away.
+   * How long handlers can keep running after the consumer stops, before their signals abort. If the server is
+   * unavailable, acknowledgements are retried for another ten seconds. Default: 30 s.
    */
   readonly graceMs?: number;
-  /** Is told why a message was given back, or could not be acknowledged. */
+  /** Called when a handler throws, or when a message cannot be acknowledged. */
   readonly onError?: (error: unknown, message: Message) => void;
 }
 
-/** How long one call waits for messages. */
+/** The duration of one long poll. */
 const waitMs = 15_000;
 const receivedMax = 100;
 
 const visibilityMsDefault = 30_000;
-/** How often the consumer asks how long the queue gives to those who ask for nothing else. */
+/** How often to refresh the queue's default visibility timeout. */
 const settingsMs = 60_000;
-/** For how long the server is told of what a handler has done, from its end on, once the handlers' time is over. */
+/** After the grace period, how long an ack or nack is retried once its handler has returned. */
 const settleMs = 10_000;
-/** For how long the server knows a request by its id, and answers it again. */
+/** How long the server can be relied on to remember a request ID and repeat its response. */
 const knownMs = 9 * 60_000;
 
-/** Held is a message that a handler deals with, or whose end is told to the server. */
+/** A message that is being handled, acknowledged or nacked. */
 interface Held {
   readonly message: Message;
   readonly lose: AbortController;
-  /** When it was received, or renewed last. */
+  /** When the message was received or last extended. */
   renewedAt: number;
 }
 
@@ -73,17 +74,17 @@ class Consumer {
   readonly #options: ConsumeOptions;
   readonly #concurrency: number;
   readonly #visibilityMs: number;
-  /** For how long the queue keeps a message from others by itself. */
+  /** The queue's default visibility timeout. */
   #queueMs = visibilityMsDefault;
   #askedAt = Number.NEGATIVE_INFINITY;
   readonly #held = new Set<Held>();
-  /** How many handlers are under way. */
+  /** The number of running handlers. */
   #handling = 0;
   readonly #working = new Set<Promise<void>>();
   readonly #renewing: ReturnType<typeof setInterval>;
-  /** Ends when the handlers' time is over. */
+  /** Aborts when the grace period ends. */
   readonly #over = new AbortController();
-  /** Has a consumer that is full look again. */
+  /** Wakes the receive loop while it waits for capacity. */
   #wake = () => {};
 
   constructor(queue: Queue, handler: (message: Message, signal: AbortSignal) => unknown, options: ConsumeOptions) {
@@ -98,7 +99,7 @@ class Consumer {
     this.#renewing = setInterval(() => void this.#renew(), this.#visibilityMs / 3);
   }
 
-  /** receiveAll returns when the signal ends, and throws if the server refuses to give messages. */
+  /** Receives messages until the signal aborts. Throws on a permanent error. */
   async receiveAll(end: AbortSignal): Promise<void> {
     const leave = whenEnded(end, () => this.#wake());
     const lasting = this.#queue.lasting(false);
@@ -112,20 +113,22 @@ class Consumer {
 
   async #receiveUntil(end: AbortSignal, lasting: Lasting): Promise<void> {
     void this.#learn();
-    // A request whose answer was lost is made again as it was: so its messages come at once, and not after their time.
+    // If a response is lost, repeat the same request, so that its messages arrive without waiting for their visibility
+    // timeout.
     let request: { requestId: string; max: number; asked: number; unknown?: boolean } | undefined;
     while (!end.aborted) {
       const free = this.#free();
       if (free <= 0) {
-        // No race of promises: one that is long pending, as a slow handler's, keeps what is left of all its races.
+        // Avoid Promise.race: a long-pending promise, such as a slow handler's, retains memory for every race that it
+        // was in.
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
         });
         continue;
       }
       try {
-        // The end of the signal ends the waiting and no request for messages: its answer may have some, which
-        // nobody else would get for long.
+        // The signal cancels waits, but not receives. A dropped response could contain messages, which would then stay
+        // invisible.
         const now = performance.now();
         request = request && now - request.asked < knownMs ? request : undefined;
         request ??= { requestId: this.#queue.requestId(), max: Math.min(free, receivedMax), asked: now };
@@ -135,7 +138,8 @@ class Consumer {
         for (const message of messages) {
           this.#begin(message, asked, end.aborted);
         }
-        // Receiving may write to the log, and waiting does not. Each wait looks at the queue anew, so a missed wake-up strands nothing.
+        // A receive may write to the log, but a wait does not. Each wait checks the queue again, so a missed wake-up is
+        // harmless.
         for (let ready = messages.length > 0; !ready; ) {
           ready = await this.#queue.ready(lasting.refused ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
           lasting.works();
@@ -158,14 +162,14 @@ class Consumer {
   }
 
   /**
-   * free is how many messages there is room for. The next ones are received while the last ones are acknowledged: the
-   * server can write both to its log at once.
+   * Returns how many more messages can be received. Receives overlap with pending acknowledgements, so that the
+   * server can commit both together.
    */
   #free(): number {
     return Math.min(this.#concurrency - this.#handling, 2 * this.#concurrency - this.#working.size);
   }
 
-  /** finish returns once all handlers have ended, and the server knows what they have done. */
+  /** Waits until all handlers have returned and their messages are settled. */
   async finish(): Promise<void> {
     const { graceMs = 30_000 } = this.#options;
     const grace = after(() => {
@@ -217,11 +221,11 @@ class Consumer {
         await this.#settle(failed ? this.#givingBack(held, failed.error) : settle);
       }
     } catch (error) {
-      report(this.#options.onError, error, message); // it comes again
+      report(this.#options.onError, error, message); // the message will be redelivered
     }
   }
 
-  /** givingBack is what gives a message back whose handler has failed. */
+  /** Returns a function that nacks a message after its handler has failed. */
   #givingBack({ message, lose }: Held, error: unknown): (options: SettleOptions) => Promise<void> {
     const reason = reasonOf(error);
     const delayMs = (this.#options.backoffMs ?? restMs)(message.deliveries);
@@ -232,11 +236,11 @@ class Consumer {
         if (fromCall(failure).reason !== "UNIMPLEMENTED") {
           throw failure;
         }
-        return message.nack({ ...options, ...back }); // servers that are older take no reason
+        return message.nack({ ...options, ...back }); // older servers do not accept a reason
       });
   }
 
-  /** settle tells the server of the end of a message, over any outage, until that is answered: also that the receipt has ended. */
+  /** Retries an ack or nack across outages until the server accepts it or rejects the receipt. */
   async #settle(settle: (options: SettleOptions) => Promise<void>): Promise<void> {
     const late = new AbortController();
     const { signal } = late;
@@ -270,7 +274,7 @@ class Consumer {
     }
   }
 
-  /** learn finds out what the queue's own time is. */
+  /** Refreshes the queue's default visibility timeout. */
   async #learn(): Promise<void> {
     const now = performance.now();
     if (now - this.#askedAt < settingsMs) {
@@ -280,11 +284,11 @@ class Consumer {
     try {
       this.#queueMs = (await this.#queue.get()).settings.visibilityMs ?? visibilityMsDefault;
     } catch {
-      this.#askedAt = Number.NEGATIVE_INFINITY; // what is known holds on, and the next renewal asks again
+      this.#askedAt = Number.NEGATIVE_INFINITY; // keep the known value, and retry at the next renewal
     }
   }
 
-  /** renew keeps the messages that are held from others, and ends the work on those that are lost. */
+  /** Extends the visibility timeout of held messages, and aborts the handlers of lost messages. */
   async #renew(): Promise<void> {
     const held = [...this.#held].filter(({ message }) => !message.settled);
     for (let i = 0; i < held.length; i += receivedMax) {
@@ -297,16 +301,16 @@ class Consumer {
           { timeoutMs: this.#visibilityMs / 3 },
         )
         .catch((error: unknown) => fromCall(error));
-      // No time passes for the messages while their server is away, so only the queue's own time says when it has been too long.
+      // Visibility timers pause during a server outage, so keep working for up to the queue's own visibility timeout.
       const keptMs = Math.max(this.#visibilityMs, this.#queueMs) - this.#visibilityMs / 3;
       part.forEach((one, at) => {
         const error = errors instanceof FlotillaError ? errors : errors[at];
         if (error === undefined) {
           one.renewedAt = asked;
         } else if (one.message.settled) {
-          // it was dealt with meanwhile
+          // The message was settled in the meantime.
         } else if (error.reason === "RECEIPT_STALE" || performance.now() > one.renewedAt + keptMs) {
-          one.lose.abort(error); // others may have it soon
+          one.lose.abort(error); // the message may be redelivered soon
         }
       });
     }
@@ -316,10 +320,10 @@ class Consumer {
   }
 }
 
-/** What is said of a request that settles a message, each time that it is made. */
+/** The options for each attempt of an ack or nack. */
 type SettleOptions = CallOptions & { readonly requestId: string };
 
-/** reasonOf is what an error says, whatever was thrown; nothing if that has no text. */
+/** Returns the message of any thrown value, or an empty string if it cannot be converted. */
 function reasonOf(error: unknown): string {
   try {
     return String(error instanceof Error ? error.message : error);

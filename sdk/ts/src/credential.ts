@@ -2,17 +2,17 @@ import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
 import { whenEnded } from "./ending.js";
 import { FlotillaError } from "./errors.js";
 
-/** A token and its end, as `Tenant.token` tells them. */
+/** A token and its expiration time, as returned by `Tenant.token`. */
 export interface Token {
-  /** What is sent. */
+  /** The bearer token. */
   readonly token: string;
-  /** When it ends. */
+  /** When the token expires. */
   readonly expires?: Date | undefined;
 }
 
 type Provided = string | Token;
 
-/** Who calls: by an API key, by a token that ends soon, or by a function that gets one, which is asked again before that ends. */
+/** How the client authenticates: with an API key, a short-lived token, or a function that provides tokens. */
 export type Credential =
   | {
       /** The secret of an API key. */
@@ -21,15 +21,16 @@ export type Credential =
       readonly tokenProvider?: never;
     }
   | {
-      /** A token, which does for as long as it lasts. */
+      /** A token. The client cannot refresh it when it expires. */
       readonly token: string;
       readonly apiKey?: never;
       readonly tokenProvider?: never;
     }
   | {
       /**
-       * Gets a token, as text or with its end. It is asked again when a fifth of the token's time is left, if that is known: it is of a
-       * JSON Web Token, as all of Flotilla's are. Calls go on with the present one meanwhile.
+       * Returns a token, optionally with its expiration time. The client calls it again when a fifth of the token's
+       * lifetime remains, and uses the current token in the meantime. The lifetime is also read from JSON Web
+       * Tokens, which include all Flotilla tokens.
        */
       readonly tokenProvider: () => string | Token | Promise<string | Token>;
       readonly apiKey?: never;
@@ -37,8 +38,8 @@ export type Credential =
     };
 
 /**
- * authorized sends the credential with each call. One whose token is refused is made again with a new one. A stream cannot be, as what it
- * has sent is gone: it fails as if it was cut, so that whoever needs it begins another one.
+ * Adds the credential to each call. If a token is rejected, the call is retried with a new token. A stream cannot
+ * be replayed, so it fails as if it was disconnected, and its owner opens a new stream.
  */
 export function authorized({ apiKey, token, tokenProvider }: Credential): Interceptor {
   if (tokenProvider === undefined) {
@@ -80,7 +81,7 @@ export function authorized({ apiKey, token, tokenProvider }: Credential): Interc
 
 type Next = ReturnType<Interceptor>;
 
-/** watched makes a call, and tells when its credential is let in or refused, also in the middle of a stream. */
+/** Makes a call, and reports when its credential is accepted or rejected, including in the middle of a stream. */
 async function watched(next: Next, request: Parameters<Next>[0], tell: () => void, works = () => {}): ReturnType<Next> {
   const failed = (error: unknown) => {
     if (refused(error)) {
@@ -104,7 +105,7 @@ function refused(error: unknown): boolean {
   return error instanceof ConnectError && error.code === Code.Unauthenticated;
 }
 
-/** heard passes messages on, and tells of each, and why there are no more. */
+/** Forwards a stream's messages, and reports each message and the final error. */
 async function* heard<T>(messages: AsyncIterable<T>, works: () => void, failed: (error: unknown) => void): AsyncGenerator<T> {
   try {
     for await (const message of messages) {
@@ -117,22 +118,22 @@ async function* heard<T>(messages: AsyncIterable<T>, works: () => void, failed: 
   }
 }
 
-/** Held is a token that is used. Moments are those of `performance.now`. */
+/** The token in use. Times are on the `performance.now` clock. */
 interface Held {
   readonly text: string;
   readonly endsAt: number;
   renewAt: number;
-  /** It came in the place of one that was refused, and nothing was let in since. */
+  /** Whether it replaces a rejected token, and no call has been accepted since. */
   replaces: boolean;
 }
 
-/** Tokens are those of a provider, one after the other. */
+/** Caches and refreshes the tokens of a provider. */
 class Tokens {
   readonly #provider: () => Provided | Promise<Provided>;
   #held: Held | undefined;
-  /** The next one, while it is asked for. */
+  /** The refresh in progress. */
   #next: Promise<Held> | undefined;
-  /** One was refused, and nothing was let in since. */
+  /** Whether a token was rejected, and no call has been accepted since. */
   #refused = false;
 
   constructor(provider: () => Provided | Promise<Provided>) {
@@ -147,12 +148,12 @@ class Tokens {
     }
     if (this.#next === undefined) {
       this.#next = this.#ask();
-      this.#next.catch(() => {}); // calls that need it are told
+      this.#next.catch(() => {}); // calls that need the token get the error
     }
     return held !== undefined && now < held.endsAt ? held : heeding(signal, this.#next);
   }
 
-  /** forget has the next call ask for another token, unless there is one already. */
+  /** Discards a token, unless it has already been replaced. */
   forget(held: Held): void {
     if (this.#held === held) {
       this.#held = undefined;
@@ -160,7 +161,7 @@ class Tokens {
     }
   }
 
-  /** works says that a token was let in. */
+  /** Records that a token was accepted. */
   works(held: Held): void {
     held.replaces = false;
     if (this.#held === held) {
@@ -197,7 +198,10 @@ async function provided(provider: () => Provided | Promise<Provided>): Promise<O
   return { text, renewAt: now + leftMs * 0.8, endsAt: now + leftMs };
 }
 
-/** timeLeft is for how long a token is good; for ever if nobody knows. The clocks of this machine and of the issuer may differ. */
+/**
+ * Returns a token's remaining lifetime, or infinity if it is unknown. Tolerates clock skew between this machine and
+ * the issuer.
+ */
 function timeLeft(token: string, expires: Date | undefined): number {
   const end = expires?.getTime() ?? endOf(token);
   if (end === undefined) {
@@ -209,12 +213,12 @@ function timeLeft(token: string, expires: Date | undefined): number {
   return left > 0 && left <= whole ? left : whole;
 }
 
-/** endOf is when a JSON Web Token ends, if it is one. */
+/** Returns the expiration time of a JSON Web Token, or undefined for other tokens. */
 function endOf(token: string): number | undefined {
   return claim(token, "exp");
 }
 
-/** claim is a moment that a JSON Web Token tells, in milliseconds since 1970. */
+/** Reads a time claim from a JSON Web Token, in Unix milliseconds. */
 function claim(token: string, name: "exp" | "iat"): number | undefined {
   try {
     const claims: unknown = JSON.parse(atob((token.split(".")[1] ?? "").replaceAll("-", "+").replaceAll("_", "/")));
@@ -225,7 +229,7 @@ function claim(token: string, name: "exp" | "iat"): number | undefined {
   }
 }
 
-/** checked is a credential that can be sent. An error does not show it. */
+/** Validates a credential. The error never contains it. */
 function checked(name: string, credential: string | undefined, final: boolean): string {
   const text = typeof credential === "string" ? credential.trim() : "";
   if (!/^[!-~]+$/.test(text)) {
@@ -236,7 +240,7 @@ function checked(name: string, credential: string | undefined, final: boolean): 
   return text;
 }
 
-/** heeding waits for something until the signal ends. */
+/** Waits for a promise, and rejects if the signal aborts first. */
 function heeding<T>(signal: AbortSignal, promise: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const leave = whenEnded(signal, () => reject(signal.reason));

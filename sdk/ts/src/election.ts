@@ -7,32 +7,32 @@ import { either } from "./ending.js";
 import { follow } from "./follow.js";
 import { AwaitLeadershipRequestSchema, ElectionService, type LeaderResponse } from "./gen/flotilla/v1/election_pb.js";
 
-/** Who leads. */
+/** The leader of an election. */
 export interface Leader {
-  /** The leader's fencing token: greater than that of every leader before. */
+  /** The leader's fencing token, which is greater than the token of every previous leader. */
   readonly token: bigint;
-  /** What the leader has said of itself last. */
+  /** The value that the leader last published. */
   readonly value: Uint8Array;
-  /** The same as text. */
+  /** The value as text. */
   readonly text: string;
-  /** The id of the lease that it leads on. */
+  /** The ID of the leader's lease. */
   readonly lease: bigint;
-  /** When it began to lead. */
+  /** When it became the leader. */
   readonly since: Date | undefined;
 }
 
-/** A leadership that is held. */
+/** A held leadership. */
 export class Leadership extends Claim {
-  /** @internal set by who makes it */
+  /** @internal Set by `Elections`. */
   proclaimAs: (value: Data, options: CallOptions) => Promise<void> = async () => {};
 
-  /** Changes the value that all others are told. */
+  /** Publishes a new value to observers. */
   proclaim(value: Data, options: CallOptions = {}): Promise<void> {
     return this.proclaimAs(value, options);
   }
 }
 
-/** The elections of a namespace: one of many leads, and all others are told who it is. */
+/** The leader elections of a namespace. */
 export class Elections {
   readonly #connection: Connection;
   readonly #namespace: string;
@@ -43,12 +43,12 @@ export class Elections {
     this.#namespace = namespace;
   }
 
-  /** Waits until this one leads, over any outage. `value` is what all others are told of it. */
+  /** Waits, across outages, until this client is the leader. Observers then see `value`. */
   campaign(name: string, value: Data, options: ClaimOptions = {}): Promise<Leadership> {
     return this.#take(name, value, options, false);
   }
 
-  /** Campaigns, and fails with `LockHeldError` if somebody else leads. */
+  /** Becomes the leader without waiting. Throws `LockHeldError` if there is already a leader. */
   tryCampaign(name: string, value: Data, options: ClaimOptions = {}): Promise<Leadership> {
     return this.#take(name, value, options, true);
   }
@@ -66,8 +66,8 @@ export class Elections {
   }
 
   /**
-   * Campaigns, does the work while this one leads, and resigns once the work has ended. The work's `signal` ends
-   * when the leadership is lost, and it then campaigns again; it also ends with the signal of the options, which ends all.
+   * Campaigns, runs `work` as the leader, and then resigns. If the leadership is lost, the signal passed to `work`
+   * aborts and the client campaigns again. `options.signal` aborts both the work and the campaign.
    */
   async lead<T>(
     name: string,
@@ -89,21 +89,21 @@ export class Elections {
         }
       } finally {
         end.leave();
-        await leadership.release().catch(() => {}); // another one leads after its time
+        await leadership.release().catch(() => {}); // on failure, the leadership expires after its TTL
       }
     }
   }
 
-  /** Tells who leads; `undefined` if nobody does. */
+  /** Returns the current leader, or `undefined` if there is none. */
   async leader(name: string, options: CallOptions = {}): Promise<Leader | undefined> {
     return leaderOf(await this.#connection.unary(ElectionService.method.leader, { namespace: this.#namespace, name }, options));
   }
 
-  /** Shows who leads, and then each change, over any outage. */
+  /** Yields the current leader and each change. Resumes after outages. */
   async *observe(
     name: string,
     options: {
-      /** Ends it, without an error. */
+      /** Ends the iteration without an error. */
       readonly signal?: AbortSignal;
     } = {},
   ): AsyncGenerator<Leader | undefined, void, undefined> {

@@ -1,7 +1,10 @@
-/** What is to be done when a signal ends. Each signal has one listener, however much waits: Node takes many for a leak. */
+/** The abort callbacks of each signal. They share one listener, because Node reports many listeners as a leak. */
 const waiting = new WeakMap<AbortSignal, Set<() => void>>();
 
-/** whenEnded does something when a signal ends, and returns what takes that back. A signal that has ended does nothing more. */
+/**
+ * Registers an abort callback, and returns a function that removes it. The callback never runs if the signal has
+ * already aborted.
+ */
 export function whenEnded(signal: AbortSignal, act: () => void): () => void {
   let all = waiting.get(signal);
   if (all === undefined) {
@@ -14,15 +17,15 @@ export function whenEnded(signal: AbortSignal, act: () => void): () => void {
   return () => all.delete(act);
 }
 
-/** An Ending is a signal that ends with others, which know it until it is left. */
+/** A signal that aborts with its source signals. Call `leave` to detach it from them. */
 export interface Ending {
   readonly signal: AbortSignal;
   leave(): void;
 }
 
 /**
- * either ends with the first of some signals. Leave it once nothing depends on it any more: the signals may last as long as the
- * program. `AbortSignal.any` cannot be left, and Node keeps something of each one.
+ * Returns a signal that aborts when any of the given signals does. Call `leave` when done, because the sources may
+ * live as long as the process. `AbortSignal.any` cannot be detached, and leaks memory in Node.
  */
 export function either(...signals: readonly [AbortSignal, ...(AbortSignal | undefined)[]]): Ending {
   const all = signals.filter((signal) => signal !== undefined);

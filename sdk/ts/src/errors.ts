@@ -3,51 +3,54 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { type ErrorInfo, ErrorInfoSchema, type Error as ErrorMessage, Reason } from "./gen/flotilla/v1/error_pb.js";
 
 /**
- * Why a call failed: what the server says, or one of the client's own.
+ * Why a call failed. It is either a reason from the server or one of these client reasons:
  *
- * - `UNREACHABLE`: no answer came, from whichever cause.
- * - `TIMEOUT`: the call's time was over.
+ * - `UNREACHABLE`: no response arrived.
+ * - `TIMEOUT`: the call timed out.
  * - `CLOSED`: the client was closed.
  */
 export type FailureReason = Exclude<keyof typeof Reason, "UNSPECIFIED"> | "UNREACHABLE" | "TIMEOUT" | "CLOSED";
 
 const tag = Symbol.for("@flotilla/client/error");
 
-/** What a `FlotillaError` is made of, for those that a program throws itself, as in its tests. */
+/** The fields of a `FlotillaError`, for creating errors yourself, for example in tests. */
 export interface ErrorDetails {
-  /** Why, for programs. */
+  /** A machine-readable error code. */
   readonly reason: FailureReason;
-  /** After how many milliseconds it is worth another try. */
+  /** How many milliseconds to wait before retrying. */
   readonly retryAfter?: number | undefined;
-  /** Whether a change may have taken place all the same. Default: no. */
+  /** Whether the write may have been applied despite the error. Default: false. */
   readonly outcomeUnknown?: boolean;
-  /** Whether no further attempt can mend it. Default: no. */
+  /** Whether the error is permanent, so that retrying cannot help. Default: false. */
   readonly final?: boolean;
-  /** What is told besides, such as the limit that was passed. */
+  /** Additional details, such as the limit that was exceeded. */
   readonly metadata?: Readonly<Record<string, string>>;
-  /** The error behind it. */
+  /** The underlying error. */
   readonly cause?: unknown;
 }
 
 /**
- * What every call fails with, but for one that its own `signal` ended, which fails with the signal's reason.
+ * The error thrown by failed calls. A call that is aborted by its `signal` throws the signal's reason instead.
  *
- * `instanceof` also knows errors of another copy of this package, and tells the classes below by their reason.
+ * `instanceof` matches subclasses by reason, and also recognizes errors from other copies of this package.
  */
 export class FlotillaError extends Error {
-  /** @internal the class's name, which minifiers leave as it is. */
+  /** @internal The class name, as a string that survives minification. */
   static readonly label: string = "FlotillaError";
-  /** @internal the reasons that a class stands for; none is all. */
+  /** @internal The reasons that the class matches. An empty list matches all reasons. */
   static readonly reasons: readonly FailureReason[] = [];
-  /** Why, for programs. */
+  /** A machine-readable error code. */
   readonly reason: FailureReason;
-  /** After how many milliseconds it is worth another try, if the server says so. */
+  /** How many milliseconds to wait before retrying, if the server specified a delay. */
   readonly retryAfter: number | undefined;
-  /** Whether a change may have taken place all the same. It is false if that is sure, as for a connection that was refused. */
+  /**
+   * Whether the write may have been applied despite the error. If false, it was certainly not applied, as with a
+   * refused connection.
+   */
   readonly outcomeUnknown: boolean;
-  /** What the server tells besides, such as the limit that was passed. */
+  /** Additional details, such as the limit that was exceeded. */
   readonly metadata: Readonly<Record<string, string>>;
-  /** @internal whether no further attempt can mend it. */
+  /** @internal Whether the error is permanent. */
   readonly final: boolean;
 
   constructor(message: string, details: ErrorDetails) {
@@ -61,7 +64,7 @@ export class FlotillaError extends Error {
     Object.defineProperty(this, tag, { value: true });
   }
 
-  /** @internal makes an error of the class that its reason has. */
+  /** @internal Creates an error of the class that matches the reason. */
   static of(message: string, details: ErrorDetails): FlotillaError {
     return make(message, details);
   }
@@ -74,7 +77,7 @@ export class FlotillaError extends Error {
   }
 }
 
-/** The key has another revision than the one that was named, exists, or does not, against what the call asked for. */
+/** A precondition on a revision, a version or the existence of a key failed. */
 export class ConflictError extends FlotillaError {
   /** @internal */
   static override readonly label = "ConflictError";
@@ -82,7 +85,7 @@ export class ConflictError extends FlotillaError {
   static override readonly reasons: readonly FailureReason[] = ["REVISION_MISMATCH", "KEY_EXISTS", "KEY_NOT_FOUND", "VERSION_MISMATCH"];
 }
 
-/** What was asked for was dropped from the history. */
+/** The requested revision has been compacted. */
 export class CompactedError extends FlotillaError {
   /** @internal */
   static override readonly label = "CompactedError";
@@ -95,7 +98,7 @@ export class CompactedError extends FlotillaError {
   }
 }
 
-/** Somebody else has the lock. */
+/** Another client holds the lock. */
 export class LockHeldError extends FlotillaError {
   /** @internal */
   static override readonly label = "LockHeldError";
@@ -103,7 +106,7 @@ export class LockHeldError extends FlotillaError {
   static override readonly reasons: readonly FailureReason[] = ["LOCK_HELD"];
 }
 
-/** The lock, leadership or partition is lost: stop acting as its holder. */
+/** The lock, leadership, partition, lease or message was lost. Stop acting as its owner. */
 export class LostError extends FlotillaError {
   /** @internal */
   static override readonly label = "LostError";
@@ -111,7 +114,7 @@ export class LostError extends FlotillaError {
   static override readonly reasons: readonly FailureReason[] = ["FENCING_TOKEN_STALE", "LEASE_NOT_FOUND", "RECEIPT_STALE"];
 }
 
-/** The credential is missing, wrong, or ran out; or it allows less. */
+/** The credential is missing, invalid or expired, it lacks a permission, or the tenant is suspended. */
 export class AccessError extends FlotillaError {
   /** @internal */
   static override readonly label = "AccessError";
@@ -119,7 +122,7 @@ export class AccessError extends FlotillaError {
   static override readonly reasons: readonly FailureReason[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "TENANT_SUSPENDED"];
 }
 
-/** A limit of the tenant is reached; `retryAfter` says when to come again, if that helps. */
+/** A tenant limit was reached. `retryAfter` is set if retrying later can help. */
 export class QuotaError extends FlotillaError {
   /** @internal */
   static override readonly label = "QuotaError";
@@ -127,7 +130,7 @@ export class QuotaError extends FlotillaError {
   static override readonly reasons: readonly FailureReason[] = ["QUOTA_EXCEEDED"];
 }
 
-/** The server could not be asked, or its answer did not come in time. */
+/** The server is unreachable or did not respond in time. */
 export class UnavailableError extends FlotillaError {
   /** @internal */
   static override readonly label = "UnavailableError";
@@ -156,7 +159,7 @@ function milliseconds(duration: Duration | undefined): number | undefined {
 function ofInfo(message: string, info: ErrorInfo, cause?: unknown): FlotillaError {
   const reason = Reason[info.reason] as FailureReason | undefined;
   return make(message, {
-    reason: reason ?? "INTERNAL", // of a server that is newer
+    reason: reason ?? "INTERNAL", // a newer server may send an unknown reason
     retryAfter: milliseconds(info.retryAfter),
     outcomeUnknown: info.reason === Reason.OUTCOME_UNKNOWN || info.reason === Reason.INTERNAL,
     metadata: info.metadata,
@@ -164,19 +167,19 @@ function ofInfo(message: string, info: ErrorInfo, cause?: unknown): FlotillaErro
   });
 }
 
-/** @internal fromMessage is the error of one operation of a batch. */
+/** @internal Converts the error of one operation in a batch. */
 export function fromMessage(error: ErrorMessage): FlotillaError {
   return error.info ? ofInfo(error.message, error.info) : make(error.message, { reason: "INTERNAL", outcomeUnknown: true });
 }
 
-/** @internal fromCall is the error of a whole call. */
+/** @internal Converts the error of a whole call. */
 export function fromCall(error: unknown): FlotillaError {
   if (error instanceof FlotillaError) {
     return error;
   }
   const told = ConnectError.from(error);
   if (told.cause instanceof FlotillaError) {
-    return told.cause; // of the client's own, such as one without a credential
+    return told.cause; // raised by the client, for example for a missing credential
   }
   const info = told.findDetails(ErrorInfoSchema)[0];
   if (info) {
@@ -194,7 +197,7 @@ export function fromCall(error: unknown): FlotillaError {
   });
 }
 
-/** @internal invalid is the error of a call that the client refuses to send. */
+/** @internal Creates the error for a request that fails client-side validation. */
 export function invalid(message: string, field?: string, cause?: unknown): FlotillaError {
   return make(field === undefined ? message : `${field}: ${message}`, {
     reason: "INVALID_FIELD",
@@ -208,7 +211,7 @@ export function timeout(cause?: unknown, outcomeUnknown = true): FlotillaError {
   return make("the call's time was over before its answer came", { reason: "TIMEOUT", outcomeUnknown, cause });
 }
 
-/** @internal withOutcome is an error that says whether a change may have taken place. Other calls may have failed with the same one. */
+/** @internal Returns the error with `outcomeUnknown` set. It makes a copy, because other calls may share the error. */
 export function withOutcome(error: FlotillaError, outcomeUnknown: boolean): FlotillaError {
   if (error.outcomeUnknown === outcomeUnknown) {
     return error;
@@ -217,10 +220,10 @@ export function withOutcome(error: FlotillaError, outcomeUnknown: boolean): Flot
   return make(message, { reason, retryAfter, metadata, final, cause, outcomeUnknown });
 }
 
-/** @internal report tells a function of the program's of an error. If it fails itself, at once or later, that stops nothing here. */
+/** @internal Calls an application's error callback, and ignores any exception or rejection from it. */
 export function report<A extends unknown[]>(told: ((...args: A) => unknown) | undefined, ...args: A): void {
   const tell = async () => told?.(...args);
-  tell().catch(() => {}); // there is nobody else to tell
+  tell().catch(() => {}); // there is nowhere else to report it
 }
 
 /** @internal */
@@ -228,12 +231,12 @@ export function closed(): FlotillaError {
   return make("the client is closed", { reason: "CLOSED" });
 }
 
-/** Codes of Node's after which a request surely was not sent. */
+/** Node error codes that guarantee that the request was not sent. */
 const neverConnected = /\b(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH)\b/;
 
 const elsewhere = "the URL leads to something that is not Flotilla's API: give the address of the API alone, such as http://127.0.0.1:7700";
 
-/** mistakeOf says what to do about an error that no further attempt mends; undefined for others. */
+/** Returns advice if the error is caused by a misconfiguration, which retrying cannot fix. */
 function mistakeOf(error: ConnectError): string | undefined {
   switch (error.code) {
     case Code.Unimplemented:
@@ -256,7 +259,7 @@ function mistakeOf(error: ConnectError): string | undefined {
   return undefined;
 }
 
-/** textOf is all that an error and its causes say. */
+/** Joins the messages and codes of an error and its causes. */
 function textOf(error: unknown): string {
   let text = "";
   for (let next = error, depth = 0; next instanceof Error && depth < 5; next = next.cause, depth++) {

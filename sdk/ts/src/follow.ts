@@ -3,15 +3,15 @@ import type { CallOptions, Connection } from "./connection.js";
 import { either } from "./ending.js";
 import { durationOf } from "./time.js";
 
-/** How long one question waits for something new. */
+/** The duration of one long poll. */
 const newsMs = 15_000;
-/** When an answer to such a question is surely lost. */
+/** The timeout after which the response to a long poll is considered lost. */
 const lostMs = 20_000;
 
 /**
- * follow shows a state, and then each newer one, over any outage, until the signal ends it or the loop is left.
- * Who is slow sees the newest state and not all between. `ask` returns undefined while nothing is new, for which the server is to wait
- * for so long.
+ * Long-polls a state and yields each change, across outages, until the signal aborts or the loop exits. A slow
+ * reader skips intermediate states. `poll` asks the server to wait for the given duration, and returns undefined if
+ * nothing changed.
  */
 export async function* follow<T>(
   connection: Connection,

@@ -3,32 +3,31 @@ import type { Transport } from "@connectrpc/connect";
 import { BatchRequestSchema, KVService, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type Call, Waiting } from "./waiting.js";
 
-/** What the server takes in one request, less what else is in it. */
+/** The server's request limits, with a margin for overhead. */
 const operationsMax = 1000;
 const bytesMax = 3 << 20;
-/** More requests than these are not under way at once: what comes then goes together, when one is answered. */
+/** The maximum number of requests in flight. Further operations accumulate until a response arrives. */
 const requestsMax = 8;
 
-/** Streams carry operations where a transport has streams that go both ways. */
+/** Sends operations over bidirectional streams, if the transport supports them. */
 export interface Streams {
-  /** Has what waits taken and answered, unless no stream is to be had now. */
+  /** Starts sending the backlog. Returns false if no stream is available. */
   carry(): boolean;
 }
 
-/** A Line is what waits to be sent. */
+/** The operations that are waiting to be sent. */
 export interface Line {
-  /** Removes what goes with the next message. */
+  /** Removes and returns the next batch. */
   take(): Waiting[];
-  /** Finds another way for what is left in it. */
+  /** Schedules sending of the remaining operations. */
   plan(): void;
 }
 
 export type OpenStreams = (transport: Transport, closed: AbortSignal, line: Line) => Streams;
 
 /**
- * Gathering sends the operations of one tick together: a hundred calls that are made at once cost the
- * server, and their program, little more than one. A call alone is a request; what comes together goes by
- * a stream, if there are any, and by a request otherwise.
+ * Batches the operations of one tick, so that a hundred concurrent calls cost little more than one. A single call
+ * is sent as a request. A batch uses a stream if one is available, and a request otherwise.
  */
 export class Gathering implements Line {
   readonly #transport: Transport;
@@ -62,7 +61,7 @@ export class Gathering implements Line {
       const alone = this.#waiting.length === 1 && this.#requests === 0;
       if ((alone || !this.#streams?.carry()) && this.#requests < requestsMax) {
         void this.#send();
-        this.plan(); // what was too much for one request
+        this.plan(); // for operations that did not fit in this request
       }
     });
   }

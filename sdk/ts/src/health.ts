@@ -1,36 +1,39 @@
 import type { FlotillaError } from "./errors.js";
 import { background } from "./time.js";
 
-/** Whether a client can do its work. */
+/** The connection state of a client. */
 export interface ClientState {
   /**
-   * It is false while the client is interrupted: for a second or longer no server could be reached, or none lets the client do its
-   * work, as while its tenant is suspended. It is also false while something that the program has begun, such as a consumer or a
-   * registration, cannot go on because the server refuses it. A client that has not called yet counts as connected.
+   * False if, for at least a second, the servers have been unreachable or have rejected the client, for example
+   * because its tenant is suspended. It is also false while the server rejects a background operation, such as a
+   * consumer or a registration. A client that has not made a call yet counts as connected.
    */
   readonly connected: boolean;
-  /** Since when that is so. */
+  /** When this state began. */
   readonly since: Date;
-  /** Why the client is interrupted; `undefined` while it is connected. */
+  /** Why the client is disconnected, or `undefined` while it is connected. */
   readonly error: FlotillaError | undefined;
 }
 
-/** How long trouble lasts before it is told: servers start again, and leaders change. */
+/** How long a problem must last before it is reported. This hides restarts and leader changes. */
 const toldAfterMs = 1000;
-/** The pauses after which a server is asked whether it can be reached again. */
+/** The bounds of the delay between connectivity probes. */
 const probeMinMs = 100;
 const probeMaxMs = 5000;
 
-/** A Trouble is why something does not work. */
+/** An ongoing failure. */
 interface Trouble {
   readonly since: number;
   error: FlotillaError;
 }
 
-/** What can have trouble, besides all that lasts: the way to the server, which a probe finds out, and the shard, which only calls do. */
+/**
+ * What can fail, besides long-running operations. Probes test the connection, but only real calls reach the shard's
+ * leader.
+ */
 type Part = "connection" | "leader";
 
-/** partOf is what has trouble if an attempt failed with an error; undefined if the server did its work. */
+/** Returns the part that an error implicates, or undefined if the server handled the request normally. */
 function partOf({ reason }: FlotillaError): Part | undefined {
   switch (reason) {
     case "NOT_LEADER":
@@ -48,10 +51,10 @@ function partOf({ reason }: FlotillaError): Part | undefined {
   }
 }
 
-/** Health knows the troubles of a client. All its attempts report to it, and all that lasts reports the refusals that hold it up. */
+/** Derives the client's state from the result of each attempt, and from the errors that block long-running operations. */
 export class Health {
   readonly #tell: ((state: ClientState) => void) | undefined;
-  /** probe asks the server for nothing, and returns why that failed. */
+  /** Sends an empty request and returns its error, if any. */
   readonly #probe: () => Promise<FlotillaError | undefined>;
   readonly #closed: AbortSignal;
   readonly #troubles = new Map<unknown, Trouble>();
@@ -65,7 +68,7 @@ export class Health {
     this.#tell = tell;
   }
 
-  /** closed ends with the client. */
+  /** Aborts when the client is closed. */
   get closed(): AbortSignal {
     return this.#closed;
   }
@@ -74,7 +77,7 @@ export class Health {
     return this.#state;
   }
 
-  /** attempted notes how an attempt at a server ended. */
+  /** Records the result of an attempt. */
   attempted(error?: FlotillaError): void {
     const part = error && partOf(error);
     if (error !== undefined && part !== undefined) {
@@ -104,11 +107,11 @@ export class Health {
     }
   }
 
-  /** watch tells of changes until there is no trouble any more. */
+  /** Probes the server and reports state changes until all problems are resolved. */
   async #watch(): Promise<void> {
     let probeMs = probeMinMs;
     let probeAt = Date.now() + probeMs;
-    // One probe comes just before the trouble would be reported, so that the backoff does not make a short outage look long.
+    // Probe just before the problem would be reported, so that the backoff does not make a short outage look long.
     const beforeReport = Date.now() + toldAfterMs - probeMinMs * (1 + Math.random());
     for (let wait = this.#judge(); wait !== undefined && !this.#closed.aborted; wait = this.#judge()) {
       await this.#rest(Math.min(wait, probeAt - Date.now()));
@@ -136,7 +139,7 @@ export class Health {
     });
   }
 
-  /** judge finds out the present state, and returns after which time it may be another one; undefined if there is no trouble. */
+  /** Updates the state. Returns the delay until it may change, or undefined if there are no problems. */
   #judge(): number | undefined {
     const now = Date.now();
     const [oldest] = [...this.#troubles.values()].sort((a, b) => a.since - b.since);
@@ -163,6 +166,6 @@ export class Health {
     this.#state = state;
     Promise.resolve(state)
       .then(this.#tell)
-      .catch(() => {}); // the state is what it is, whoever fails to hear of it
+      .catch(() => {}); // a failing listener does not affect the state
   }
 }

@@ -2,22 +2,22 @@ import type { CallOptions } from "./connection.js";
 import type { FlotillaError } from "./errors.js";
 
 /**
- * Holding is something that is held until it is lost or given back, such as a lease, a lock or a leadership.
- * With `await using` it is given back at the end of the block.
+ * A resource that is held until it is lost or released, such as a lease, lock or leadership. `await using` releases
+ * it at the end of the block.
  */
 export abstract class Holding {
   readonly #ended = new AbortController();
   #lost: FlotillaError | undefined;
 
   /**
-   * Ends when it is not held any more, with the reason, and before anybody else can have it. Pass it on to
-   * what must not go on then: `fetch(url, { signal: lock.signal })`.
+   * Aborts when the resource is released or lost, before its TTL lets another client acquire it. Pass it to work
+   * that must stop at that point: `fetch(url, { signal: lock.signal })`.
    */
   get signal(): AbortSignal {
     return this.#ended.signal;
   }
 
-  /** Why it was lost; `undefined` while it is held, and after it was given back. */
+  /** Why the resource was lost, or `undefined` if it is still held or was released. */
   get lost(): FlotillaError | undefined {
     return this.#lost;
   }
@@ -30,7 +30,7 @@ export abstract class Holding {
     }
   }
 
-  /** Gives it back. If that fails it is free after its time; to do it again does nothing. */
+  /** Releases the resource. If the call fails, the resource is freed when its TTL expires. Further calls do nothing. */
   abstract release(options?: CallOptions): Promise<void>;
 
   [Symbol.asyncDispose](): Promise<void> {

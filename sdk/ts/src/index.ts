@@ -1,5 +1,5 @@
 /**
- * The client, and all that its calls take and return.
+ * The Flotilla client, with its option and result types.
  *
  * @module @flotilla/client
  */

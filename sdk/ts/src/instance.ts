@@ -2,46 +2,49 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
 import { Health, type Instance as InstanceMessage, type InstanceSchema } from "./gen/flotilla/v1/registry_pb.js";
 
-/** How an instance says that it is. Callers leave out those that are critical. */
+/** The health that an instance reports. Clients skip critical instances. */
 export type HealthState = "passing" | "warning" | "critical";
 
-/** What an instance of a service says of itself. */
+/** Describes an instance of a service. */
 export interface InstanceOptions {
   /** The name of the service. */
   readonly service: string;
-  /** Where it is, by address or name. */
+  /** The IP address or host name. */
   readonly address: string;
-  /** Its port; 0 for none. */
+  /** The port, or 0 for none. */
   readonly port: number;
-  /** Tells it apart from the others. Default: one that is made up. */
+  /** An ID that is unique within the service. Default: a random ID. */
   readonly id?: string;
-  /** Where it runs: callers prefer instances of their own zone. */
+  /** The zone that the instance runs in. Clients prefer instances in their own zone. */
   readonly zone?: string;
-  /** Its share of the requests, beside that of the others. Default: 100. */
+  /** The instance's share of requests, relative to other instances. Default: 100. */
   readonly weight?: number;
-  /** The version of the program. */
+  /** The version of the application. */
   readonly version?: string;
-  /** Facts about it, which callers can choose by. */
+  /** Key-value pairs that clients can filter by. */
   readonly metadata?: Readonly<Record<string, string>>;
-  /** Default: `passing`. */
+  /** The instance's health. Default: `passing`. */
   readonly health?: HealthState;
-  /** Why it is so, for people. */
+  /** A human-readable explanation of the health. */
   readonly healthNote?: string;
 }
 
-/** An instance that was found. */
+/** A registered instance. */
 export interface Instance extends Required<InstanceOptions> {
   /** When it was registered. */
   readonly since: Date | undefined;
-  /** The id of the lease that it goes with. */
+  /** The ID of the instance's lease. */
   readonly lease: bigint;
-  /** Its lease has ended; it is kept because too many went at once: see `ServiceSettings`. */
+  /**
+   * Whether the instance is still listed after its lease expired, because too many leases expired at once. See
+   * `ServiceSettings`.
+   */
   readonly doubtful: boolean;
 }
 
 export const healths = { passing: Health.PASSING, warning: Health.WARNING, critical: Health.CRITICAL } as const;
 
-/** instanceMessage is an instance as requests have it. */
+/** Converts an instance to its protobuf form. */
 export function instanceMessage(instance: InstanceOptions): MessageInitShape<typeof InstanceSchema> {
   const { health, metadata, ...rest } = instance;
   return { ...rest, metadata: { ...metadata }, ...(health && { health: healths[health] }) };
@@ -55,8 +58,8 @@ export function instanceOf(found: InstanceMessage): Instance {
 }
 
 /**
- * Chooses one of some instances, by chance and their weights; `undefined` if there is none to choose. Those that are
- * critical are left out, and so are those of other zones if any of the caller's is left.
+ * Picks a random instance by weight, or returns `undefined` if none is available. It skips critical instances, and
+ * uses other zones only if the caller's zone has no available instance.
  */
 export function pick(
   instances: readonly Instance[],

@@ -1,37 +1,37 @@
 import type { Issuer as IssuerMessage } from "./gen/flotilla/v1/tenant_pb.js";
 import { type Permission, permissionMessage, permissionOf } from "./permission.js";
 
-/** Which claims of a token allow what. */
+/** Maps token claims to permissions. */
 export interface IssuerRule {
   /**
-   * What the token must have, such as `sub` or `groups`. A value with a `*` at its end is what the claim's must begin
-   * with; of a claim that is a list one must match.
+   * The required claims, such as `sub` or `groups`. A value that ends in `*` matches by prefix. If a claim is a
+   * list, one of its elements must match.
    */
   readonly claims: Readonly<Record<string, string>>;
-  /** What they allow. */
+  /** The permissions granted to matching tokens. */
   readonly permissions: readonly Permission[];
 }
 
-/** An OpenID Connect issuer whose tokens the tenant lets in. */
+/** An OpenID Connect issuer that the tenant trusts. */
 export interface IssuerOptions {
-  /** Its URL, as in the claim `iss`. */
+  /** The issuer's URL, as in the `iss` claim. */
   readonly issuer: string;
-  /** What the claim `aud` must have. Default: `flotilla:` and the tenant. */
+  /** The required `aud` claim. Default: `flotilla:` followed by the tenant. */
   readonly audience?: string;
-  /** Its public keys as a JSON Web Key Set. Default: they are fetched from where the issuer says. */
+  /** The issuer's public keys as a JSON Web Key Set. Default: the keys are fetched through OIDC discovery. */
   readonly jwks?: string;
-  /** A token allows what the rules do that it meets. */
+  /** A token gets the permissions of all rules that it matches. */
   readonly rules: readonly IssuerRule[];
 }
 
 export interface IssuerInfo extends IssuerOptions {
-  /** What the tenant calls it. */
+  /** The issuer's name within the tenant. */
   readonly name: string;
-  /** Its keys could not be fetched when that was tried last; without any its tokens are refused. */
+  /** Whether the last attempt to fetch the issuer's keys failed. Its tokens are rejected while no keys are available. */
   readonly unreachable: boolean;
 }
 
-/** issuerMessage is an issuer as requests have it. */
+/** Converts an issuer to its protobuf form. */
 export function issuerMessage(name: string, { issuer, audience = "", jwks = "", rules }: IssuerOptions) {
   const all = rules.map(({ claims, permissions }) => ({ claims: { ...claims }, permissions: permissions.map(permissionMessage) }));
   return { name, issuer, audience, jwks, rules: all };

@@ -7,29 +7,32 @@ import { permanent } from "./permanent.js";
 import type { Queue } from "./queue.js";
 import { type Schema, validated } from "./schema.js";
 
-/** The attribute of a message that names its kind. Programs in other languages may send jobs, too. */
+/** The message attribute that holds the job's kind. Producers in other languages use it too. */
 const kindAttribute = "kind";
 
 /**
- * A kind of jobs, and what they are to be done with. Write it once, for those who send them and those who do them:
+ * A kind of job and the schema of its arguments. Define it once, and share it between producers and workers:
  *
  * ```ts
  * const welcome = jobKind("welcome", z.object({ address: z.string() }));
  * ```
  */
 export interface JobKind<Input, Args> {
-  /** Names the kind. It must stay as it is while there are such jobs. */
+  /** The name of the kind. Do not change it while jobs of this kind are queued. */
   readonly kind: string;
-  /** Checks and types the arguments, where jobs are sent and where they are done. */
+  /** Validates and types the arguments, both when a job is sent and when it is handled. */
   readonly schema: Schema<Args, Input>;
 }
 
-/** Makes a kind of jobs, whose arguments are checked by zod, valibot or another library of the Standard Schema. */
+/** Defines a kind of job. Its arguments are validated by Zod, Valibot or another Standard Schema library. */
 export function jobKind<Args, Input = Args>(kind: string, schema: Schema<Args, Input>): JobKind<Input, Args> {
   return { kind, schema };
 }
 
-/** Makes a job as a message, for `Queue.sendAll` and transactions: its arguments as JSON, and its kind in the attribute `kind`. */
+/**
+ * Builds a job's message for `Queue.sendAll` or a transaction. The body is the arguments as JSON, and the `kind`
+ * attribute is the kind.
+ */
 export async function newJob<Input, Args>(
   { kind, schema }: JobKind<Input, Args>,
   args: Input,
@@ -40,18 +43,18 @@ export async function newJob<Input, Args>(
   return { ...options, body, attributes: { ...options.attributes, [kindAttribute]: kind } };
 }
 
-/** A job that was received. */
+/** A received job. */
 export interface Job<Args> {
-  /** Its arguments, as the schema has them. */
+  /** The arguments, as parsed by the schema. */
   readonly args: Args;
-  /** The message that it came with. */
+  /** The message that contains the job. */
   readonly message: Message;
 }
 
 type Handler = (message: Message, signal: AbortSignal) => Promise<void>;
 
 /**
- * Jobs knows how jobs are done, by their kinds:
+ * Dispatches jobs to handlers by kind:
  *
  * ```ts
  * const jobs = new Jobs().handleJob(welcome, async ({ args }) => mail(args.address));
@@ -61,7 +64,7 @@ type Handler = (message: Message, signal: AbortSignal) => Promise<void>;
 export class Jobs {
   readonly #handlers = new Map<string, Handler>();
 
-  /** Has a function do all jobs of a kind, in the place of the one that did before. */
+  /** Registers the handler for a kind of job, replacing any previous handler. */
   handleJob<Input, Args>({ kind, schema }: JobKind<Input, Args>, act: (job: Job<Args>, signal: AbortSignal) => unknown): this {
     this.#handlers.set(kind, async (message, signal) => {
       const wrong = `the arguments of a job of the kind ${JSON.stringify(kind)} are not good`;
@@ -74,8 +77,8 @@ export class Jobs {
   }
 
   /**
-   * Does a job, as the function that `Queue.consume` calls. One of a kind that nobody handles fails, and comes again: a newer program may
-   * know it. One whose arguments are not good is a dead letter at once.
+   * The handler to pass to `Queue.consume`. A job of an unknown kind fails and is retried, because a newer worker
+   * may support it. A job with invalid arguments goes to the dead-letter queue immediately.
    */
   readonly handle = async (message: Message, signal: AbortSignal): Promise<void> => {
     const kind = message.attributes[kindAttribute] ?? "";
@@ -88,8 +91,8 @@ export class Jobs {
   };
 
   /**
-   * Has a job done at once, as if it had been sent and received: for tests, without a server. It fails with what its function throws.
-   * Acknowledging its message does nothing, also in a transaction, whose other steps take effect.
+   * Runs a job immediately, without a server, for tests. It throws any error from the handler. Acknowledging the
+   * job's message does nothing. This also applies in a transaction, whose other steps still take effect.
    *
    * ```ts
    * await jobs.do(welcome, { address: "ada@example.com" });
@@ -107,7 +110,7 @@ async function read<Args>(schema: Schema<Args>, message: Message, wrong: string)
   return validated(schema, message.json(), wrong);
 }
 
-/** nowhere settles the messages of tests. */
+/** The stub queue for messages created by `Jobs.do`. */
 const nowhere = {
   name: "test",
   namespace: "default",

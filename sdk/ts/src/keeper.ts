@@ -4,15 +4,15 @@ import { LeaseService } from "./gen/flotilla/v1/lease_pb.js";
 import type { Lease } from "./lease.js";
 import { background, backoff, msOf } from "./time.js";
 
-/** How many leases one request renews. */
+/** The maximum number of leases to renew in one request. */
 const renewedMax = 10_000;
 
-/** Kept is what the keeper knows of a lease. Moments are those of `performance.now`. */
+/** The renewal state of a lease. Times are on the `performance.now` clock. */
 interface Kept {
   readonly lease: Lease;
-  /** When it is to be renewed. */
+  /** When the next renewal is due. */
   renewAt: number;
-  /** It is only waited with: nobody acts as an owner, so the server's word alone ends it. */
+  /** Whether the lease only backs a waiting claim. It owns nothing yet, so it is lost only when the server says so. */
   waiting: boolean;
   renewing: boolean;
   failures: number;
@@ -20,11 +20,12 @@ interface Kept {
 }
 
 /**
- * A Keeper keeps the leases of a client alive, with one timer for all.
+ * Keeps the leases of a client alive, using one timer.
  *
- * - A lease that was not renewed is told to be lost no later than its time, less the notice that its holder wants,
- *   after the last renewal that succeeded was sent: the server counts from later on, so nobody else owns it before.
- * - Each is renewed after a third of its time, so that two attempts may fail.
+ * A lease is reported as lost no later than its TTL, minus the holder's notice period, after the last successful
+ * renewal was sent. The server starts counting later, so no other client can take over before the loss is reported.
+ *
+ * Each lease is renewed after a third of its TTL, so two attempts can fail.
  */
 export class Keeper {
   readonly #connection: Connection;
@@ -41,7 +42,7 @@ export class Keeper {
     });
   }
 
-  /** add keeps a lease alive that was granted by a request that was made at that moment. */
+  /** Starts renewing a lease. `requestedAt` is when the request that granted it was sent. */
   add(lease: Lease, asked: number, waiting = false): void {
     lease.lostAt = asked + lease.ttlMs - lease.noticeMs;
     this.#kept.set(lease, {
@@ -55,7 +56,7 @@ export class Keeper {
     this.#plan();
   }
 
-  /** hold has a lease lost by the clock from now on; it does nothing if too little is left for that. */
+  /** Starts enforcing the lease's local deadline. Returns false, and does nothing, if too little time remains. */
   hold(lease: Lease): boolean {
     const kept = this.#kept.get(lease);
     if (kept === undefined || lease.lostAt - performance.now() < (lease.ttlMs - lease.noticeMs) / 4) {
@@ -71,7 +72,7 @@ export class Keeper {
     this.#plan();
   }
 
-  /** renew renews a lease now. */
+  /** Renews a lease immediately. */
   async renew(lease: Lease): Promise<void> {
     const kept = this.#kept.get(lease);
     if (kept !== undefined) {
@@ -79,7 +80,7 @@ export class Keeper {
     }
   }
 
-  /** lives asks the server whether a lease goes on, and has all who hold it know if not. */
+  /** Asks the server whether a lease is alive, and marks it as lost if it is not. */
   async lives(lease: Lease): Promise<boolean> {
     const kept = this.#kept.get(lease);
     await this.renew(lease);
@@ -100,7 +101,7 @@ export class Keeper {
     }
   }
 
-  /** look does what is due. */
+  /** Renews the leases that are due, and marks overdue leases as lost. */
   #look(): void {
     const now = performance.now();
     const due = new Map<string, Kept[]>();

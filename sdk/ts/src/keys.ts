@@ -1,5 +1,5 @@
 /**
- * Keys and watches alone, for pages that are to load soon.
+ * A smaller client with only keys and watches, for web pages that must load quickly.
  *
  * @module @flotilla/client/keys
  */
@@ -7,7 +7,7 @@
 import { type ClientOptions, connect } from "./connect.js";
 import { KV } from "./kv.js";
 
-/** Makes a client of keys and watches alone, for pages that are to load soon: about two thirds of the whole one. */
+/** Creates a client with only keys and watches. Its bundle is about two thirds the size of the full client. */
 export function createKeys(options: ClientOptions): KV {
   return new KV(connect(options), options.namespace ?? "default");
 }

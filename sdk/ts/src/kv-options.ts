@@ -3,10 +3,10 @@ import { type Keys, keyRange } from "./bytes.js";
 import type { CallOptions } from "./connection.js";
 import { type PreconditionSchema, type RangeRequestSchema, SortTarget } from "./gen/flotilla/v1/kv_pb.js";
 
-/** What must hold for a change to happen: at most one of these. */
+/** A precondition for a write. Set at most one field. */
 export type Condition =
   | {
-      /** The key was written last at this revision. */
+      /** The key was last modified at this revision. */
       readonly ifRevision: bigint;
       readonly ifAbsent?: never;
       readonly ifExists?: never;
@@ -25,27 +25,30 @@ export type Condition =
     }
   | { readonly ifRevision?: never; readonly ifAbsent?: never; readonly ifExists?: never };
 
-/** A lock that must still be held for a change to happen; a held lock has it as `fence`. */
+/** A lock that must still be held for a write to succeed. Get it from the lock's `fence` property. */
 export interface Fence {
   /** The lock's name. */
   readonly lock: string;
-  /** The token of who holds it. */
+  /** The holder's fencing token. */
   readonly token: bigint;
 }
 
 export interface ReadOptions extends CallOptions {
   /** The revision to read at. Default: the newest. */
   readonly revision?: bigint;
-  /** Reads a replica that may lag, which costs less. */
+  /** Allows a cheaper read from a replica, which may return stale data. */
   readonly serializable?: boolean;
 }
 
 export interface ChangeOptions extends CallOptions {
-  /** Refuses the change unless this lock is still held. */
+  /** Rejects the request unless this lock is still held. */
   readonly fence?: Fence;
-  /** Asks for what is replaced or removed. */
+  /** Returns the entries that were replaced or deleted. */
   readonly previous?: boolean;
-  /** Names the change, so that a retry of the program's own, even after it started again, takes effect once. */
+  /**
+   * An idempotency key. If your application retries with the same ID, even after a restart, the write is applied
+   * only once.
+   */
   readonly requestId?: string;
 }
 
@@ -53,56 +56,56 @@ export type PutOptions = ChangeOptions &
   Condition &
   (
     | {
-        /** The key goes with this lease. */
+        /** Attaches the key to this lease. */
         readonly lease?: bigint;
         readonly ttlMs?: never;
         readonly keepLease?: never;
       }
     | {
-        /** The key goes by itself after this time, in whole seconds; writing it again begins that anew. */
+        /** Deletes the key after this time, rounded up to whole seconds. Writing the key again restarts the timer. */
         readonly ttlMs: number;
         readonly lease?: never;
         readonly keepLease?: never;
       }
     | {
-        /** Leaves the key's lease as it is. The key must exist. */
+        /** Keeps the key's current lease. The key must exist. */
         readonly keepLease: true;
         readonly lease?: never;
         readonly ttlMs?: never;
       }
   );
 
-/** What `KV.add` takes besides the key and the number. */
+/** Options for `KV.add`. */
 export type AddOptions = Omit<ChangeOptions, "previous"> & Condition;
 
 export type DeleteOptions = ChangeOptions & Condition;
 
-/** Which keys of a range to read, and how. */
+/** Filters and sorts a range read. */
 export interface RangeQuery {
-  /** At most so many keys. Default: all. */
+  /** The maximum number of keys. Default: no limit. */
   readonly limit?: number;
   /**
-   * What the keys are ordered by. Default: `key`. Any other order comes in one part, which the server bounds: if there
-   * are more keys the last thing is an error whose reason is `TOO_LARGE`.
+   * The sort field. Default: `key`. Other orders cannot be paginated, so the iteration ends with a `TOO_LARGE`
+   * error if the result does not fit in one response.
    */
   readonly orderBy?: keyof typeof orders;
-  /** Greatest first. */
+  /** Sorts in descending order. */
   readonly descending?: boolean;
-  /** Leaves the values out. */
+  /** Omits the values. */
   readonly keysOnly?: boolean;
-  /** Leaves out keys that were written last before this revision. */
+  /** Omits keys that were last modified before this revision. */
   readonly minRevision?: bigint;
-  /** Leaves out keys that were written last after this revision. */
+  /** Omits keys that were last modified after this revision. */
   readonly maxRevision?: bigint;
-  /** Leaves out keys that were created before this revision. */
+  /** Omits keys that were created before this revision. */
   readonly minCreateRevision?: bigint;
-  /** Leaves out keys that were created after this revision. */
+  /** Omits keys that were created after this revision. */
   readonly maxCreateRevision?: bigint;
 }
 
 export interface RangeOptions extends ReadOptions, RangeQuery {}
 
-/** The orders of a range, by the names that they have in an entry. */
+/** The sort targets, by the name of their `Entry` field. */
 const orders = {
   key: SortTarget.KEY,
   version: SortTarget.VERSION,
@@ -111,7 +114,7 @@ const orders = {
   value: SortTarget.VALUE,
 } as const;
 
-/** rangeRequest is a range as requests have it. */
+/** Builds a range request. */
 export function rangeRequest(keys: Keys, query: RangeQuery) {
   const { limit, orderBy = "key", descending = false, keysOnly = false } = query;
   return {
@@ -127,7 +130,7 @@ export function rangeRequest(keys: Keys, query: RangeQuery) {
   } satisfies MessageInitShape<typeof RangeRequestSchema>;
 }
 
-/** conditions are the fields of a change that say when it happens. */
+/** Builds the precondition and fence fields of a write. */
 export function conditions(options: Condition & { readonly fence?: Fence }): {
   precondition?: MessageInitShape<typeof PreconditionSchema>;
   fence?: Fence;

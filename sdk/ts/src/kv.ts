@@ -31,17 +31,17 @@ import { type Change, type ChangeBatch, type WatchOptions, watch, watchBatches }
 
 /** One version of a key. */
 export class Entry {
-  /** The key as it is stored. */
+  /** The key as bytes. */
   readonly keyBytes: Uint8Array;
-  /** The value as it is stored. */
+  /** The value as bytes. */
   readonly value: Uint8Array;
   /** The revision at which the key was created. */
   readonly createRevision: bigint;
   /** The revision of this version. */
   readonly revision: bigint;
-  /** How often the key was written since it was created, from 1. */
+  /** The number of writes since the key was created, starting at 1. */
   readonly version: bigint;
-  /** The lease that the key goes with, if it has one. */
+  /** The lease that the key is attached to, if any. */
   readonly lease: bigint | undefined;
 
   /** @internal */
@@ -64,13 +64,13 @@ export class Entry {
     return decode(this.value);
   }
 
-  /** The value, which is JSON. */
+  /** Parses the value as JSON. */
   json(): unknown {
     return parse(this.value);
   }
 }
 
-/** The keys of a namespace: byte strings in their order, each with its versions. */
+/** The key-value store of a namespace. Keys are ordered byte strings with a version history. */
 export class KV {
   readonly #connection: Connection;
   readonly #namespace: string;
@@ -81,7 +81,7 @@ export class KV {
     this.#namespace = namespace;
   }
 
-  /** Reads a key; `undefined` if there is none. */
+  /** Reads a key. Returns `undefined` if it does not exist. */
   async get(key: Data, options: ReadOptions = {}): Promise<Entry | undefined> {
     const value = create(GetRequestSchema, {
       namespace: this.#namespace,
@@ -101,7 +101,7 @@ export class KV {
   ): Promise<{
     /** The revision of the change. */
     revision: bigint;
-    /** What was there before, if it was asked for. */
+    /** The previous entry, if the `previous` option was set. */
     previous: Entry | undefined;
   }> {
     const lease = options.ttlMs === undefined ? options.lease : await this.#leaseOf(key, options.ttlMs, options);
@@ -121,8 +121,8 @@ export class KV {
   }
 
   /**
-   * Adds to the number that a key has as text, such as `"-7"`, and returns the sum. A key that does not exist counts as 0 and is made. However
-   * many callers add at once, each needs one attempt. The reason of a refusal is `NOT_A_NUMBER` or `NUMBER_OVERFLOW`.
+   * Atomically adds to an integer stored as text, such as `"-7"`, and returns the sum. A missing key counts as 0
+   * and is created. Concurrent calls never conflict. It can fail with `NOT_A_NUMBER` or `NUMBER_OVERFLOW`.
    */
   async add(
     key: Data,
@@ -145,7 +145,10 @@ export class KV {
     return { revision, value };
   }
 
-  /** Has a key go with another lease, or with none any more, and leaves its value as it is. The key must exist. */
+  /**
+   * Attaches a key to a lease, or detaches it if `lease` is `undefined`, without changing its value. The key must
+   * exist.
+   */
   async setLease(
     key: Data,
     lease: bigint | undefined,
@@ -167,8 +170,8 @@ export class KV {
   }
 
   /**
-   * leaseOf begins the lease of a key that is written for a time, or renews it: its id comes of both, as in the Go SDK
-   * and over plain HTTP, so a key has one however often it is written.
+   * Grants or renews the lease for a key with a TTL. The lease ID is derived from the key and the TTL, as in the Go
+   * SDK and the HTTP API, so repeated writes share one lease.
    */
   async #leaseOf(key: Data, ttlMs: number, options: CallOptions): Promise<bigint> {
     const time = new DataView(new ArrayBuffer(8));
@@ -186,21 +189,21 @@ export class KV {
       }
       const [left] = await leases.keepAlive([id], options);
       if (left || attempts === 3) {
-        return id; // if it has ended the write says so
+        return id; // if the lease has expired, the write reports it
       }
     }
   }
 
-  /** Removes keys, all in one revision: `delete("a")`, `delete({ prefix: "sessions/" })`. */
+  /** Deletes keys atomically, as in `delete("a")` or `delete({ prefix: "sessions/" })`. */
   async delete(
     keys: Keys,
     options: DeleteOptions = {},
   ): Promise<{
     /** The revision of the change. */
     revision: bigint;
-    /** How many keys were removed. */
+    /** The number of deleted keys. */
     deleted: bigint;
-    /** What was there before, if it was asked for. */
+    /** The deleted entries, if the `previous` option was set. */
     previous: Entry[];
   }> {
     const one = typeof keys === "string" || keys instanceof Uint8Array;
@@ -216,7 +219,7 @@ export class KV {
     return { revision: answer.revision, deleted: answer.deleted, previous: answer.prevKvs.map((kv) => new Entry(kv)) };
   }
 
-  /** Reads keys in their order, as of one revision, however many there are. */
+  /** Iterates over keys in order. It paginates automatically, and reads all pages at the same revision. */
   async *range(keys: Keys, options: RangeOptions = {}): AsyncGenerator<Entry, void, undefined> {
     const request = rangeRequest(keys, options);
     let revision = options.revision ?? 0n;
@@ -251,40 +254,41 @@ export class KV {
     return result.value as RangeResponse;
   }
 
-  /** Drops the revisions before this one. */
+  /** Discards the history before this revision. */
   async compact(revision: bigint, options: CallOptions = {}): Promise<void> {
     const requestId = this.#connection.requestId();
     await this.#connection.unary(KVService.method.compact, { namespace: this.#namespace, requestId, revision }, options);
   }
 
   /**
-   * Shows the changes of keys in the order of their revisions, each once and none left out, until the loop is
-   * left or the signal ends it. It goes on by itself where it was when the connection or the server fails.
+   * Yields every change to the keys once, in revision order, until the loop exits or the signal aborts. After a
+   * connection or server failure, it resumes where it left off.
    *
-   * A client may have thousands of watches, also in a browser: they share two streams, and one more for each further thousand.
+   * A client can have thousands of watches, even in a browser. They share two streams, plus one for each additional
+   * thousand watches.
    */
   watch(keys: Keys, options: WatchOptions = {}): AsyncGenerator<Change, void, undefined> {
     return watch(this.#connection, this.#namespace, keys, options);
   }
 
   /**
-   * Holds the present entries of keys, which stay current until they are released:
+   * Keeps a local copy of keys up to date until it is released:
    *
    * ```ts
    * await using flags = await client.kv.live({ prefix: "flags/" });
    * if (flags.get("flags/dark-mode")?.text() === "on") { ... }
    * ```
    *
-   * A text stands for a prefix here. Over an outage they stay as they were, and then take all that was missed.
+   * A string is treated as a prefix. During an outage, the copy keeps its entries, and it catches up afterwards.
    */
   live(keys: Keys, options: LiveOptions = {}): Promise<Live> {
     return Live.begin(this.#connection, this, typeof keys === "string" ? { prefix: keys } : keys, options);
   }
 
   /**
-   * Watches for programs that keep the revision, or need the changes of a transaction together: those of one revision
-   * are in one batch. The first one comes when the watch has begun, and has no changes: everything after its revision
-   * will be shown. Later ones without changes tell that nothing happened up to theirs.
+   * Like `watch`, but yields batches, for applications that track the revision or need a transaction's changes
+   * together. A revision is never split across batches. The first batch is empty and marks the start: all changes
+   * after its revision will be delivered. Later empty batches report that nothing has changed up to their revision.
    */
   watchBatches(keys: Keys, options: WatchOptions = {}): AsyncGenerator<ChangeBatch, void, undefined> {
     return watchBatches(this.#connection, this.#namespace, keys, options);

@@ -3,16 +3,16 @@ import { type FlotillaError, fromCall } from "./errors.js";
 import type { Health } from "./health.js";
 import { backoff, pause } from "./time.js";
 
-/** For how long something that has worked waits until a mistake is mended, such as a key that is not known any more. */
+/** How long a previously working operation waits for a misconfiguration, such as a revoked API key, to be fixed. */
 const mendMs = 5 * 60_000;
-/** The longest pauses after an outage, which many notice at once, and after a refusal. */
+/** The maximum backoff after an outage, which affects many clients at once, and after a rejection. */
 const outageMaxMs = 1000;
 const refusalMaxMs = 10_000;
 
-/** What a failure is for something that lasts: all but a mistake pass, and a mistake may be mended. */
+/** The kinds of retryable failure. Outages and rejections are temporary, while a misconfiguration has to be fixed. */
 type Failure = "outage" | "refusal" | "mistake";
 
-/** @internal failureOf judges a failure for all that lasts; it is undefined if no other try can succeed. */
+/** @internal Classifies an error for long-running operations. Returns undefined if retrying cannot succeed. */
 export function failureOf({ reason, final }: FlotillaError): Failure | undefined {
   switch (reason) {
     case "UNREACHABLE":
@@ -43,9 +43,9 @@ export function failureOf({ reason, final }: FlotillaError): Failure | undefined
 }
 
 /**
- * Lasting is something that goes on until its program ends it, such as a watch, a registration or a consumer. No outage and no
- * refusal that may pass ends it. A mistake does at once if nothing has worked yet, as somebody is there to read of it, and after
- * some minutes otherwise.
+ * The retry state of a long-running operation, such as a watch, registration or consumer. Outages and temporary
+ * rejections never stop it. A misconfiguration stops it after a few minutes, or immediately if it has never worked,
+ * so that the error is noticed at startup.
  */
 export class Lasting {
   readonly #health: Health;
@@ -59,12 +59,15 @@ export class Lasting {
     this.#worked = worked;
   }
 
-  /** Whether the server has refused it since the last answer: then a question that waits for little finds out whether that is over. */
+  /**
+   * Whether the server has rejected the operation since its last success. If so, poll without waiting to detect
+   * recovery quickly.
+   */
   get refused(): boolean {
     return this.#refused;
   }
 
-  /** works says that an answer came. */
+  /** Records a success, and resets the backoff. */
   works(): void {
     this.#refused = false;
     this.#worked = true;
@@ -74,8 +77,8 @@ export class Lasting {
   }
 
   /**
-   * begins says that an answer came, after which the next failure may come at once, or nothing for long. So what held it up is over,
-   * but the pauses stay as long as they are.
+   * Records that a stream has started. This clears the error but keeps the backoff, because the stream may fail
+   * again immediately or stay silent for a long time.
    */
   begins(): void {
     this.#refused = false;
@@ -84,14 +87,14 @@ export class Lasting {
     this.#health.works(this);
   }
 
-  /** ends says that it does not go on, whatever held it up. */
+  /** Records that the operation has stopped, so that it no longer affects the client's state. */
   ends(): void {
     this.#health.works(this);
   }
 
   /**
-   * outlast returns when another try is worth it, later each time, and throws a failure that none mends. What has the same `chance`,
-   * from 0 to 1, and has failed as often comes back at the same time.
+   * Waits before the next attempt, with exponential backoff, or throws if the error is permanent. Operations with
+   * the same `jitter` (0 to 1) and the same number of failures retry at the same time.
    */
   async outlast(failure: unknown, signal?: AbortSignal, tell?: (error: FlotillaError) => void, chance?: number): Promise<void> {
     const error = fromCall(failure);
@@ -105,7 +108,7 @@ export class Lasting {
     tell?.(error);
     if (kind !== "outage") {
       this.#refused = true;
-      this.#health.fails(this, error); // all attempts tell of outages
+      this.#health.fails(this, error); // each attempt already reports outages
     }
     this.#failures++;
     const pauseMs = (error.retryAfter ?? 0) + backoff(this.#failures, kind === "outage" ? outageMaxMs : refusalMaxMs, chance);
@@ -114,7 +117,7 @@ export class Lasting {
     end.leave();
   }
 
-  /** persist does something again and again until it is done, no other try can succeed, or the signal ends it. */
+  /** Retries until the attempt succeeds, fails permanently, or the signal aborts. */
   async persist<T>(signal: AbortSignal | undefined, attempt: () => Promise<T>): Promise<T> {
     try {
       for (;;) {

@@ -5,36 +5,36 @@ import { Holding } from "./holding.js";
 import { lostLease } from "./keeper.js";
 import { durationOf, msOf } from "./time.js";
 
-/** How a lease is. */
+/** The state of a lease. */
 export interface LeaseInfo {
-  /** Names it. */
+  /** The lease ID. */
   readonly id: bigint;
-  /** How long it lasts without being kept alive. */
+  /** How long the lease lasts without renewal. */
   readonly ttlMs: number;
-  /** How long it still lasts. */
+  /** The time until the lease expires. */
   readonly remainingMs: number;
-  /** The keys that go with it. */
+  /** The attached keys. */
   readonly keys: string[];
 }
 
 export interface GrantOptions extends CallOptions {
-  /** The lease's id, greater than 0. Default: one that the server chooses. */
+  /** The lease ID, which must be positive. Default: chosen by the server. */
   readonly id?: bigint;
-  /** Names the request, so that a retry of the program's own takes effect once. */
+  /** An idempotency key. If your application retries with the same ID, the request is applied only once. */
   readonly requestId?: string;
 }
 
-/** A Lease is held: it is kept alive by itself until it is released, or the client is closed. */
+/** A held lease. The client renews it until it is released or the client is closed. */
 export class Lease extends Holding {
-  /** For `put`: a key that is written with it goes when it ends. */
+  /** The lease ID. Pass it to `put` to delete a key when the lease ends. */
   readonly id: bigint;
-  /** How long it lasts without being kept alive. */
+  /** How long the lease lasts without renewal. */
   readonly ttlMs: number;
   /** @internal */
   readonly namespace: string;
-  /** @internal how long before its end it is told to be lost. */
+  /** @internal How long before its expiry the lease is reported as lost. */
   readonly noticeMs: number;
-  /** @internal when that is, by `performance.now`; the keeper moves it. */
+  /** @internal When the lease will be reported as lost, on the `performance.now` clock. Each renewal advances it. */
   lostAt = 0;
   readonly #connection: Connection;
 
@@ -49,14 +49,14 @@ export class Lease extends Holding {
   }
 
   /**
-   * When it is told to be lost at the latest, unless it is renewed before, as it is all the time: for whoever watches
-   * over the program, which may be stopped itself.
+   * The latest time at which the lease is reported as lost. Each renewal advances it. An external watchdog can
+   * enforce this deadline even if the process is paused.
    */
   get lostBy(): Date {
     return new Date(Date.now() + this.lostAt - performance.now());
   }
 
-  /** Ends the lease, and removes its keys. */
+  /** Revokes the lease and deletes its keys. */
   async release(options: CallOptions = {}): Promise<void> {
     if (this.signal.aborted) {
       return;
@@ -65,14 +65,17 @@ export class Lease extends Holding {
     await new Leases(this.#connection, this.namespace).revoke(this.id, options);
   }
 
-  /** Keeps it alive no longer; it ends after its time, unless another program resumes it. */
+  /** Stops renewing the lease. It expires after its TTL, unless another process resumes it. */
   leave(): void {
     this.#connection.keeper.drop(this);
     this.end();
   }
 }
 
-/** The leases of a namespace: time-bound ownership, which keys, locks and instances of services go with. */
+/**
+ * The leases of a namespace. A lease expires unless it is renewed. Keys, locks and service instances can be
+ * attached to it.
+ */
 export class Leases {
   readonly #connection: Connection;
   readonly #namespace: string;
@@ -83,12 +86,12 @@ export class Leases {
     this.#namespace = namespace;
   }
 
-  /** Begins a lease, and keeps it alive. */
+  /** Grants a lease and renews it automatically. */
   async hold(ttlMs: number, options: GrantOptions = {}): Promise<Lease> {
     return this.begin(ttlMs, options);
   }
 
-  /** @internal waiting says that it is only waited with at first: see Keeper. */
+  /** @internal `waiting` is true if the lease initially backs only a waiting claim. See `LeaseRenewer`. */
   async begin(ttlMs: number, options: GrantOptions, noticeMs = 0, waiting = false): Promise<Lease> {
     const asked = performance.now();
     const granted = await this.grant(ttlMs, options);
@@ -97,7 +100,7 @@ export class Leases {
     return lease;
   }
 
-  /** Keeps a lease alive that is there already, after a program has started again, say. */
+  /** Resumes renewing an existing lease, for example after a restart. */
   async resume(id: bigint, options: CallOptions = {}): Promise<Lease> {
     const asked = performance.now();
     const [ttlMs] = await this.keepAlive([id], options);
@@ -109,14 +112,14 @@ export class Leases {
     return lease;
   }
 
-  /** Begins a lease that lasts so long unless you keep it alive: `hold` does both. Parts of a second are rounded up. */
+  /** Grants a lease without renewing it. Use `hold` for automatic renewal. The TTL is rounded up to whole seconds. */
   async grant(
     ttlMs: number,
     options: GrantOptions = {},
   ): Promise<{
-    /** Names the lease. */
+    /** The lease ID. */
     id: bigint;
-    /** How long it lasts. */
+    /** The granted TTL. */
     ttlMs: number;
   }> {
     const requestId = options.requestId ?? this.#connection.requestId();
@@ -125,20 +128,20 @@ export class Leases {
     return { id: answer.id, ttlMs: msOf(answer.ttl) };
   }
 
-  /** Renews leases, and tells how long each lasts from now on: 0 for one that is not there any more. */
+  /** Renews leases. Returns the new TTL of each lease in milliseconds, or 0 if it no longer exists. */
   async keepAlive(ids: readonly bigint[], options: CallOptions = {}): Promise<number[]> {
     const answer = await this.#connection.unary(LeaseService.method.keepAlive, { namespace: this.#namespace, ids: [...ids] }, options);
     return answer.leases.map((kept) => msOf(kept.ttl));
   }
 
-  /** Ends a lease, and removes its keys. */
+  /** Revokes a lease and deletes its keys. */
   async revoke(
     id: bigint,
     options: CallOptions = {},
   ): Promise<{
     /** The revision at which its keys were removed. */
     revision: bigint;
-    /** How many they were. */
+    /** The number of deleted keys. */
     deleted: bigint;
   }> {
     const request = { namespace: this.#namespace, requestId: this.#connection.requestId(), id };
@@ -146,13 +149,13 @@ export class Leases {
     return { revision, deleted };
   }
 
-  /** Tells how a lease is. */
+  /** Returns a lease's TTL and keys. */
   async get(id: bigint, options: CallOptions = {}): Promise<LeaseInfo> {
     const found = await this.#connection.unary(LeaseService.method.getLease, { namespace: this.#namespace, id, keys: true }, options);
     return { id: found.id, ttlMs: msOf(found.grantedTtl), remainingMs: msOf(found.remainingTtl), keys: found.keys.map(decode) };
   }
 
-  /** Lists the ids of the namespace's leases, in their order. */
+  /** Lists the namespace's lease IDs in ascending order. */
   async *list(options: CallOptions = {}): AsyncGenerator<bigint, void, undefined> {
     for (let afterId = 0n; ; ) {
       const page = await this.#connection.unary(LeaseService.method.listLeases, { namespace: this.#namespace, afterId }, options);

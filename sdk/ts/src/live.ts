@@ -8,23 +8,23 @@ import type { Lasting } from "./lasting.js";
 import type { FurtherOptions } from "./watch.js";
 
 export interface LiveOptions {
-  /** Ends it; the entries stay as they are. */
+  /** Stops the updates. The entries remain available. */
   readonly signal?: AbortSignal;
-  /** How much the entries may take, keys and values together. If there are more it ends with `TOO_LARGE`. Default: 64 MiB. */
+  /** The maximum total size of the keys and values. Above it, the copy stops with `TOO_LARGE`. Default: 64 MiB. */
   readonly bytesMax?: number;
-  /** Is told why a function that was given to `onChange` failed: the entries stay current all the same. */
+  /** Called when an `onChange` listener throws. The entries continue to update. */
   readonly onError?: (error: unknown) => void;
 }
 
 const bytesMaxDefault = 64 << 20;
 
-/** The present entries of some keys, which stay current until they are released. */
+/** A local copy of keys, which stays up to date until it is released. */
 export class Live extends Holding {
   readonly #bytesMax: number;
   readonly #onError: ((error: unknown) => void) | undefined;
   #bytes = 0;
   readonly #present = new Map<string, Entry>();
-  /** What is shown of them; undefined after a change. */
+  /** The cached result of `entries`. Each change clears it. */
   #shown: ReadonlyMap<string, Entry> | undefined;
   #revision = 0n;
   readonly #left = new AbortController();
@@ -51,7 +51,7 @@ export class Live extends Holding {
               begun(live);
             });
           } catch (error) {
-            // What has changed in a long outage may not be kept any more: then all is read again.
+            // After a long outage, the missed changes may have been compacted. In that case, reload all entries.
             if (fromCall(error).reason !== "REVISION_COMPACTED") {
               throw error;
             }
@@ -67,35 +67,38 @@ export class Live extends Holding {
     });
   }
 
-  /** The entries by their keys, in the order of these. It is another map after each change, and none changes. */
+  /** The entries, sorted by key. The map is immutable, and each change produces a new map. */
   get entries(): ReadonlyMap<string, Entry> {
     this.#shown ??= new Map([...this.#present].sort(([, a], [, b]) => compare(a.keyBytes, b.keyBytes)));
     return this.#shown;
   }
 
-  /** The entry of a key; `undefined` if there is none. */
+  /** Returns a key's entry, or `undefined` if it does not exist. */
   get(key: string): Entry | undefined {
     return this.#present.get(key);
   }
 
-  /** The revision that the entries are of: all changes up to it are in them. */
+  /** The revision of the copy. It includes all changes up to this revision. */
   get revision(): bigint {
     return this.#revision;
   }
 
-  /** Has a function called with the entries after each change, and returns what ends that. Those of one commit change together. */
+  /**
+   * Calls a listener after each change. The changes of one commit arrive together. Returns a function that removes
+   * the listener.
+   */
   onChange(changed: (entries: ReadonlyMap<string, Entry>) => void): () => void {
     this.#changes.add(changed);
     return () => this.#changes.delete(changed);
   }
 
-  /** Ends it; the entries stay as they are. */
+  /** Stops the updates. The entries remain available. */
   async release(): Promise<void> {
     this.#left.abort();
     this.end();
   }
 
-  /** follow reads all entries, and then takes each change, until the signal ends it. */
+  /** Loads all entries, and then applies each change until the signal aborts. */
   async #follow(
     kv: KV,
     keys: Keys,
@@ -162,12 +165,12 @@ export class Live extends Holding {
   }
 }
 
-/** bytesOf is what an entry takes. */
+/** Returns the size of an entry. */
 function bytesOf(entry: Entry | undefined): number {
   return entry === undefined ? 0 : entry.keyBytes.length + entry.value.length;
 }
 
-/** compare orders keys as the server does. */
+/** Orders keys as the server does. */
 function compare(a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < a.length && i < b.length; i++) {
     const difference = (a[i] ?? 0) - (b[i] ?? 0);

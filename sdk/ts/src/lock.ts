@@ -11,51 +11,55 @@ import {
 } from "./gen/flotilla/v1/lock_pb.js";
 
 export type LockOptions = ClaimOptions & {
-  /** Shares the lock with others that do, as readers of something. */
+  /** Acquires a shared (read) lock, which other shared holders can hold at the same time. */
   readonly shared?: boolean;
-  /** Lets up to so many hold it at a time, up to 1,000. All must name the same number. Default: a lock that is not counted. */
+  /**
+   * Makes the lock a semaphore with this many permits, up to 1,000. All clients must use the same number.
+   * Default: not a semaphore.
+   */
   readonly permits?: number;
   /**
-   * Keeps others out for so long, however soon the lock is released: so a short job that several machines begin at about the same time is
-   * done once. At most `ttlMs`. If this program ends meanwhile others may have to wait up to `ttlMs` and a second. Default: 0.
+   * The minimum hold time, even if the lock is released earlier. Use it to run a short job once when several
+   * machines start it at about the same time. At most `ttlMs`. If the process exits during this time, other clients
+   * may wait up to `ttlMs` plus one second. Default: 0.
    */
   readonly atLeastMs?: number;
 };
 
-/** A lock that is held. */
+/** A held lock. */
 export type Lock = Claim;
 
-/** One who holds a lock, or waits for it. */
+/** A holder or waiter of a lock. */
 export interface LockClaim {
   /** The fencing token. */
   readonly token: bigint;
-  /** The id of the lease that it hangs on. */
+  /** The ID of the claim's lease. */
   readonly lease: bigint;
-  /** Whether others share it. */
+  /** Whether the claim is for a shared lock. */
   readonly shared: boolean;
-  /** When it began to hold the lock, or to wait. */
+  /** When it acquired the lock or started waiting. */
   readonly since: Date | undefined;
 }
 
-/** Who holds a lock, and who waits for it. */
+/** The holders and waiters of a lock. */
 export interface LockInfo {
   /** The lock's name. */
   readonly name: string;
-  /** How many can hold it at a time, if it is counted; else 0. */
+  /** The number of permits, or 0 if the lock is not a semaphore. */
   readonly permits: number;
-  /** It is an election, which its leader holds. */
+  /** Whether this is an election. If so, the holder is the leader. */
   readonly election: boolean;
-  /** Those who hold it, in the order in which they asked. `list` tells the first one. */
+  /** The holders, in request order. `list` returns only the first. */
   readonly holders: readonly LockClaim[];
-  /** How many hold it. */
+  /** The number of holders. */
   readonly holderCount: number;
-  /** How many wait for it. */
+  /** The number of waiters. */
   readonly waiters: number;
-  /** The first 100 of those who wait, in the order in which they will have it. `list` tells none. */
+  /** The first 100 waiters, in the order in which they will get the lock. Empty in results of `list`. */
   readonly line: readonly LockClaim[];
 }
 
-/** The locks of a namespace: names that one at a time can hold, or some. */
+/** The locks and semaphores of a namespace. */
 export class Locks {
   readonly #connection: Connection;
   readonly #namespace: string;
@@ -67,7 +71,8 @@ export class Locks {
   }
 
   /**
-   * Takes a lock, and waits for it, over any outage, until the signal ends the wait: first come, first served.
+   * Acquires a lock. It waits, across outages, until the lock is granted or the signal aborts. Waiters are served
+   * in order.
    *
    * ```ts
    * await using lock = await client.locks.acquire("reports");
@@ -78,7 +83,7 @@ export class Locks {
     return this.#take(name, options, false);
   }
 
-  /** Takes a lock, and fails with `LockHeldError` if somebody else has it. */
+  /** Acquires a lock without waiting. Throws `LockHeldError` if another client holds it. */
   tryAcquire(name: string, options: LockOptions = {}): Promise<Lock> {
     return this.#take(name, options, true);
   }
@@ -92,7 +97,10 @@ export class Locks {
     });
   }
 
-  /** Does something under a lock, and gives it back afterwards. The work's `signal` ends when the lock is lost, and with that of the options. */
+  /**
+   * Runs `work` under a lock, and then releases it. The signal passed to `work` aborts when the lock is lost or
+   * `options.signal` aborts.
+   */
   async run<T>(name: string, work: (lock: Lock, signal: AbortSignal) => Promise<T>, options: LockOptions = {}): Promise<T> {
     const lock = await this.acquire(name, options);
     const end = either(lock.signal, options.signal);
@@ -104,21 +112,20 @@ export class Locks {
     }
   }
 
-  /** Tells who holds a lock. */
+  /** Returns the holders and waiters of a lock. */
   async get(name: string, options: CallOptions = {}): Promise<LockInfo> {
     const answer = await this.#connection.unary(LockService.method.getLock, { namespace: this.#namespace, name }, options);
     return infoOf(name, answer.lock);
   }
 
   /**
-   * Takes a lock from all who hold it, or from one, whose token may also stand in the line. They are not asked, and hear of
-   * it at once, as of any other loss; but who has the lock next may begin before they have stopped. It is for administrators
-   * of the tenant, and tells who was put out.
+   * Removes all holders of a lock, or one holder or waiter, and returns the removed claims. They are notified
+   * immediately, but the next holder may start before they have stopped. Only tenant administrators can call it.
    */
   async forceRelease(
     name: string,
     options: CallOptions & {
-      /** The one to put out. Default: all who hold the lock. */
+      /** The token of the holder or waiter to remove. Default: all holders. */
       readonly token?: bigint;
     } = {},
   ): Promise<LockClaim[]> {
@@ -126,10 +133,10 @@ export class Locks {
     return (await this.#connection.unary(LockService.method.forceReleaseLock, request, options)).released.map(claimOf);
   }
 
-  /** Lists the locks that are held, in the order of their names. */
+  /** Lists the held locks, sorted by name. */
   async *list(
     options: CallOptions & {
-      /** What their names begin with. Default: all. */
+      /** Lists only names with this prefix. Default: all names. */
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<LockInfo, void, undefined> {

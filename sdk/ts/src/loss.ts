@@ -4,22 +4,25 @@ import { type FlotillaError, fromCall } from "./errors.js";
 import { failureOf } from "./lasting.js";
 import { background, pause } from "./time.js";
 
-/** For how long a claim is held before its loss is waited for. Most are given back sooner, and cost nothing more. */
+/** The delay before a claim is monitored for loss. Most claims are released sooner, and need no extra request. */
 const firstMs = 100;
-/** How long it takes at most until it is waited for again when that was refused, or the server is of a version that cannot tell. */
+/** The maximum delay before monitoring resumes after a rejection, or if the server is too old to support it. */
 const pauseMaxMs = 60_000;
 
-/** Awaiting is a way to wait for answers that may come late, without keeping the program from ending. */
+/** Waits for responses that may take a long time, without keeping the process alive. */
 export interface Awaiting {
-  /** wait returns once there is an answer, and throws a refusal. It returns false if the way is closed now. */
+  /**
+   * Resolves to true when the response arrives, or to false if the channel is unavailable. Throws if the request is
+   * rejected.
+   */
   wait(question: Any, signal: AbortSignal): Promise<boolean>;
-  /** For how long the way stays closed, if it ever is. */
+  /** How much longer the channel is unavailable. */
   readonly closedForMs?: number;
 }
 
 /**
- * lossOf returns why a claim is not held any more although its lease may go on, as when an administrator takes it away;
- * `undefined` if the signal ends first.
+ * Waits until a claim is lost independently of its lease, for example through a forced release, and returns the
+ * cause. Returns `undefined` if the signal aborts first.
  */
 export async function lossOf(
   connection: Connection,
@@ -35,7 +38,7 @@ export async function lossOf(
       if (!(await connection.awaiting?.wait(question, signal))) {
         pauseMs = ttlMs / 3; // as often as the lease is renewed
         await connection.operate({ case: "call", value: question }, question.value.length, { signal });
-        // Or once the way is open again: one connection that was cut closes it for a moment.
+        // Retry sooner if the channel becomes available. A dropped connection disables it only briefly.
         pauseMs = Math.min(pauseMs, (connection.awaiting?.closedForMs ?? ttlMs) + firstMs);
       }
     } catch (failure) {

@@ -9,23 +9,23 @@ import { isPermanent } from "./permanent.js";
 import { durationOf, msOf, pause, restMs } from "./time.js";
 import type { Partition, Work, WorkOptions } from "./workgroup.js";
 
-/** How long a worker's partitions outlive it. */
+/** How long a crashed worker keeps its partitions. */
 export const ttlMsDefault = 15_000;
-/** How long a function works until its next failure counts as the first one. */
+/** How long a handler must run for its backoff to reset. */
 const workedWellMs = 5 * 60_000;
 
-/** Running is a partition that this worker has. */
+/** A partition that this worker owns. */
 interface Running {
   readonly stop: AbortController;
   ended: boolean;
-  /** Another worker is to have it, once its function has returned. */
+  /** Whether the partition moves to another worker once its handler returns. */
   asked: boolean;
   moved: boolean;
-  /** Its function has failed and will be called again. Until then it counts as making progress. */
+  /** Whether the handler has failed and is waiting for a retry. This counts as making progress. */
   rests: boolean;
 }
 
-/** A Membership lasts until its lease is lost, or the work ends. */
+/** A worker's membership in a group. It lasts until its lease is lost or the worker stops. */
 export class Membership {
   token = 0n;
   readonly #connection: Connection;
@@ -34,7 +34,7 @@ export class Membership {
   readonly #work: Work;
   readonly #options: WorkOptions;
   readonly #lasting: Lasting;
-  /** By the fencing tokens of the partitions. */
+  /** The owned partitions, by fencing token. */
   readonly #running = new Map<bigint, Running>();
   readonly #working = new Set<Promise<void>>();
   readonly #over = new AbortController();
@@ -51,7 +51,7 @@ export class Membership {
     this.#lasting = lasting;
   }
 
-  /** serve works until the membership ends, and returns whether it is worth joining anew. */
+  /** Runs until the membership ends, and returns whether the worker should rejoin. */
   async serve(worker: string, formerToken: bigint): Promise<boolean> {
     const options = this.#options;
     const lease = await this.#begin();
@@ -90,7 +90,7 @@ export class Membership {
     return (lost || lease.lost !== undefined) && !options.signal?.aborted;
   }
 
-  /** begin gets a lease, over any outage; undefined if the work ends first. */
+  /** Acquires a lease, retrying across outages. Returns undefined if the worker stops first. */
   async #begin(): Promise<Lease | undefined> {
     const { ttlMs = ttlMsDefault, noticeMs = ttlMs / 3, signal } = this.#options;
     try {
@@ -168,7 +168,7 @@ export class Membership {
     return running;
   }
 
-  /** do has the function work until it returns, its partition is to pass on, or no other try can succeed. */
+  /** Runs and retries the handler until it returns, its partition is reassigned, or it fails permanently. */
   async #do(partition: Partition, running: Running): Promise<void> {
     const { signal } = running.stop;
     for (let failures = 1; !signal.aborted; failures++) {
@@ -186,7 +186,7 @@ export class Membership {
           break;
         }
         if (performance.now() - begun > workedWellMs) {
-          failures = 1; // it is another trouble than the last one
+          failures = 1; // unrelated to the previous failure
         }
         report(this.#options.onError ?? logged, error, partition);
         running.rests = true;
@@ -209,7 +209,10 @@ export class Membership {
     }
   }
 
-  /** release gives back what was asked for and has stopped; what fails goes with the next change, or with the lease. */
+  /**
+   * Releases reassigned partitions whose handlers have stopped. On failure, the next change or the end of the lease
+   * releases them.
+   */
   async #release(): Promise<void> {
     const partitionTokens = [...this.#running].filter(([, { ended, asked }]) => ended && asked).map(([token]) => token);
     if (partitionTokens.length === 0) {
@@ -222,7 +225,7 @@ export class Membership {
     await this.#connection.unary(WorkGroupService.method.releasePartitions, request, { timeoutMs: 60_000 }).catch(() => {});
   }
 
-  /** expect begins to tell the server that the work goes on, or ends that, as the group asks for it. */
+  /** Starts or stops progress reports, according to the group's settings. */
   #expect(progressWithin: number): void {
     if (progressWithin === this.#progressWithin) {
       return;
@@ -233,7 +236,7 @@ export class Membership {
       one.moved = true;
     }
     if (progressWithin > 0) {
-      this.#report(performance.now(), 0); // the server is to know that this worker does
+      this.#report(performance.now(), 0); // let the server know that this worker reports progress
     }
   }
 
@@ -242,7 +245,7 @@ export class Membership {
     this.#reporting = undefined;
   }
 
-  /** report tells the server again and again that the work goes on, if it does on all partitions. */
+  /** Reports progress periodically, as long as all partitions make progress. */
   #report(moved: number, afterMs: number): void {
     const within = this.#progressWithin;
     const reporting = setTimeout(async () => {
@@ -258,11 +261,11 @@ export class Membership {
             one.moved = false;
           }
         } catch {
-          // the next one comes soon
+          // The next report follows soon.
         }
       }
       if (this.#reporting !== reporting) {
-        return; // the group asks for something else, or the work has ended
+        return; // the settings changed, or the worker stopped
       }
       if (performance.now() - last > (within * 3) / 4) {
         this.#over.abort(FlotillaError.of("a partition reported no progress in time", { reason: "FENCING_TOKEN_STALE" }));
@@ -287,7 +290,7 @@ export class Membership {
   }
 }
 
-/** logged tells of a failure that nobody else hears of, as the work goes on. */
+/** The default `onError`. Failed handlers are retried, so their errors would otherwise go unnoticed. */
 function logged(error: unknown, { group, number }: Partition): void {
   console.error(`the function of partition ${number} of ${group} has failed, and is called again:`, error);
 }

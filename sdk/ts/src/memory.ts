@@ -6,7 +6,7 @@ import { Link } from "./memory/link.js";
 import { Server } from "./memory/server.js";
 import { Watches } from "./watches.js";
 
-/** A client whose server is in memory, and lets a test say how much time passes. */
+/** A client with an in-memory server and a clock that tests can control. */
 export class MemoryClient extends Client {
   readonly #server: Server;
 
@@ -17,12 +17,12 @@ export class MemoryClient extends Client {
   }
 
   /**
-   * Has so much time pass at once: leases end that nobody holds, messages that were delayed or not acknowledged can be
-   * received, schedules are due. What this client holds, such as a lock or a lease, it goes on to hold; but a message
-   * that somebody still deals with comes again.
+   * Advances the server's clock. Leases that are not held expire, delayed and unacknowledged messages become
+   * available, and schedules run. This client keeps its locks and leases, but a message that is still being handled
+   * can be redelivered.
    *
-   * From then on no time passes by itself, so that a test does not depend on how fast it runs: `advance(0)` has it
-   * stand still from the beginning.
+   * After the first call, the clock moves only through `advance`, so tests do not depend on their speed. Call
+   * `advance(0)` to freeze the clock from the start.
    */
   advance(ms: number): void {
     this.#server.clock.advance(ms);
@@ -32,7 +32,7 @@ export class MemoryClient extends Client {
 class MemoryConnection extends Connection {
   readonly #link: Link;
   readonly #server: Server;
-  /** Streams cost nothing here: each watch has its own, and begins at once. */
+  /** In-memory streams are free, so each watch gets its own stream and starts immediately. */
   readonly #watches = new Watches(this, true);
 
   constructor(server: Server) {
@@ -55,9 +55,9 @@ class MemoryConnection extends Connection {
 }
 
 /**
- * Makes a client whose server is in memory, for unit tests. It answers as a server does, also with the same errors:
- * keys, watches and transactions, leases, locks and elections, queues and schedules, services, configuration and work
- * groups, in the namespace `default` and in those that `tenant.createNamespaces` makes.
+ * Creates a client with an in-memory server, for unit tests. It returns the same results and errors as a real
+ * server for keys, watches, transactions, leases, locks, elections, queues, schedules, services, configuration and
+ * work groups. It starts with the `default` namespace, and `tenant.createNamespaces` adds more.
  *
  * ```ts
  * const client = createMemoryClient();
@@ -66,11 +66,12 @@ class MemoryConnection extends Connection {
  * const [mail] = await client.queue("mails").receive();
  * ```
  *
- * Time goes by `Date` and `setTimeout` until `advance` takes over. Fake timers of these two, such as those of `node:test`,
- * move it too if they are there before the client is made.
+ * The clock uses `Date` and `setTimeout` until you call `advance`. Fake timers, such as those of `node:test`, also
+ * control it if they are installed before the client is created.
  *
- * What a queue has counted since it was made is not kept. Some things take a `DevNode`, and are refused with `UNIMPLEMENTED`: API keys and
- * tokens, limits and usage of the tenant, schemas and rollouts of configuration, documents in YAML, and work groups that ask for progress.
+ * Cumulative queue counts are not tracked. Unsupported features fail with `UNIMPLEMENTED` and require a `DevNode`.
+ * They include API keys, tokens, tenant limits and usage, configuration schemas and rollouts, YAML documents, and
+ * progress reports in work groups.
  */
 export function createMemoryClient(): MemoryClient {
   return new MemoryClient(new Server());

@@ -6,41 +6,41 @@ import type { Message as MessageMessage, NewMessageSchema } from "./gen/flotilla
 import type { Queue } from "./queue.js";
 import { durationOf } from "./time.js";
 
-/** What is said of a message when it is sent. */
+/** Options for one message. */
 export type MessageOptions = {
-  /** Facts about the message, up to 32. */
+  /** Up to 32 key-value pairs of metadata. */
   readonly attributes?: Readonly<Record<string, string>>;
-  /** 0 to 9: a message comes before all that wait with a lower one. */
+  /** The priority, from 0 to 9. Messages with a higher priority are delivered first. */
   readonly priority?: number;
-  /** What the message belongs to, such as a customer: groups are served in turns. */
+  /** The message group, such as a customer ID. Groups are served round-robin. */
   readonly group?: string;
-  /** Makes messages with the same one a single message, for the time that the queue says. */
+  /** Messages with the same ID are enqueued only once within the queue's deduplication window. */
   readonly dedupId?: string;
   /**
-   * Keeps the message until this lease ends, whose id it is: what a worker leaves behind for others. The receipt
-   * that comes back takes the message back until then.
+   * Delays the message until the lease with this ID ends, for example to clean up after a crashed worker. Until
+   * then, you can withdraw the message with the returned receipt.
    */
   readonly afterLease?: bigint;
 } & (
   | {
-      /** Keeps the message from being received for so long. */
+      /** Delays delivery by this duration. */
       readonly delayMs?: number;
       readonly at?: never;
     }
   | {
-      /** Keeps it until a moment. */
+      /** Delays delivery until this time. */
       readonly at: Date;
       readonly delayMs?: never;
     }
 );
 
-/** A message that is sent together with others. */
+/** A message in a batch. */
 export type NewMessage = MessageOptions & {
-  /** What it says. */
+  /** The message body. */
   readonly body: Data;
 };
 
-/** newMessage is a message as requests have it. */
+/** Converts a message to its protobuf form. */
 export function newMessage(body: Data, options: MessageOptions): MessageInitShape<typeof NewMessageSchema> {
   const { attributes, priority = 0, group = "", dedupId = "", afterLease = 0n, delayMs, at } = options;
   return {
@@ -55,27 +55,27 @@ export function newMessage(body: Data, options: MessageOptions): MessageInitShap
   };
 }
 
-/** A message as it is in its queue. */
+/** A message stored in a queue. */
 export class StoredMessage {
-  /** Its number, greater than those of all messages before it in the namespace. */
+  /** The message ID, which is greater than that of every earlier message in the namespace. */
   readonly id: bigint;
-  /** What it says. */
+  /** The message body. */
   readonly body: Uint8Array;
-  /** Facts about it. */
+  /** The message's metadata, as key-value pairs. */
   readonly attributes: Readonly<Record<string, string>>;
-  /** 0 to 9: it comes before all that wait with a lower one. */
+  /** The priority, from 0 to 9. Messages with a higher priority are delivered first. */
   readonly priority: number;
-  /** What it belongs to; empty for nothing. */
+  /** The message group, or an empty string. */
   readonly group: string;
-  /** How often it was delivered, this time included. */
+  /** The number of deliveries, including the current one. */
   readonly deliveries: number;
   /** When it was sent. */
   readonly sentAt: Date | undefined;
-  /** The queue that it comes from, if it is a dead letter. */
+  /** For a dead letter, the source queue. */
   readonly deadFrom: string | undefined;
-  /** Why it came back last, and of a dead letter why it is one; empty if nobody has said. */
+  /** The reason given for the last nack or for dead-lettering, or an empty string. */
   readonly reason: string;
-  /** Of a dead letter: how often it was delivered in the queue that it comes from. */
+  /** For a dead letter, the number of deliveries in the source queue. */
   readonly deadDeliveries: number;
 
   /** @internal */
@@ -92,51 +92,51 @@ export class StoredMessage {
     this.deadDeliveries = message.deadDeliveries;
   }
 
-  /** What it says, as text. */
+  /** Returns the body as text. */
   text(): string {
     return decode(this.body);
   }
 
-  /** What it says, which is JSON. */
+  /** Parses the body as JSON. */
   json(): unknown {
     return parse(this.body);
   }
 }
 
 export interface NackOptions extends CallOptions {
-  /** How long others have to wait for the message. Default: not at all. */
+  /** The delay before the message is redelivered. Default: 0. */
   readonly delayMs?: number;
-  /** It does not count as a delivery, as nobody has tried. */
+  /** Does not count this delivery, because no processing was attempted. */
   readonly untried?: boolean;
-  /** Why, for people: see `Message.reason`. What is behind the first KiB is left out. */
+  /** A human-readable reason, truncated to 1 KiB. See `Message.reason`. */
   readonly reason?: string;
   /**
-   * Has the message never come again: it goes to the dead letters at once, which are in the queue's `deadLetterQueue`, or else in the
-   * queue that is named as this one, with `/dead` behind.
+   * Moves the message to the dead-letter queue instead of retrying it. That is the queue's `deadLetterQueue`, or by
+   * default the queue's name followed by `/dead`.
    */
   readonly deadLetter?: boolean;
 }
 
-/** One delivery of a message, which is to be settled. */
+/** One delivery of a message, which must be acknowledged or nacked. */
 export interface Delivery {
-  /** Names this delivery, to settle it elsewhere: see `Queue.received`. */
+  /** Identifies this delivery, so that another process can acknowledge it. See `Queue.received`. */
   readonly receipt: string;
-  /** The name of its queue. */
+  /** The name of the queue. */
   readonly queue: string;
-  /** The name of its queue's namespace. */
+  /** The name of the queue's namespace. */
   readonly namespace: string;
-  /** Says that the message was dealt with: it does not come again. */
+  /** Acknowledges the message, which deletes it from the queue. */
   ack(options?: CallOptions): Promise<void>;
-  /** Gives the message back: it comes again, after a delay if there is one. */
+  /** Returns the message to the queue for redelivery, optionally after a delay. */
   nack(options?: NackOptions): Promise<void>;
-  /** Keeps the message from others for so long from now on. Default: what the queue says. */
+  /** Resets the visibility timeout to `visibilityMs` from now. Default: the queue's visibility timeout. */
   extend(visibilityMs?: number, options?: CallOptions): Promise<void>;
 }
 
-/** The receipt of the messages that `Jobs.do` makes. No queue has them, so transactions do not send their acknowledgements. */
+/** The receipt of messages created by `Jobs.do`. They are not in any queue, so transactions skip their acknowledgements. */
 export const testReceipt = "(test)";
 
-/** deliveryOf is the delivery that a receipt names. */
+/** Returns the delivery for a receipt. */
 export function deliveryOf(queue: Queue, receipt: string): Delivery {
   return {
     receipt,
@@ -153,15 +153,15 @@ export function deliveryOf(queue: Queue, receipt: string): Delivery {
   };
 }
 
-/** A message that was received. Others do not have it until its time is over. */
+/** A received message. It is hidden from other consumers until its visibility timeout expires. */
 export class Message extends StoredMessage implements Delivery {
-  /** Names this delivery, to settle it elsewhere: see `Queue.received`. */
+  /** Identifies this delivery, so that another process can acknowledge it. See `Queue.received`. */
   readonly receipt: string;
-  /** The name of its queue. */
+  /** The name of the queue. */
   readonly queue: string;
-  /** The name of its queue's namespace. */
+  /** The name of the queue's namespace. */
   readonly namespace: string;
-  /** @internal whether it was acknowledged or given back here, by whatever way */
+  /** @internal Whether this process has acknowledged or nacked the message, directly or in a transaction. */
   settled = false;
   readonly #delivery: Delivery;
 
@@ -174,19 +174,19 @@ export class Message extends StoredMessage implements Delivery {
     this.#delivery = deliveryOf(queue, message.receipt);
   }
 
-  /** Says that the message was dealt with: it does not come again. */
+  /** Acknowledges the message, which deletes it from the queue. */
   async ack(options: CallOptions = {}): Promise<void> {
     await this.#delivery.ack(options);
     this.settled = true;
   }
 
-  /** Gives the message back: it comes again, after a delay if there is one. */
+  /** Returns the message to the queue for redelivery, optionally after a delay. */
   async nack(options: NackOptions = {}): Promise<void> {
     await this.#delivery.nack(options);
     this.settled = true;
   }
 
-  /** Keeps the message from others for so long from now on. Default: what the queue says. */
+  /** Resets the visibility timeout to `visibilityMs` from now. Default: the queue's visibility timeout. */
   extend(visibilityMs?: number, options: CallOptions = {}): Promise<void> {
     return this.#delivery.extend(visibilityMs, options);
   }

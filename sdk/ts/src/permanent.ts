@@ -1,8 +1,8 @@
 const tag = Symbol.for("@flotilla/client/permanent");
 
 /**
- * Marks an error as one that no further attempt mends. Thrown by a consumer's function it makes the message a dead letter at once, which
- * says why; thrown by the function of a work group it ends `run`.
+ * Marks an error as not retryable. If a consumer's handler throws it, the message goes to the dead-letter queue
+ * with the error as its reason. If a work group's handler throws it, `run` stops.
  *
  * ```ts
  * throw permanent(new Error("there is no such address"));

@@ -2,20 +2,20 @@ import { type Data, dataOf, encode } from "./bytes.js";
 import { Action, type Permission as PermissionMessage } from "./gen/flotilla/v1/tenant_pb.js";
 
 /**
- * What a credential may do, such as `read` or `queue-send`.
+ * An action that a credential can perform, such as `read` or `queue-send`.
  *
  * @useDeclaredType
  */
 export type ActionName = Lowercase<Kebab<Exclude<keyof typeof Action, "UNSPECIFIED">>>;
 type Kebab<S extends string> = S extends `${infer A}_${infer B}` ? `${A}-${Kebab<B>}` : S;
 
-/** Allows actions on the keys and names that begin with a prefix, in one namespace or in all. */
+/** Allows actions on keys and names with a prefix, in one namespace or all namespaces. */
 export interface Permission {
-  /** What may be done. */
+  /** The allowed actions. */
   readonly actions: readonly ActionName[];
-  /** Default: all. */
+  /** The namespace that the permission applies to. Default: all namespaces. */
   readonly namespace?: string;
-  /** Default: all keys and names. */
+  /** The prefix that the permission applies to. Default: all keys and names. */
   readonly prefix?: Data;
 }
 
@@ -36,7 +36,7 @@ const actions = {
   inspect: Action.INSPECT,
 } as const satisfies Record<ActionName, Action>;
 
-/** permissionMessage is a permission as requests have it. */
+/** Converts a permission to its protobuf form. */
 export function permissionMessage({ actions: names, namespace = "", prefix = "" }: Permission) {
   return { actions: names.map((name) => actions[name]), namespace, prefix: encode(prefix) };
 }

@@ -12,19 +12,19 @@ import {
 } from "./gen/flotilla/v1/kv_pb.js";
 import type { Waiting } from "./waiting.js";
 
-/** How long a stream without operations is kept for the next ones. It keeps the program from ending, too. */
+/** How long an idle stream stays open. An open stream keeps the process alive. */
 const restMs = 50;
-/** After how long without an answer a proxy may be keeping a stream back until it is whole. */
+/** If there is no response within this time, a proxy may be buffering the stream. */
 const heldBackMs = 500;
-/** How long streams are then not used; twice as long each time in a row, up to the second. */
+/** The initial and maximum time for which streams are then avoided. It doubles with each consecutive failure. */
 const avoidedFirstMs = 1000;
 const avoidedMaxMs = 600_000;
-/** More operations than these do not wait for their answers on a stream. */
+/** The maximum number of operations in flight on a stream. */
 const flyingMax = 8000;
 
 /**
- * Pipelines carry operations over one stream, where each is answered as soon as it is done and nobody waits for those
- * that were sent with it. While one message is being sent the operations for the next one gather.
+ * Sends operations over one stream. Each response arrives as soon as it is ready, independently of the rest of its
+ * batch. While one message is being sent, operations accumulate for the next.
  */
 export class Pipelines implements Streams {
   readonly #transport: Transport;
@@ -32,7 +32,7 @@ export class Pipelines implements Streams {
   readonly #line: Line;
   #stream: Pipeline | undefined;
   #avoidedUntil = 0;
-  /** How often in a row a stream had no answer. */
+  /** The number of consecutive streams that got no response. */
   #unanswered = 0;
 
   constructor(transport: Transport, closed: AbortSignal, line: Line) {
@@ -61,14 +61,14 @@ export class Pipelines implements Streams {
   }
 }
 
-/** A Pipeline is one such stream, which lasts for as long as there is something to carry. */
+/** One pipeline stream, which closes when it is idle. */
 class Pipeline {
   readonly #line: Line;
-  /** Is told whether the server answers, until it is told. */
+  /** Called once, with whether the server responded. */
   #learn: ((answers: boolean) => void) | undefined;
   readonly #flying = new Map<bigint, Waiting>();
   #lastId = 0n;
-  /** The stream takes nothing more: it is to end, or has. */
+  /** Whether the stream has stopped accepting operations. */
   #ending = false;
   #wake: (() => void) | undefined;
 
@@ -77,7 +77,7 @@ class Pipeline {
     this.#learn = learn;
   }
 
-  /** wake has what waits taken; false once the stream takes nothing more. */
+  /** Wakes the stream to send the backlog. Returns false if it no longer accepts operations. */
   wake(): boolean {
     this.#wake?.();
     return !this.#ending;
@@ -86,7 +86,7 @@ class Pipeline {
   async run(transport: Transport, closed: AbortSignal): Promise<void> {
     const heldBack = setTimeout(() => {
       this.#tell(false);
-      this.#end(); // a stream that is whole is let through
+      this.#end(); // a buffering proxy forwards the stream once it is complete
       this.#line.plan();
     }, heldBackMs);
     let cause: unknown;
@@ -103,7 +103,7 @@ class Pipeline {
     clearTimeout(heldBack);
     this.#tell(false);
     this.#end();
-    // The calls are made again, and find out what is wrong.
+    // The calls are retried, which reveals the actual error.
     const cut = FlotillaError.of("the connection was cut", {
       reason: "UNREACHABLE",
       outcomeUnknown: cause === undefined || fromCall(cause).outcomeUnknown,
@@ -125,7 +125,7 @@ class Pipeline {
     this.#wake?.();
   }
 
-  /** messages are sent one after the other: each has what came while the one before was sent. */
+  /** Yields the request messages. Each contains the operations that arrived while the previous message was being sent. */
   async *#messages(): AsyncGenerator<PipelineRequest> {
     for (let rested = false; !this.#ending; ) {
       const taken = this.#flying.size < flyingMax ? this.#line.take() : [];
@@ -135,12 +135,12 @@ class Pipeline {
         this.#ending = true;
       } else {
         rested = await this.#rest();
-        await new Promise((resolve) => setImmediate(resolve)); // what else has been heard leads to more calls
+        await new Promise((resolve) => setImmediate(resolve)); // let other responses trigger their follow-up calls
       }
     }
   }
 
-  /** rest waits until it is woken, and returns true if nothing was to do for so long that the stream may end. */
+  /** Waits for a wake-up. Returns true if the idle timeout expired first. */
   #rest(): Promise<boolean> {
     return new Promise((resolve) => {
       const end = (rested: boolean) => {
@@ -164,6 +164,6 @@ class Pipeline {
       this.#flying.get(result.id)?.answer(result);
       this.#flying.delete(result.id);
     }
-    this.#wake?.(); // there may be room now, or nothing left to do
+    this.#wake?.(); // the stream may now have capacity, or be idle
   }
 }

@@ -11,77 +11,80 @@ import {
 import { durationOf, msOf } from "./time.js";
 
 export interface QueueSettings {
-  /** How long a message is kept from others once it was received. Default: 30 s. */
+  /** The visibility timeout: how long a received message is hidden from other consumers. Default: 30 s. */
   readonly visibilityMs?: number;
-  /** After how many deliveries a message is dead. Default: never. */
+  /** The number of deliveries after which a message goes to the dead-letter queue. Default: no limit. */
   readonly deliveriesMax?: number;
-  /** Where dead messages go. */
+  /** The name of the dead-letter queue. */
   readonly deadLetterQueue?: string;
-  /** How long a message is kept. Default: for good. */
+  /** How long an unacknowledged message is retained. Default: forever. */
   readonly retentionMs?: number;
-  /** How long every message is delayed. */
+  /** The delivery delay for new messages. */
   readonly delayMs?: number;
-  /** How many messages there may be. Default: the tenant's limit. */
+  /** The maximum number of messages in the queue. Default: the tenant's limit. */
   readonly messagesMax?: bigint;
-  /** For how long messages with the same `dedupId` are one. Default: 5 minutes. */
+  /** How long messages with the same `dedupId` are deduplicated. Default: 5 minutes. */
   readonly dedupWindowMs?: number;
-  /** The messages of each group come one by one, in their order. */
+  /** Delivers each group's messages in order, one at a time. */
   readonly fifo?: boolean;
-  /** A group stops at a message that is dead, until it is resumed. It takes `fifo`. */
+  /** Stops a group when a message reaches `deliveriesMax`, until the group is resumed. Requires `fifo`. */
   readonly stops?: boolean;
-  /** How many messages are under way at a time, over all workers. Default: any number. */
+  /** The maximum number of messages in flight, across all consumers. Default: no limit. */
   readonly inFlightMax?: number;
-  /** How many messages are delivered a second, over all workers; 0.5 is one every two seconds. Default: any number. */
+  /**
+   * The maximum delivery rate across all consumers. For example, 0.5 is one message every two seconds. Default: no
+   * limit.
+   */
   readonly deliveriesPerSecond?: number;
-  /** How many messages of each group are under way at a time. Default: any number. */
+  /** The maximum number of messages in flight per group. Default: no limit. */
   readonly groupInFlightMax?: number;
-  /** How many messages of each group are delivered a second. Default: any number. */
+  /** The maximum delivery rate per group. Default: no limit. */
   readonly groupDeliveriesPerSecond?: number;
 }
 
-/** What has happened to the messages of a queue. */
+/** The cumulative message counts of a queue. */
 export interface QueueCounts {
-  /** How many were sent. */
+  /** Messages sent. */
   readonly sent: bigint;
-  /** Each delivery counts. */
+  /** Deliveries, including redeliveries. */
   readonly delivered: bigint;
-  /** How many were acknowledged. */
+  /** Messages acknowledged. */
   readonly acked: bigint;
-  /** Given back, or not acknowledged in time. */
+  /** Deliveries that were nacked or timed out. */
   readonly returned: bigint;
-  /** That became dead letters. */
+  /** Messages moved to the dead-letter queue. */
   readonly dead: bigint;
-  /** Removed because they were there for too long. */
+  /** Messages deleted at the end of the retention period. */
   readonly expired: bigint;
-  /** Removed by their numbers. */
+  /** Messages canceled by ID. */
   readonly canceled: bigint;
 }
 
-/** How a queue is, and how many messages are in it. */
+/** A queue's settings and message counts. */
 export interface QueueInfo {
   /** The queue's name. */
   readonly name: string;
-  /** Messages that wait to be received. */
+  /** The number of messages that are ready for delivery. */
   readonly ready: bigint;
-  /** Messages that somebody has. */
+  /** The number of messages that were received but not yet acknowledged. */
   readonly inFlight: bigint;
-  /** Messages whose time has not come. */
+  /** The number of delayed messages. */
   readonly delayed: bigint;
-  /** Messages in its queue of dead letters. */
+  /** The number of messages in the dead-letter queue. */
   readonly dead: bigint;
-  /** Groups that have stopped at a message: see `Queue.resume`. */
+  /** The number of stopped groups. See `Queue.resume`. */
   readonly stopped: bigint;
-  /** Nobody receives a message for now, because of the limits in the settings. */
+  /** Whether a concurrency or rate limit currently prevents deliveries. */
   readonly atLimit: boolean;
-  /** When the oldest message was sent that waits; `undefined` if none does. */
+  /** When the oldest waiting message was sent, or `undefined` if there is none. */
   readonly oldestAt: Date | undefined;
-  /** What has happened to its messages so far. */
+  /** The cumulative message counts of a queue. */
   readonly counts: QueueCounts;
-  /** What was set, for `Queue.set` with a change. */
+  /** The current settings. To change one, pass a modified copy to `Queue.set`. */
   readonly settings: QueueSettings;
 }
 
-/** queueSettings is settings as requests have them. */
+/** Converts settings to their protobuf form. */
 export function queueSettings(settings: QueueSettings): MessageInitShape<typeof QueueSettingsSchema> {
   checkLimits(settings);
   const { visibilityMs, retentionMs, delayMs, dedupWindowMs, ...rest } = settings;
@@ -94,7 +97,7 @@ export function queueSettings(settings: QueueSettings): MessageInitShape<typeof 
   };
 }
 
-/** checkLimits refuses limits that are below zero, or that no request can carry. The server checks the rest. */
+/** Rejects limits that are negative or cannot be encoded. The server validates the rest. */
 function checkLimits(settings: QueueSettings): void {
   const check = (name: keyof QueueSettings, fits: (value: number) => boolean, range: string) => {
     const value = Number(settings[name] ?? 0);

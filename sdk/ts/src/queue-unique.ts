@@ -1,17 +1,24 @@
 import { invalid } from "./errors.js";
 import { UniqueUntil } from "./gen/flotilla/v1/queue_pb.js";
 
-/** Keeps others out that have the same key, until this message is begun or done. */
+/** Prevents duplicates with the same key until this message is started or finished. */
 export type UniqueOptions =
   | {
-      /** The queue has one message with this key at a time. Who sends another one gets the number of the first. */
+      /** The queue holds at most one message with this key. Sending a duplicate returns the ID of the existing message. */
       readonly uniqueKey: string;
-      /** `"begun"`: until somebody receives it, and again while it waits after it came back. `"done"`: until it is acknowledged, a dead letter, or gone. */
+      /**
+       * How long the key is reserved. With `"begun"`, it is reserved until the message is received, and again while
+       * it waits for redelivery. With `"done"`, it is reserved until the message is acknowledged, dead-lettered or
+       * deleted.
+       */
       readonly uniqueUntil: "begun" | "done";
     }
   | { readonly uniqueKey?: never; readonly uniqueUntil?: never };
 
-/** unique is what a message says of its key, as requests have it. Programs without types may get it wrong. */
+/**
+ * Converts the uniqueness options to their protobuf form. It validates them, because JavaScript callers have no
+ * type checks.
+ */
 export function unique({ uniqueKey, uniqueUntil }: UniqueOptions): { uniqueKey?: string; uniqueUntil?: UniqueUntil } {
   if (uniqueKey === undefined && uniqueUntil === undefined) {
     return {};

@@ -22,44 +22,47 @@ import { type QueueInfo, type QueueSettings, queueInfo, queueSettings } from "./
 import { type UniqueOptions, unique } from "./queue-unique.js";
 import { durationOf } from "./time.js";
 
-/** What a request to send says besides its messages. */
+/** Options that apply to a whole send request. */
 export interface SendAllOptions extends CallOptions {
-  /** Refuses the messages unless this lock is still held. */
+  /** Rejects the request unless this lock is still held. */
   readonly fence?: Fence;
-  /** Names the request, so that a retry of the program's own takes effect once. */
+  /** An idempotency key. If your application retries with the same ID, the request is applied only once. */
   readonly requestId?: string;
 }
 
 export type SendOptions = SendAllOptions & MessageOptions & UniqueOptions;
 
-/** What a message in a queue waits for: its time, somebody who receives it, or an acknowledgement by who has it. */
+/** Whether a message is waiting for its delay, for a consumer, or for an acknowledgement. */
 export type MessageState = "delayed" | "ready" | "in flight";
 
-/** A message that was looked at by its number. */
+/** The result of looking up a message by ID. */
 export interface MessageInfo {
-  /** What is in the queue. */
+  /** The stored message. */
   readonly message: StoredMessage;
-  /** What it waits for. */
+  /** The message's state. */
   readonly state: MessageState;
-  /** When it may be received, if it is delayed. */
+  /** When the message becomes available, if it is delayed. */
   readonly dueAt: Date | undefined;
 }
 
-/** A message that was sent. */
+/** The result of sending a message. */
 export interface SendResult {
-  /** The message's number. */
+  /** The message ID. */
   readonly id: bigint;
-  /** One with its `dedupId` or `uniqueKey` was there already, which has this `id`: nothing was added. */
+  /**
+   * Whether a message with the same `dedupId` or `uniqueKey` already existed. If so, nothing was added and `id` is
+   * that message's ID.
+   */
   readonly duplicate: boolean;
-  /** Of a message that waits for the end of a lease: takes it back until then, by `Queue.received`. */
+  /** For a message sent with `afterLease`, a receipt that withdraws it until the lease ends. See `Queue.received`. */
   readonly receipt: string | undefined;
 }
 
-/** What became of one of several messages. */
+/** The result for one message in a batch. */
 export type SendOutcome =
   | (SendResult & { readonly error?: never })
   | {
-      /** Why it was refused. */
+      /** Why the message was rejected. */
       readonly error: FlotillaError;
       readonly id?: never;
       readonly duplicate?: never;
@@ -67,26 +70,26 @@ export type SendOutcome =
     };
 
 export interface ReceiveOptions extends CallOptions {
-  /** How many messages to receive at most, up to 100. Default: 1. */
+  /** The maximum number of messages, up to 100. Default: 1. */
   readonly max?: number;
-  /** How long to wait for the first one, over any outage. Default: not at all. */
+  /** How long to wait for the first message. The wait continues through outages. Default: 0. */
   readonly waitMs?: number;
-  /** For how long nobody else gets them. Default: what the queue says. */
+  /** The visibility timeout of the messages. Default: the queue's setting. */
   readonly visibilityMs?: number;
-  /** The id of a lease with which they come back, however long their visibility is. */
+  /** A lease ID. When the lease ends, the messages return to the queue, regardless of their visibility timeout. */
   readonly lease?: bigint;
 }
 
-/** How much of a reason is sent. */
+/** Longer nack reasons are truncated. */
 const reasonBytesMax = 1024;
-/** How long one call waits for messages. */
+/** The duration of one long poll. */
 const awaitMs = 15_000;
 
-/** A queue of messages, each of which is delivered at least once. It is there with its first message. */
+/** A queue with at-least-once delivery. It is created when its first message is sent. */
 export class Queue {
-  /** Its name. */
+  /** The name of the queue. */
   readonly name: string;
-  /** The name of its namespace. */
+  /** The name of the namespace. */
   readonly namespace: string;
   readonly #connection: Connection;
 
@@ -107,7 +110,7 @@ export class Queue {
   }
 
   /**
-   * Sends a job: its arguments as JSON, which the kind's schema must let through.
+   * Validates a job's arguments against its schema, and sends them as JSON.
    *
    * ```ts
    * await client.queue("mails").sendJob(welcome, { address: "ada@example.com" });
@@ -119,8 +122,8 @@ export class Queue {
   }
 
   /**
-   * Sends up to 1,000 messages in one commit, and tells what became of each, in their order. One that is refused keeps
-   * no other out.
+   * Sends up to 1,000 messages in one commit, and returns their results in order. A rejected message does not
+   * affect the others.
    */
   async sendAll(messages: readonly (Data | (NewMessage & UniqueOptions))[], options: SendAllOptions = {}): Promise<SendOutcome[]> {
     const all = messages.map((one) =>
@@ -135,8 +138,8 @@ export class Queue {
   }
 
   /**
-   * Receives messages. Each must be acknowledged, or others receive it once its time is over: `consume` sees to that,
-   * and to all else that a worker needs.
+   * Receives messages. Acknowledge each message before its visibility timeout expires, or it is redelivered. Most
+   * workers should use `consume`, which does this automatically.
    */
   async receive(options: ReceiveOptions = {}): Promise<Message[]> {
     const end = performance.now() + (options.waitMs ?? 0);
@@ -168,7 +171,7 @@ export class Queue {
     }
   }
 
-  /** @internal receives what there is now. The same request gets the same messages, however often it is made. */
+  /** @internal Receives messages without waiting. Repeating a request ID returns the same messages. */
   async receiveOnce(options: ReceiveOptions, requestId = this.requestId()): Promise<Message[]> {
     const request = {
       ...this.#change(requestId),
@@ -180,15 +183,18 @@ export class Queue {
     return answer.messages.map((message) => new Message(this, message));
   }
 
-  /** The delivery that a receipt names, to settle a message that was received elsewhere, or before a restart. */
+  /**
+   * Returns the delivery for a receipt, to ack or nack a message that was received by another process or before a
+   * restart.
+   */
   received(receipt: string): Delivery {
     return deliveryOf(this, receipt);
   }
 
-  /** Shows up to 100 messages that wait, without receiving them. */
+  /** Returns up to 100 waiting messages without receiving them. */
   async peek(
     options: CallOptions & {
-      /** At most so many. Default: 10. */
+      /** The maximum number of messages. Default: 10. */
       readonly max?: number;
     } = {},
   ): Promise<StoredMessage[]> {
@@ -198,8 +204,8 @@ export class Queue {
   }
 
   /**
-   * Looks at one message by its number, which sending it has returned; `undefined` if it is not there, or not any more. The
-   * queue is searched for it, here and in the next three methods: that takes the longer the more messages there are.
+   * Looks up a message by the ID that `send` returned. Returns `undefined` if it is not in the queue. Like
+   * `cancel`, `reschedule` and `redriveMessage`, it scans the queue, so it is slower on long queues.
    */
   async message(id: bigint, options: CallOptions = {}): Promise<MessageInfo | undefined> {
     const answer = await this.#connection.unary(
@@ -211,18 +217,21 @@ export class Queue {
     return answer.message && { message: new StoredMessage(answer.message), state, dueAt: answer.dueAt && timestampDate(answer.dueAt) };
   }
 
-  /** Removes one message that nobody has received. */
+  /** Deletes a message that is not in flight. */
   async cancel(id: bigint, options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(QueueService.method.cancelMessage, { ...this.#change(undefined), id }, options);
   }
 
-  /** Has one message that nobody has received be received now, after a delay, or at a moment. */
+  /**
+   * Changes when a message becomes available: now, after a delay, or at a given time. The message must not be in
+   * flight.
+   */
   async reschedule(
     id: bigint,
     options: CallOptions & {
-      /** After how long. Default: now. */
+      /** The delay from now. Default: 0. */
       readonly delayMs?: number;
-      /** When. */
+      /** The time at which the message becomes available. */
       readonly at?: Date;
     } = {},
   ): Promise<void> {
@@ -236,27 +245,27 @@ export class Queue {
     await this.#connection.unary(QueueService.method.rescheduleMessage, request, call);
   }
 
-  /** Sends one dead letter of this queue to where it comes from, or to another queue. */
+  /** Moves one message from this dead-letter queue to its source queue or another queue. */
   async redriveMessage(
     id: bigint,
     options: CallOptions & {
-      /** The queue to send it to. Default: where it comes from. */
+      /** The destination queue. Default: the message's source queue. */
       readonly to?: string;
     } = {},
   ): Promise<void> {
     await this.#connection.unary(QueueService.method.redriveMessage, { ...this.#change(undefined), id, to: options.to ?? "" }, options);
   }
 
-  /** @internal waits until there may be something to receive, or for so long, and reports whether there is. It writes nothing to the log. */
+  /** @internal Waits up to `waitMs`, and returns whether a message may be available. It does not write to the log. */
   async ready(waitMs: number, options: CallOptions): Promise<boolean> {
     const request = { namespace: this.namespace, queue: this.name, wait: durationOf(waitMs) };
     return (await this.#connection.unary(QueueService.method.awaitMessages, request, options)).ready;
   }
 
   /**
-   * Has a function deal with the messages until the signal ends, and returns once it has ended for all that it was
-   * given. A message is acknowledged when the function returns. When it throws the message comes again after a while, unless the error is
-   * marked by `permanent`: then it is a dead letter at once.
+   * Calls a handler for each message until the signal aborts, and then waits for running handlers. A message is
+   * acknowledged when its handler returns. If the handler throws, the message is retried after a delay. An error
+   * marked with `permanent` sends it to the dead-letter queue instead.
    *
    * ```ts
    * await client.queue("mails").consume(async (message) => mail(message.text()), { concurrency: 5, signal });
@@ -266,25 +275,25 @@ export class Queue {
     return consume(this, this.#connection.closed, handler, options);
   }
 
-  /** Sets all settings of the queue; what is left out has its default. */
+  /** Replaces all settings of the queue. Omitted settings are reset to their defaults. */
   async set(settings: QueueSettings, options: CallOptions = {}): Promise<void> {
     const request = { ...this.#change(undefined), settings: queueSettings(settings) };
     await this.#connection.unary(QueueService.method.setQueue, request, options);
   }
 
-  /** Tells how the queue is, and how much is in it. One that nothing was ever sent to is empty. */
+  /** Returns the queue's settings and message counts. A queue that does not exist is reported as empty. */
   async get(options: CallOptions = {}): Promise<QueueInfo> {
     const answer = await this.#connection.unary(QueueService.method.getQueue, { namespace: this.namespace, queue: this.name }, options);
     return queueInfo(this.name, answer.queue);
   }
 
   /**
-   * Sends the dead letters of this queue to where each comes from, or all to one queue, with their deliveries counted
-   * anew. It tells how many they were.
+   * Moves the messages in this dead-letter queue to their source queues or to one given queue, and resets their
+   * delivery counts. Returns the number of messages moved.
    */
   async redrive(
     options: CallOptions & {
-      /** The queue to send them to. Default: where each comes from. */
+      /** The destination queue. Default: the message's source queue. */
       readonly to?: string;
     } = {},
   ): Promise<number> {
@@ -298,14 +307,11 @@ export class Queue {
     }
   }
 
-  /**
-   * Has a group go on that has stopped at a message, with that message again; with `skip` it becomes a dead letter. It
-   * tells whether the group had stopped.
-   */
+  /** Resumes a stopped group by redelivering the message that stopped it. Returns whether the group was stopped. */
   async resume(
     group: string,
     options: CallOptions & {
-      /** Makes the message that the group has stopped at a dead letter. */
+      /** Moves that message to the dead-letter queue instead of redelivering it. */
       readonly skip?: boolean;
     } = {},
   ): Promise<boolean> {
@@ -313,10 +319,10 @@ export class Queue {
     return (await this.#connection.unary(QueueService.method.resumeGroup, request, options)).resumed;
   }
 
-  /** Removes all messages, and tells how many they were; with `remove` the settings too. */
+  /** Deletes all messages and returns their number. */
   async purge(
     options: CallOptions & {
-      /** Removes the settings too. */
+      /** Also deletes the queue's settings. */
       readonly remove?: boolean;
     } = {},
   ): Promise<bigint> {
@@ -353,7 +359,7 @@ export class Queue {
     refuse((await this.#connection.call(QueueService.method.nackMessages, request, options)).results[0]?.error);
   }
 
-  /** @internal tells for each receipt why it was not extended, if so. */
+  /** @internal Extends visibility timeouts, and returns the error for each receipt, if any. */
   async extendAll(receipts: string[], visibilityMs: number | undefined, options: CallOptions): Promise<(FlotillaError | undefined)[]> {
     const visibility = visibilityMs === undefined ? {} : { visibility: durationOf(visibilityMs) };
     const request = { ...this.#change(undefined), receipts, ...visibility };
@@ -366,7 +372,7 @@ export class Queue {
   }
 }
 
-/** Settling is what a request that settles a message takes. */
+/** Options for an ack or nack. */
 type Settling = CallOptions & { readonly requestId?: string };
 
 function refuse(error: ErrorMessage | undefined): void {

@@ -1,5 +1,5 @@
 /**
- * Hooks that show values which stay current.
+ * React hooks for live keys and configuration.
  *
  * @module @flotilla/client/react
  */
@@ -14,19 +14,19 @@ import type { Entry, KV } from "./kv.js";
 import type { Schema } from "./schema.js";
 import { background, pause } from "./time.js";
 
-/** The first and the longest pause before a document is looked for again that cannot be shown. */
+/** The initial and maximum delay before retrying a document that failed to load. */
 const againMs = 1000;
 const againMaxMs = 30_000;
 
-/** What a component shows, and why that may not be all. */
+/** The result of a hook. */
 export interface Shown<T> {
-  /** The newest value; `undefined` until there is one. */
+  /** The latest value, or `undefined` until it has loaded. */
   readonly value: T;
-  /** Why there is none, or why it is not the newest; `undefined` if all is well. */
+  /** Why the value is missing or out of date, or `undefined` if there is no error. */
   readonly error: unknown;
 }
 
-/** Held is something that changes until it is released. */
+/** A value that updates until it is released. */
 interface Held<T> {
   read(): Shown<T>;
   onChange(changed: () => void): () => void;
@@ -34,7 +34,7 @@ interface Held<T> {
   release(): Promise<void>;
 }
 
-/** useHeld shows something for as long as its component is there. It begins anew when the dependencies change. */
+/** Subscribes to a value while the component is mounted, and resubscribes when the dependencies change. */
 function useHeld<T>(
   initial: T,
   begin: (signal: AbortSignal, told: () => void, failed: (error: unknown) => void) => Promise<Held<T>>,
@@ -68,12 +68,12 @@ function useHeld<T>(
     };
     // biome-ignore lint/correctness/useExhaustiveDependencies: callers say what it depends on
   }, dependencies);
-  // What is known of other keys is not shown in the place of these.
+  // Never return a value that belongs to the previous dependencies.
   return dependencies.every((one, i) => Object.is(one, of[i])) ? shown : { value: initial, error: undefined };
 }
 
 /**
- * Shows the present entries of some keys by these, and each change of them. Make the client outside of the component.
+ * Returns the current entries by key, and rerenders when they change. Create the client outside the component.
  *
  * ```tsx
  * const { value: flags } = useLive(client.kv, "flags/");
@@ -94,8 +94,8 @@ export function useLive(kv: KV, keys: Keys): Shown<ReadonlyMap<string, Entry> | 
 }
 
 /**
- * Shows the newest good value of a configuration document, as `Configs.watch` does. The options count when it begins. Without a
- * fallback it shows why there is no value, and looks again until there is one.
+ * Returns the latest valid value of a configuration document, like `Configs.watch`. The options are read when the
+ * watch starts. If there is no value and no fallback, it returns the error and keeps retrying.
  */
 export function useConfig<T>(
   configs: Configs,
@@ -138,7 +138,7 @@ export function useConfig<T>(configs: Configs, name: string, schema: Schema<T>, 
   return useHeld<T | undefined>(options.fallback, begin, [configs, name, options.subject, text(options.labels)]);
 }
 
-/** text is the same for values that are equal. */
+/** Serializes a value, so that dependencies are compared by content. */
 function text(value: unknown): string {
   return JSON.stringify(value) ?? "";
 }

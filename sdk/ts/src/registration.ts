@@ -13,14 +13,14 @@ import { after, backoff, pause } from "./time.js";
 export type RegisterOptions = CallOptions &
   (
     | {
-        /** After how long without a sign of this process the instance is gone. Default: 15 s. */
+        /** How long after the last heartbeat the instance is removed. Default: 15 s. */
         readonly ttlMs?: number;
         readonly lease?: never;
       }
     | {
         /**
-         * One that is held, for the instance to go with. Default: one of its own; only then does the instance register
-         * again by itself when the lease was lost.
+         * A held lease to attach the instance to. If this lease is lost, the instance is not registered again.
+         * Default: a dedicated lease, with automatic re-registration.
          */
         readonly lease: Lease;
         readonly ttlMs?: never;
@@ -31,19 +31,19 @@ const ttlMsDefault = 15_000;
 
 /** An instance that this process has registered. */
 export class Registration extends Holding {
-  /** Tells the instance apart from the others of its service. */
+  /** The instance's ID, which is unique within its service. */
   readonly id: string;
   readonly #connection: Connection;
   readonly #namespace: string;
   readonly #ttlMs: number;
-  /** The lease is the registration's alone. */
+  /** Whether the lease is dedicated to this registration. */
   readonly #own: boolean;
-  /** What it says of itself: another object after each change. */
+  /** The instance's details. Each change replaces the object. */
   #instance: InstanceOptions;
   readonly #lasting: Lasting;
   #token = 0n;
   #lease: Lease | undefined;
-  /** One request comes after the other, so that the last one holds. */
+  /** Serializes requests, so that the last update wins. */
   #last: Promise<unknown> = Promise.resolve();
 
   private constructor(connection: Connection, namespace: string, instance: InstanceOptions, options: RegisterOptions) {
@@ -69,17 +69,20 @@ export class Registration extends Holding {
     return registration;
   }
 
-  /** What the process says of itself. */
+  /** The instance's current details. */
   get instance(): InstanceOptions {
     return this.#instance;
   }
 
-  /** Changes what the instance says of itself. If its lease is lost meanwhile it says so once it is registered again. */
+  /**
+   * Updates the instance's details. If its lease is lost in the meantime, the update is applied when it registers
+   * again.
+   */
   update(change: Partial<Omit<InstanceOptions, "service" | "id">>, options: CallOptions = {}): Promise<void> {
     return this.#change(change, options, () => this.#put(this.#lease, this.#token, options));
   }
 
-  /** Changes how the instance says that it is, and why. */
+  /** Sets the instance's health, with an optional explanation. */
   setHealth(health: HealthState, note = "", options: CallOptions = {}): Promise<void> {
     return this.#change({ health, healthNote: note }, options, async () => {
       const request = { ...this.#request(), ...this.#name(), token: this.#token, health: healths[health], note };
@@ -87,7 +90,7 @@ export class Registration extends Holding {
     });
   }
 
-  /** Removes the instance, and nothing brings it back. */
+  /** Deregisters the instance permanently. */
   async release(options: CallOptions = {}): Promise<void> {
     if (this.signal.aborted) {
       return;
@@ -104,8 +107,8 @@ export class Registration extends Holding {
   }
 
   /**
-   * start registers the instance for the first time. It tries again after refusals that may pass, and throws the last one when the
-   * caller's time is over. Each call outlasts outages by itself.
+   * Registers the instance for the first time. It retries temporary rejections, and throws the last one when the
+   * timeout expires. The individual calls already retry during outages.
    */
   async #start(options: RegisterOptions): Promise<void> {
     const { timeoutMs = this.#connection.timeoutMs, signal } = options;
@@ -118,7 +121,8 @@ export class Registration extends Holding {
     try {
       for (let leftMs = timeoutMs; ; leftMs = end - performance.now()) {
         try {
-          // On the caller's lease all attempts are one request. A lease of its own ends with an attempt that fails.
+          // With the caller's lease, all attempts share a request ID. A dedicated lease is revoked after each failed
+          // attempt.
           return await this.#attempt(this.#own ? this.#connection.requestId() : requestId, { ...options, timeoutMs: leftMs });
         } catch (failure) {
           signal?.throwIfAborted();
@@ -147,7 +151,7 @@ export class Registration extends Holding {
     }
   }
 
-  /** attempt registers the instance, and leaves no lease of its own behind if that fails. */
+  /** Registers the instance. On failure, it revokes the dedicated lease. */
   async #attempt(requestId: string, options: RegisterOptions): Promise<void> {
     const lease = options.lease ?? (await this.#hold(options));
     try {
@@ -168,21 +172,21 @@ export class Registration extends Holding {
     return new Leases(this.#connection, this.#namespace).hold(this.#ttlMs, options);
   }
 
-  /** letGo ends a lease of the registration's own, with what may have been registered on it. */
+  /** Revokes a dedicated lease, which also removes any instance attached to it. */
   async #letGo(lease: Lease | undefined): Promise<void> {
     if (this.#own) {
-      await lease?.release().catch(() => {}); // it ends by itself
+      await lease?.release().catch(() => {}); // on failure, the lease expires
     }
   }
 
-  /** begin registers what the instance said on a lease, after which the end of both is looked after. */
+  /** Registers the instance with a lease, and starts monitoring both. */
   async #begin(lease: Lease, requestId: string, said: InstanceOptions, options: CallOptions): Promise<void> {
     const request = { ...this.#request(requestId), instance: instanceMessage(said), lease: lease.id, formerToken: this.#token };
     const { token } = await this.#connection.unary(RegistryService.method.registerInstance, request, options);
     if (said !== this.#instance) {
       await this.#put(lease, token, options).catch((failure: unknown) => {
         if (fromCall(failure).reason !== "INSTANCE_NOT_FOUND") {
-          throw failure; // one that has ended since is found out below
+          throw failure; // the monitor below detects a removed instance
         }
       });
     }
@@ -196,7 +200,7 @@ export class Registration extends Holding {
     void this.#look(lease, token);
   }
 
-  /** put has a registration say what the instance says now. */
+  /** Sends the instance's current details. */
   async #put(lease: Lease | undefined, token: bigint, options: CallOptions): Promise<void> {
     const request = { ...this.#request(), instance: instanceMessage(this.#instance), lease: lease?.id ?? 0n, token };
     await this.#connection.unary(RegistryService.method.registerInstance, request, options);
@@ -209,12 +213,12 @@ export class Registration extends Holding {
       try {
         await tell();
       } catch (failure) {
-        options.signal?.throwIfAborted(); // it may have been made
+        options.signal?.throwIfAborted(); // the update may have been applied
         const error = fromCall(failure);
         const gone = error.reason === "INSTANCE_NOT_FOUND" || error.reason === "LEASE_NOT_FOUND";
         if (gone && this.#own && !this.signal.aborted) {
           if (this.#lease !== undefined && !(await this.#connection.keeper.lives(this.#lease))) {
-            return; // it is made when the instance registers again
+            return; // the update is applied when the instance registers again
           }
         } else if (error.outcomeUnknown) {
           throw error;
@@ -233,14 +237,15 @@ export class Registration extends Holding {
     }
   }
 
-  /** again registers the instance anew after its lease was lost, over any outage. */
+  /** Registers the instance again after its lease was lost, retrying across outages. */
   async #again(attempts = 1): Promise<void> {
     const options = { signal: this.signal };
     let lease: Lease | undefined;
     try {
       const held = await this.#lasting.persist(this.signal, () => this.#hold(options));
       lease = held;
-      // All attempts are the same request: else one whose answer was lost would look like another process with the id.
+      // All attempts share a request ID. Otherwise, an attempt whose response was lost would look like another process
+      // with the same ID.
       const requestId = this.#connection.requestId();
       const said = this.#instance;
       await this.#lasting.persist(this.signal, () => this.#inTurn(() => this.#begin(held, requestId, said, options)));
@@ -252,14 +257,14 @@ export class Registration extends Holding {
       const error = fromCall(failure);
       if (error.reason === "LEASE_NOT_FOUND") {
         await pause(backoff(attempts), this.signal);
-        void this.#again(attempts + 1); // that one was lost meanwhile, too
+        void this.#again(attempts + 1); // the new lease was lost too
       } else {
         this.end(error);
       }
     }
   }
 
-  /** look finds out when somebody else deregisters the instance, or takes its id. */
+  /** Detects when another client deregisters the instance or takes its ID. */
   async #look(lease: Lease, token: bigint): Promise<void> {
     const end = either(lease.signal, this.signal);
     const signal = end.signal;
@@ -283,10 +288,10 @@ export class Registration extends Holding {
           );
           await this.#letGo(lease);
         }
-        return; // the end of the lease has the instance register again
+        return; // a lost lease triggers re-registration
       }
     } catch {
-      // the client or the lease has ended, which is looked after, or this process may not know
+      // Either the client or lease has ended, which is handled elsewhere, or the credential does not allow monitoring.
     } finally {
       end.leave();
     }

@@ -7,37 +7,37 @@ import { ServiceCache, type ServiceCacheOptions } from "./service-cache.js";
 import { durationOf, msOf } from "./time.js";
 
 export interface ResolveOptions extends CallOptions {
-  /** Leaves out those that are critical. */
+  /** Omits critical instances. */
   readonly healthy?: boolean;
-  /** Leaves out those of other zones. */
+  /** Returns only instances in this zone. */
   readonly zone?: string;
-  /** What the metadata must have. */
+  /** Returns only instances with this metadata. */
   readonly metadata?: Readonly<Record<string, string>>;
 }
 
 export interface ServiceSettings {
   /**
-   * Keeps instances listed, as doubtful, when more than this percentage of them lose their leases within a minute: then
-   * the network is more likely at fault than they are. Default: 0, which is off.
+   * If more than this percentage of instances lose their leases within a minute, they stay listed as `doubtful`,
+   * because a network failure is the likely cause. Default: 0 (disabled).
    */
   readonly keepPercent?: number;
-  /** For how long at most. Default: an hour. */
+  /** The maximum time for which doubtful instances stay listed. Default: one hour. */
   readonly keepForMs?: number;
 }
 
-/** A service, and how many instances it has. */
+/** A service and its instance counts. */
 export interface ServiceInfo {
   /** The service's name. */
   readonly name: string;
-  /** How many instances it has. */
+  /** The number of instances. */
   readonly instances: number;
-  /** How many of them are not critical. */
+  /** The number of instances that are not critical. */
   readonly healthy: number;
-  /** How it treats instances that are lost. */
+  /** The service's settings. */
   readonly settings: ServiceSettings;
 }
 
-/** The services of a namespace: who is there, and where. */
+/** The service registry of a namespace. */
 export class Registry {
   readonly #connection: Connection;
   readonly #namespace: string;
@@ -49,21 +49,21 @@ export class Registry {
   }
 
   /**
-   * Registers an instance for as long as this process lives, or until it is released. It registers again by
-   * itself after an outage, with what it said last. At the start a refusal that may pass, such as `TENANT_SUSPENDED`, is thrown
-   * only once `timeoutMs` is over: until then it tries again, unless the signal ends.
+   * Registers an instance until it is released or the process exits. After an outage, it registers again
+   * automatically with its latest details. The initial registration retries temporary errors, such as
+   * `TENANT_SUSPENDED`, until `timeoutMs` expires or the signal aborts.
    */
   register(instance: InstanceOptions, options: RegisterOptions = {}): Promise<Registration> {
     return Registration.begin(this.#connection, this.#namespace, instance, options);
   }
 
-  /** Tells which instances a service has now. */
+  /** Returns the current instances of a service. */
   async resolve(service: string, options: ResolveOptions = {}): Promise<Instance[]> {
     const answer = await this.#connection.unary(RegistryService.method.resolveService, this.#question(service, options), options);
     return answer.instances.map(instanceOf);
   }
 
-  /** Shows all instances of a service, and all of them again after each change, over any outage. */
+  /** Yields all instances of a service, initially and after each change. Resumes after outages. */
   async *watch(service: string, options: Omit<ResolveOptions, "timeoutMs"> = {}): AsyncGenerator<Instance[], void, undefined> {
     let known: bigint | undefined;
     yield* follow(this.#connection, options.signal, async (call, wait) => {
@@ -81,15 +81,15 @@ export class Registry {
     });
   }
 
-  /** Makes a cache of instances with nothing in it, for who calls services often. */
+  /** Creates an empty instance cache, for applications that call services often. */
   cache(options: ServiceCacheOptions = {}): ServiceCache {
     return new ServiceCache(this, options);
   }
 
-  /** Lists the services, in the order of their names. */
+  /** Lists the services, sorted by name. */
   async *services(
     options: CallOptions & {
-      /** What their names begin with. Default: all. */
+      /** Lists only names with this prefix. Default: all names. */
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<ServiceInfo, void, undefined> {
@@ -107,21 +107,21 @@ export class Registry {
     }
   }
 
-  /** Sets all settings of a service; what is left out has its default. */
+  /** Replaces all settings of a service. Omitted settings are reset to their defaults. */
   async set(service: string, settings: ServiceSettings, options: CallOptions = {}): Promise<void> {
     const { keepPercent = 0, keepForMs } = settings;
     const message = { keepPercent, ...(keepForMs !== undefined && { keepFor: durationOf(keepForMs) }) };
-    const request = { ...this.#change(), service, ...(keepPercent !== 0 && { settings: message }) }; // none are the defaults
+    const request = { ...this.#change(), service, ...(keepPercent !== 0 && { settings: message }) }; // omitted for the defaults
     await this.#connection.unary(RegistryService.method.setService, request, options);
   }
 
-  /** Changes the health of an instance that another process has registered, such as one that is to be looked at. */
+  /** Sets the health of an instance that another process registered, for example to take it out of rotation. */
   async setHealth(service: string, id: string, health: HealthState, note = "", options: CallOptions = {}): Promise<void> {
     const request = { ...this.#change(), service, id, health: healths[health], note };
     await this.#connection.unary(RegistryService.method.setHealth, request, options);
   }
 
-  /** Removes an instance that another process has registered, which is told; it tells whether there was one. */
+  /** Deregisters an instance of another process, and notifies that process. Returns whether the instance existed. */
   async deregister(service: string, id: string, options: CallOptions = {}): Promise<boolean> {
     const request = { ...this.#change(), service, id };
     return (await this.#connection.unary(RegistryService.method.deregisterInstance, request, options)).deregistered;

@@ -3,20 +3,23 @@ import type { Health } from "./health.js";
 import { backoff, pause } from "./time.js";
 
 /**
- * For how long after its first attempt a change is tried again that may have been applied. Servers know a request by its id for ten
- * minutes, and the last attempt may take a while on its way.
+ * How long a write with an unknown outcome is retried. Servers remember request IDs for ten minutes, and the last
+ * attempt needs time to arrive.
  */
 const knownMs = 9 * 60_000;
-/** An attempt has at least so much time: with less it may end before it is known whether there was anybody to connect to. */
+/**
+ * The minimum time for an attempt. A shorter attempt could time out before it is known whether the connection was
+ * refused.
+ */
 const attemptMinMs = 50;
-/** How much longer calls wait at most once their client has retried too much. */
+/** The maximum extra delay once the retry budget is exhausted. */
 const spreadMs = 4000;
-/** Retries are a tenth of the calls, some each second, and a start of some. */
+/** The retry budget allows an initial burst, one retry per ten calls, and a few retries per second. */
 const budgetMax = 20_000;
 const retryCost = 10;
 const budgetPerMs = 0.1;
 
-/** Reasons for which a call is tried again: it was surely not done, or has a request id. */
+/** The retryable reasons. Either the call was not applied, or its request ID makes a retry safe. */
 const passing: ReadonlySet<string> = new Set([
   "NOT_LEADER",
   "SHARD_MOVING",
@@ -28,7 +31,7 @@ const passing: ReadonlySet<string> = new Set([
   "UNREACHABLE",
 ]);
 
-/** after is how long to wait before a call is worth another try; undefined if it never is. */
+/** Returns the minimum delay before a retry, or undefined if the error is not retryable. */
 function after(error: FlotillaError): number | undefined {
   if (error.final) {
     return undefined;
@@ -39,31 +42,37 @@ function after(error: FlotillaError): number | undefined {
   return error.reason === "QUOTA_EXCEEDED" ? error.retryAfter : undefined;
 }
 
-/** Attempt makes a call once. */
+/** One attempt of a call. */
 export interface Attempt<T> {
-  /** It changes something, which may take place though no answer comes. */
+  /** Whether the call is a write, which may be applied even if no response arrives. */
   readonly changes: boolean;
   make(signal: AbortSignal, leftMs: number): Promise<T>;
-  /** check throws if the request cannot be sent at all. */
+  /** Throws if the request cannot be encoded. */
   check(): void;
 }
 
 /**
- * Retries are those of a client. Many clients that retry must not keep a server down: after too many retries each waits longer, but none
- * is given up for that.
+ * Retries a client's calls within a budget, so that retries do not keep a server overloaded. An exhausted budget
+ * increases the delays, but never fails a call.
  */
 export class Retries {
   readonly #health: Health;
   #budget = budgetMax;
   #filledAt = performance.now();
-  /** The failure that was paid for last: all calls that it has ended travel together again, and cost little more than one. */
+  /**
+   * The last failure charged to the budget. Calls that fail together are retried in one batch, so they are charged
+   * once.
+   */
   #paid: unknown;
 
   constructor(health: Health) {
     this.#health = health;
   }
 
-  /** run makes a call until that succeeds, its error is final, or its time or its signal ends. Its error says whether anything may have been changed. */
+  /**
+   * Retries a call until it succeeds, fails permanently, times out or is aborted. The error reports whether a write
+   * may have been applied.
+   */
   async run<T>(attempt: Attempt<T>, timeoutMs: number, signal: AbortSignal): Promise<T> {
     let end = performance.now() + timeoutMs;
     let unknown = false;
@@ -74,7 +83,7 @@ export class Retries {
         throw timeout(undefined, unknown);
       }
       try {
-        const result = await attempt.make(signal, Math.ceil(end - asked)); // whole, as it is sent
+        const result = await attempt.make(signal, Math.ceil(end - asked)); // the timeout is sent as an integer
         this.#budget = Math.min(this.#budget + 1, budgetMax);
         this.#health.attempted();
         return result;
@@ -83,7 +92,7 @@ export class Retries {
         const error = fromCall(failure);
         this.#health.attempted(error);
         if (error.reason === "UNREACHABLE") {
-          attempt.check(); // else it would fail again, and all that is sent with it
+          attempt.check(); // an unencodable request would fail its whole batch again
         }
         if (attempt.changes && error.outcomeUnknown && !unknown) {
           unknown = true;
@@ -95,13 +104,13 @@ export class Retries {
           throw withOutcome(error, unknown);
         }
         const pauseMs = wait + backoff(attempts) + (this.#spend(failure) ? 0 : spreadMs * (0.5 + Math.random() / 2));
-        // A server that comes back late is still found.
+        // Shorten the delay to fit the deadline, in case the server recovers late.
         await pause(pauseMs <= left ? pauseMs : Math.max(wait, left * (0.5 + Math.random() / 2)), signal);
       }
     }
   }
 
-  /** spend pays for another try, if there is enough left for it. */
+  /** Charges a retry to the budget. Returns false if the budget is exhausted. */
   #spend(failure: unknown): boolean {
     const now = performance.now();
     this.#budget = Math.min(this.#budget + (now - this.#filledAt) * budgetPerMs, budgetMax);

@@ -4,108 +4,111 @@ import { type Data, decode, encode } from "./bytes.js";
 import { type GetScheduleResponse, Overlap, type ScheduleRun, type ScheduleSchema } from "./gen/flotilla/v1/schedule_pb.js";
 import { durationOf, msOf } from "./time.js";
 
-/** When a schedule is due: at the times of a cron line, again and again, or at one moment. */
+/** When a schedule runs: on a cron expression, at an interval, or once. */
 export type When =
   | {
-      /** A line of cron, such as `30 2 * * *`. */
+      /** A cron expression, such as `30 2 * * *`. */
       readonly cron: string;
       readonly everyMs?: never;
       readonly at?: never;
     }
   | {
-      /** Every so many milliseconds. */
+      /** The interval in milliseconds. */
       readonly everyMs: number;
       readonly cron?: never;
       readonly at?: never;
     }
   | {
-      /** Once, at this moment. */
+      /** The time of a single run. */
       readonly at: Date;
       readonly cron?: never;
       readonly everyMs?: never;
     };
 
-/** What a schedule sends, and where. */
+/** The message and options of a schedule. */
 export interface ScheduleMessage {
-  /** The queue that gets a message at each due time. */
+  /** The queue that receives a message for each run. */
   readonly queue: string;
-  /** What the message says. */
+  /** The message body. */
   readonly body?: Data;
-  /** Facts about the message. */
+  /** The message's metadata, as key-value pairs. */
   readonly attributes?: Readonly<Record<string, string>>;
-  /** 0 to 9: it comes before all that wait with a lower one. */
+  /** The priority, from 0 to 9. Messages with a higher priority are delivered first. */
   readonly priority?: number;
-  /** What the message belongs to. */
+  /** The message group. */
   readonly group?: string;
-  /** The zone of the cron line, such as `Europe/Berlin`. Default: UTC. */
+  /** The time zone of the cron expression, such as `Europe/Berlin`. Default: UTC. */
   readonly zone?: string;
-  /** What happens at a due time while the message before is still there. Default: `skip`. */
+  /** What to do if the previous message is still unacknowledged when a run is due. Default: `skip`. */
   readonly overlap?: OverlapName;
-  /** How many due times are made up for after an outage or a pause, the newest ones. Default: 1. */
+  /** How many of the most recent missed runs to send after an outage or a pause. Default: 1. */
   readonly catchUp?: number;
-  /** Spreads the due times over so long. */
+  /** The maximum random delay of a run. */
   readonly jitterMs?: number;
-  /** There are no due times after this moment. */
+  /** No runs are scheduled after this time. */
   readonly endsAt?: Date;
-  /** Nothing is sent until it is resumed. */
+  /** Whether the schedule is paused. A paused schedule sends nothing. */
   readonly paused?: boolean;
 }
 
 export type ScheduleOptions = When & ScheduleMessage;
 
-/** A schedule as it is. */
+/** A schedule and its upcoming runs. */
 export interface ScheduleInfo {
   /** The schedule's name. */
   readonly name: string;
-  /** When it is due. */
+  /** When the schedule runs. */
   readonly when: When;
-  /** The queue that it sends to. */
+  /** The queue that receives a message for each run. */
   readonly queue: string;
-  /** What its messages say. */
+  /** The message body. */
   readonly body: Uint8Array;
   /** The body as text. */
   readonly text: string;
-  /** Facts about its messages. */
+  /** The message's metadata, as key-value pairs. */
   readonly attributes: Readonly<Record<string, string>>;
   /** The priority of its messages. */
   readonly priority: number;
-  /** What its messages belong to. */
+  /** The message group. */
   readonly group: string;
-  /** The time zone that its cron line goes by. */
+  /** The time zone of the cron expression. */
   readonly zone: string;
-  /** What happens when it is due while the message before is not dealt with. */
+  /** What happens if the previous message is still unacknowledged when a run is due. */
   readonly overlap: OverlapName;
-  /** How many missed runs are made up for. */
+  /** How many missed runs are sent after an outage or a pause. */
   readonly catchUp: number;
-  /** By how much runs are put off at most, by chance. */
+  /** The maximum random delay of a run. */
   readonly jitterMs: number;
-  /** When it ends; `undefined` if it does not. */
+  /** When the schedule ends, or `undefined` if it runs indefinitely. */
   readonly endsAt: Date | undefined;
-  /** Nothing is sent until it is resumed. */
+  /** Whether the schedule is paused. A paused schedule sends nothing. */
   readonly paused: boolean;
-  /** The next due times. */
+  /** The times of the next runs. */
   readonly next: readonly Date[];
-  /** The newest ledger entry while runs are being skipped, for example because an earlier message is still unacknowledged. */
+  /**
+   * The latest history entry while runs are being skipped, for example because an earlier message is still
+   * unacknowledged.
+   */
   readonly skipping?: Run;
 }
 
-/** One due time that was, or some that were left out. */
+/** An entry in a schedule's history: one run, or a series of skipped runs. */
 export interface Run {
-  /** When it was due, or the first of those that were left out. */
+  /** The scheduled time of the run, or of the first skipped run. */
   readonly dueAt: Date | undefined;
-  /** The message that was sent; 0 if none was. */
+  /** The ID of the message, or 0 if none was sent. */
   readonly messageId: bigint;
-  /** When its message was sent, if it was. */
+  /** When the message was sent, if any. */
   readonly sentAt: Date | undefined;
-  /** It was asked for by `run`. */
+  /** Whether the run was triggered by `run`. */
   readonly manual: boolean;
-  /** Its message was not acknowledged yet. With the overlap `allow` nobody looks after that. */
+  /** Whether the message is still unacknowledged. This is not tracked if `overlap` is `allow`. */
   readonly going: boolean;
-  /** Why nothing was sent, if so. */
+  /** Why the run was skipped, or an empty string. */
   readonly skipped: string;
-  /** How many times were left out, up to `lastDueAt`. */
+  /** The number of skipped runs, up to `lastDueAt`. */
   readonly count: bigint;
-  /** The last due time, if it stands for several that were skipped. */
+  /** The scheduled time of the last skipped run, if the entry covers several. */
   readonly lastDueAt: Date | undefined;
 }
 
@@ -113,7 +116,7 @@ type OverlapName = keyof typeof overlaps;
 
 const overlaps = { skip: Overlap.SKIP, "queue-one": Overlap.QUEUE_ONE, allow: Overlap.ALLOW } as const;
 
-/** scheduleMessage is a schedule as requests have it. */
+/** Converts a schedule to its protobuf form. */
 export function scheduleMessage(name: string, schedule: ScheduleOptions): MessageInitShape<typeof ScheduleSchema> {
   const { body = "", attributes, priority = 0, group = "", zone = "", overlap, catchUp, jitterMs, endsAt, paused = false } = schedule;
   return {

@@ -4,7 +4,10 @@ import { FlotillaError } from "./errors.js";
 import { ScheduleService } from "./gen/flotilla/v1/schedule_pb.js";
 import { type Run, runOf, type ScheduleInfo, type ScheduleOptions, scheduleInfo, scheduleMessage } from "./schedule-info.js";
 
-/** The schedules of a namespace. Each due time sends one message, on whichever machine, also when clocks change. */
+/**
+ * The schedules of a namespace. A schedule enqueues at most one message per scheduled time, across failovers and
+ * clock changes.
+ */
 export class Schedules {
   readonly #connection: Connection;
   readonly #namespace: string;
@@ -15,18 +18,18 @@ export class Schedules {
     this.#namespace = namespace;
   }
 
-  /** Makes a schedule, or changes it, and tells when it is due next. */
+  /** Creates or updates a schedule, and returns the time of its next run. */
   async put(name: string, schedule: ScheduleOptions, options: CallOptions = {}): Promise<Date | undefined> {
     const request = { ...this.#change(), schedule: scheduleMessage(name, schedule) };
     const answer = await this.#connection.unary(ScheduleService.method.putSchedule, request, options);
     return answer.nextAt && timestampDate(answer.nextAt);
   }
 
-  /** Tells of a schedule, and of its next due times. */
+  /** Returns a schedule and its upcoming runs. */
   async get(
     name: string,
     options: CallOptions & {
-      /** How many due times to tell, up to 100. Default: 1. */
+      /** The number of upcoming runs to return, up to 100. Default: 1. */
       readonly next?: number;
     } = {},
   ): Promise<ScheduleInfo> {
@@ -39,12 +42,12 @@ export class Schedules {
   }
 
   /**
-   * Lists the schedules, in the order of their names, each with its next due time. Of one whose queue the credential may
-   * not send to it tells only `name` and `paused`.
+   * Lists the schedules and their next runs, sorted by name. If the credential cannot send to a schedule's queue,
+   * only `name` and `paused` are returned.
    */
   async *list(
     options: CallOptions & {
-      /** What their names begin with. Default: all. */
+      /** Lists only names with this prefix. Default: all names. */
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<ScheduleInfo, void, undefined> {
@@ -61,28 +64,28 @@ export class Schedules {
     }
   }
 
-  /** Tells what ran lately, and what was left out: the newest 100 entries, the newest first. */
+  /** Returns the last 100 history entries, including skipped runs, newest first. */
   async runs(name: string, options: CallOptions = {}): Promise<Run[]> {
     const answer = await this.#connection.unary(ScheduleService.method.listRuns, { namespace: this.#namespace, name }, options);
     return answer.runs.map(runOf);
   }
 
-  /** Sends the message now, whatever the time. */
+  /** Sends the schedule's message immediately, and returns the message ID. */
   async run(name: string, options: CallOptions = {}): Promise<bigint> {
     return (await this.#connection.unary(ScheduleService.method.runSchedule, { ...this.#change(), name }, options)).messageId;
   }
 
-  /** Has a schedule pause: nothing is due until it is resumed. */
+  /** Pauses a schedule until `resume` is called. */
   async pause(name: string, options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(ScheduleService.method.pauseSchedule, { ...this.#change(), name }, options);
   }
 
-  /** Has a schedule go on. Of the due times that were missed the newest are made up for, as `catchUp` says. */
+  /** Resumes a schedule, and sends up to `catchUp` of the most recent missed runs. */
   async resume(name: string, options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(ScheduleService.method.pauseSchedule, { ...this.#change(), name, resume: true }, options);
   }
 
-  /** Removes a schedule, and tells whether there was one. */
+  /** Deletes a schedule. Returns whether it existed. */
   async delete(name: string, options: CallOptions = {}): Promise<boolean> {
     return (await this.#connection.unary(ScheduleService.method.deleteSchedule, { ...this.#change(), name }, options)).deleted;
   }

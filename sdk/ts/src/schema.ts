@@ -1,45 +1,42 @@
 import { FlotillaError } from "./errors.js";
 
-/**
- * What checks and types a value: zod, valibot and others of the Standard Schema (standardschema.dev), whose
- * form this is.
- */
+/** A validator that implements Standard Schema (standardschema.dev), such as a Zod or Valibot schema. */
 export interface Schema<Output, Input = unknown> {
   readonly "~standard": {
     /** The version of the Standard Schema. */
     readonly version: 1;
-    /** Checks a value, and says what it is, or what is wrong. */
+    /** Validates a value, and returns the parsed value or a list of issues. */
     readonly validate: (value: unknown) => SchemaResult<Output> | Promise<SchemaResult<Output>>;
-    /** Says the types of both, and is never there when the program runs. */
+    /** Used only for type inference. It does not exist at run time. */
     readonly types?:
       | {
-          /** The type of what it takes. */
+          /** The input type. */
           readonly input?: Input;
-          /** The type of what comes of it. */
+          /** The output type. */
           readonly output: Output;
         }
       | undefined;
   };
 }
 
-/** What a schema makes of a value. */
+/** The result of validation. */
 export type SchemaResult<Output> =
   | {
-      /** What the value is. */
+      /** The parsed value. */
       readonly value: Output;
       readonly issues?: undefined;
     }
   | {
-      /** What is wrong with it. */
+      /** The validation errors. */
       readonly issues: readonly {
-        /** What, for people. */
+        /** A human-readable description. */
         readonly message: string;
-        /** Where, from the outside in. */
+        /** The path to the invalid field, from the root. */
         readonly path?: readonly unknown[] | undefined;
       }[];
     };
 
-/** @internal validated is what a schema makes of a value. The error begins with what is wrong if that is not good. */
+/** @internal Returns the parsed value. If it is invalid, throws an error whose message starts with `context`. */
 export async function validated<Output>(schema: Schema<Output>, value: unknown, wrong: string): Promise<Output> {
   const result = await schema["~standard"].validate(value);
   if (result.issues) {
@@ -49,7 +46,7 @@ export async function validated<Output>(schema: Schema<Output>, value: unknown, 
   return result.value;
 }
 
-/** step is a step of an issue's path, which may be an object with the key. */
+/** Formats a segment of an issue's path, which is either a key or an object with a key. */
 function step(part: unknown): string {
   return String(typeof part === "object" && part !== null && "key" in part ? part.key : part);
 }

@@ -3,12 +3,12 @@ import { closed } from "./errors.js";
 import { type Instance, pick } from "./instance.js";
 import type { Registry } from "./registry.js";
 
-/** How many services a cache holds: for one more the one is forgotten that was not asked for the longest. */
+/** The maximum number of cached services. The least recently used service is evicted first. */
 const servicesMax = 1000;
-/** How many instances are tried for a request. */
+/** The maximum number of instances to try for one request. */
 const connectsMax = 3;
 
-/** Codes of errors after which a request surely was not sent. */
+/** Node error codes that guarantee that the request was not sent. */
 const neverConnected: ReadonlySet<unknown> = new Set([
   "ECONNREFUSED",
   "EHOSTUNREACH",
@@ -18,19 +18,19 @@ const neverConnected: ReadonlySet<unknown> = new Set([
 ]);
 
 export interface ServiceCacheOptions {
-  /** Where this program runs: instances there are preferred. */
+  /** The zone that this application runs in. Instances in this zone are preferred. */
   readonly zone?: string;
 }
 
-/** What is known of a service. */
+/** A cached service. */
 interface Known {
   readonly left: AbortController;
   instances: readonly Instance[] | undefined;
 }
 
 /**
- * The instances of the services that somebody asks for, which it keeps up with: the second question is answered from
- * memory. While the registry cannot be reached it answers with what it knows.
+ * Caches the instances of each requested service and keeps them up to date. During an outage, it returns the last
+ * known instances.
  *
  * ```ts
  * using services = client.registry.cache();
@@ -40,7 +40,7 @@ interface Known {
 export class ServiceCache {
   readonly #registry: Registry;
   readonly #zone: string | undefined;
-  /** The one that was asked for last is at the end. */
+  /** Ordered from least to most recently used. */
   readonly #services = new Map<string, Known>();
   #closed = false;
 
@@ -50,7 +50,7 @@ export class ServiceCache {
     this.#zone = options.zone;
   }
 
-  /** Tells the instances of a service. The first question about it waits for the server. */
+  /** Returns the instances of a service. The first call for a service waits for the server. */
   async instances(service: string, options: CallOptions = {}): Promise<readonly Instance[]> {
     if (this.#closed) {
       throw closed();
@@ -61,20 +61,19 @@ export class ServiceCache {
     return known.instances ?? this.#registry.resolve(service, options);
   }
 
-  /** Chooses an instance of a service, as the function `pick` does. */
+  /** Picks an instance of a service, like the `pick` function. */
   async pick(service: string, options: CallOptions = {}): Promise<Instance | undefined> {
     return pick(await this.instances(service, options), { zone: this.#zone });
   }
 
   /**
-   * The `fetch` of the platform, but the host in a URL is the name of a service: it chooses an instance for each request,
-   * and another one if the first cannot be connected to. It can be given to whatever takes a `fetch`. Over https an
-   * instance needs a certificate for its address.
+   * A drop-in replacement for `fetch` that treats the URL's host as a service name. It picks an instance for each
+   * request, and tries another if it cannot connect. With HTTPS, each instance needs a certificate for its address.
    */
   readonly fetch = async (input: string | URL | Request, init?: RequestInit): Promise<Response> => {
     const request = input instanceof Request ? input : undefined;
     const url = new URL(input instanceof Request ? input.url : input);
-    const once = request?.body || init?.body instanceof ReadableStream; // it is gone after the first attempt
+    const once = request?.body || init?.body instanceof ReadableStream; // the first attempt consumes the body
     const signal = init?.signal ?? request?.signal;
     let instances = await this.instances(url.hostname, signal ? { signal } : {});
     for (let tries = 1; ; tries++) {
@@ -94,7 +93,7 @@ export class ServiceCache {
     }
   };
 
-  /** Forgets all services. Questions fail from then on. */
+  /** Clears the cache and stops its watches. Later lookups fail. */
   close(): void {
     this.#closed = true;
     for (const { left } of this.#services.values()) {
@@ -124,7 +123,7 @@ export class ServiceCache {
         known.instances = instances;
       }
     } catch {
-      // who asks next is told why
+      // The next lookup reports the error.
     }
     if (this.#services.get(service) === known) {
       this.#services.delete(service);
@@ -132,7 +131,7 @@ export class ServiceCache {
   }
 }
 
-/** addressed is a URL that leads to an instance. */
+/** Replaces a URL's host and port with those of an instance. */
 function addressed(url: URL, { address, port }: Instance): URL {
   const to = new URL(url);
   to.hostname = address.includes(":") ? `[${address}]` : address;
@@ -140,7 +139,7 @@ function addressed(url: URL, { address, port }: Instance): URL {
   return to;
 }
 
-/** codeOf is what Node says of a connection that failed; browsers say nothing. */
+/** Returns the Node error code of a failed connection. Browsers provide none. */
 function codeOf(error: unknown): unknown {
   const cause = error instanceof Error ? error.cause : undefined;
   return typeof cause === "object" && cause !== null && "code" in cause ? cause.code : undefined;

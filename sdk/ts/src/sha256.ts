@@ -1,7 +1,7 @@
 /** The first 32 bits of the fractions of the cube roots of the first 64 primes, and of the square roots of the first 8. */
 const { rounds, start } = constants();
 
-/** sha256 is the SHA-256 of some bytes. Pages without TLS have no `crypto.subtle`. */
+/** Computes a SHA-256 hash. `crypto.subtle` is unavailable on pages without TLS. */
 export function sha256(bytes: Uint8Array): DataView {
   const blocks = new DataView(new ArrayBuffer(((bytes.length + 72) >> 6) << 6));
   new Uint8Array(blocks.buffer).set(bytes);

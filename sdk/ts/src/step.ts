@@ -14,7 +14,7 @@ import type { Partition } from "./workgroup.js";
 
 /** @inline */
 interface Previous {
-  /** Asks for what is replaced or removed: see `StepResult.previous`. */
+  /** Returns the entries that were replaced or deleted. See `StepResult.previous`. */
   readonly previous?: boolean;
 }
 
@@ -25,7 +25,7 @@ export type Step =
       readonly get: Data;
     }
   | ({
-      /** Reads a range, in one part. */
+      /** Reads a range, without pagination. */
       readonly range: Keys;
       /** The revision to read at. Default: the newest. */
       readonly revision?: bigint;
@@ -33,72 +33,72 @@ export type Step =
   | ({
       /** Writes a key. */
       readonly put: Data;
-      /** What the key has from then on. */
+      /** The new value. */
       readonly value: Data;
-      /** The key goes with this lease. */
+      /** Attaches the key to this lease. */
       readonly lease?: bigint;
-      /** Leaves the key's lease as it is. */
+      /** Keeps the key's current lease. */
       readonly keepLease?: boolean;
     } & Condition &
       Previous)
   | ({
-      /** Adds to the number that a key has as text. */
+      /** Adds to the integer that this key stores as text. */
       readonly add: Data;
-      /** How much to add; less than 0 takes away. */
+      /** The amount to add, which can be negative. */
       readonly delta: number | bigint;
     } & Condition)
   | {
-      /** Has a key go with another lease, or with none any more. */
+      /** Attaches this key to a lease, or detaches it if `lease` is `undefined`. */
       readonly setLease: Data;
-      /** The lease's id. */
+      /** The lease ID. */
       readonly lease: bigint | undefined;
     }
   | ({
-      /** Removes keys. Conditions are for one key. */
+      /** Deletes keys. Conditions require a single key. */
       readonly delete: Keys;
     } & Condition &
       Previous)
   | ({
       /** The queue to send to. */
       readonly send: string;
-      /** What it says. */
+      /** The message body. */
       readonly body: Data;
     } & MessageOptions &
       UniqueOptions)
   | {
-      /** Acknowledges a message: the transaction is refused if others may have it. */
+      /** Acknowledges a message. The transaction is rejected if the receipt is stale. */
       readonly ack: Delivery;
-      /** Default: the message's own queue. */
+      /** The name of the queue. Default: the message's queue. */
       readonly queue?: string;
     }
   | {
-      /** Gives a lock or a leadership back, or one that is held elsewhere, by its fence. */
+      /** Releases a lock or leadership. Pass a fence to release a lock that another process holds. */
       readonly release: Claim | Fence;
     }
   | {
-      /** Gives a partition back: its function must do nothing more. */
+      /** Releases a partition. Its handler must not do any more work afterwards. */
       readonly releasePartition: Partition;
     }
   | ({
       /** The document to publish. */
       readonly publish: string;
-      /** What it says. */
+      /** The document's content. */
       readonly body: Data;
     } & DocumentOptions)
   | {
-      /** Registers an instance on a lease. It needs an `id`. */
+      /** Registers an instance with a lease. The instance must have an `id`. */
       readonly register: InstanceOptions;
-      /** The lease's id. */
+      /** The lease ID. */
       readonly lease: bigint;
     }
   | {
       /** The service of the instance to remove. */
       readonly deregister: string;
-      /** The instance's id. */
+      /** The instance ID. */
       readonly id: string;
     }
   | ({
-      /** The name of the schedule to make, or to change. */
+      /** The name of the schedule to create or update. */
       readonly schedule: string;
     } & ScheduleOptions)
   | {
@@ -106,13 +106,13 @@ export type Step =
       readonly unschedule: string;
     }
   | {
-      /** Runs a transaction inside this one. */
+      /** Runs a nested transaction. */
       readonly transaction: Omit<Transaction, "requestId">;
     };
 
 type OperationInit = NonNullable<MessageInitShape<typeof TxnOperationSchema>["operation"]>;
 
-/** operationOf is a step as requests have it. Transactions inside are up to `inner`. */
+/** Converts a step to its protobuf form. `inner` converts nested transactions. */
 export function operationOf(step: Step, namespace: string, inner: (transaction: Transaction) => OperationInit): OperationInit {
   if ("get" in step) {
     return { case: "get", value: { key: encode(step.get) } };
@@ -174,7 +174,7 @@ export function operationOf(step: Step, namespace: string, inner: (transaction: 
   return inner(step.transaction);
 }
 
-/** ofNamespace refuses to settle what belongs to another namespace: there may be something of the same name in this one. */
+/** Rejects a message or lock from another namespace, because its name could match a different object in this namespace. */
 function ofNamespace(of: string, namespace: string): void {
   if (of !== namespace) {
     const message = `the transaction runs in the namespace ${JSON.stringify(namespace)}, and has a message or a lock of ${JSON.stringify(of)}`;

@@ -8,31 +8,31 @@ import { type Permission, permissionMessage, permissionOf } from "./permission.j
 import { durationOf } from "./time.js";
 
 export interface TokenOptions extends CallOptions {
-  /** How long it lasts, up to 15 minutes, which is the default. */
+  /** The token's lifetime. The default and maximum is 15 minutes. */
   readonly ttlMs?: number;
-  /** What it allows, at most what the client's own credential does. */
+  /** The token's permissions, which cannot exceed those of the client's credential. */
   readonly permissions?: readonly Permission[];
-  /** It is for the URL of an `EventSource`, as `access_token`, and for nothing else. */
+  /** Creates a token that is valid only as the `access_token` parameter of an `EventSource` URL. */
   readonly eventStream?: boolean;
 }
 
 /** A namespace of the tenant. */
 export interface NamespaceInfo {
-  /** Its name. */
+  /** The name of the namespace. */
   readonly name: string;
-  /** When it was made. */
+  /** The creation time. */
   readonly createdAt: Date | undefined;
 }
 
-/** What was used in one hour. */
+/** The usage in one hour. */
 export interface UsageHour {
-  /** Its beginning. */
+  /** The start of the hour. */
   readonly start: Date;
-  /** What was used. */
+  /** The usage during the hour. */
   readonly usage: Usage;
 }
 
-/** What an administrator of the tenant does. */
+/** Tenant administration. */
 export class Tenant {
   readonly #connection: Connection;
 
@@ -41,19 +41,19 @@ export class Tenant {
     this.#connection = connection;
   }
 
-  /** Creates up to 100 namespaces, all or none. */
+  /** Creates up to 100 namespaces atomically. */
   async createNamespaces(names: readonly string[], options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(TenantService.method.createNamespaces, { names: [...names] }, options);
   }
 
-  /** Lists the names of the namespaces, in their order. */
+  /** Lists the names of the namespaces in sorted order. */
   async *namespaces(options: CallOptions = {}): AsyncGenerator<string, void, undefined> {
     for await (const { name } of this.namespaceInfos(options)) {
       yield name;
     }
   }
 
-  /** Lists the namespaces with what is known of them, in the order of their names. */
+  /** Lists the namespaces with their details, sorted by name. */
   async *namespaceInfos(options: CallOptions = {}): AsyncGenerator<NamespaceInfo, void, undefined> {
     for (let pageToken = ""; ; ) {
       const page = await this.#connection.unary(TenantService.method.listNamespaces, { pageToken }, options);
@@ -67,16 +67,16 @@ export class Tenant {
     }
   }
 
-  /** Deletes namespaces with all that they hold, all or none. */
+  /** Deletes namespaces and all their data atomically. */
   async deleteNamespaces(names: readonly string[], options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(TenantService.method.deleteNamespaces, { names: [...names] }, options);
   }
 
-  /** Makes an API key. Its secret is told only here. */
+  /** Creates an API key. Its secret cannot be retrieved later. */
   async createApiKey(options: ApiKeyOptions = {}): Promise<{
-    /** Names the key. */
+    /** The key's ID. */
     id: string;
-    /** What `createClient` takes as `apiKey`. */
+    /** The secret to pass to `createClient` as `apiKey`. */
     secret: string;
   }> {
     const { description = "", expires, permissions = [] } = options;
@@ -89,21 +89,24 @@ export class Tenant {
     return { id: answer.apiKey?.id ?? "", secret: answer.secret };
   }
 
-  /** Lists the API keys, by id. */
+  /** Lists the API keys, sorted by ID. */
   async apiKeys(options: CallOptions = {}): Promise<ApiKeyInfo[]> {
     return (await this.#connection.unary(TenantService.method.listAPIKeys, {}, options)).apiKeys.map(apiKeyInfo);
   }
 
-  /** Makes a key that allows the same as another, which ends after a while. Its secret is told only here. */
+  /**
+   * Creates a replacement key with the same permissions. The old key expires after `overlapMs`. The new secret
+   * cannot be retrieved later.
+   */
   async rotateApiKey(
     id: string,
     options: RotateOptions = {},
   ): Promise<{
-    /** Names the key. */
+    /** The key's ID. */
     id: string;
-    /** What `createClient` takes as `apiKey`. */
+    /** The secret to pass to `createClient` as `apiKey`. */
     secret: string;
-    /** When the former key ends. */
+    /** When the old key expires. */
     formerExpires: Date | undefined;
   }> {
     const { overlapMs, expires } = options;
@@ -116,16 +119,16 @@ export class Tenant {
     return { id: apiKey?.id ?? "", secret, formerExpires: replaced?.expireTime && timestampDate(replaced.expireTime) };
   }
 
-  /** Ends an API key within two seconds, for open streams too. */
+  /** Revokes an API key. This takes effect within two seconds, including on open streams. */
   async revokeApiKey(id: string, options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(TenantService.method.revokeAPIKey, { id }, options);
   }
 
-  /** Makes a token that ends soon and allows little, for a page in a browser, say. */
+  /** Creates a short-lived token with limited permissions, for example for a browser. */
   async token(options: TokenOptions = {}): Promise<{
-    /** What `createClient` takes as `token`. */
+    /** The value to pass to `createClient` as `token`. */
     token: string;
-    /** When it ends. */
+    /** When the token expires. */
     expires: Date | undefined;
   }> {
     const { ttlMs, permissions = [], eventStream = false } = options;
@@ -138,65 +141,68 @@ export class Tenant {
     return { token: answer.token, expires: answer.expireTime && timestampDate(answer.expireTime) };
   }
 
-  /** Tells whose credential the client has, and what it allows. Every credential may ask. */
+  /** Returns the identity and permissions of the client's credential. It requires no permission. */
   async whoAmI(options: CallOptions = {}): Promise<{
     /** The tenant's name. */
     tenant: string;
-    /** Who acts, as the audit log names it. */
+    /** The actor's name in the audit log. */
     actor: string;
-    /** What the credential allows; never none. */
+    /** The credential's permissions. The list is never empty. */
     permissions: Permission[];
-    /** When it ends, if it does. */
+    /** The expiration time, or `undefined` if there is none. */
     expires: Date | undefined;
   }> {
     const { tenant, actor, permissions, expireTime } = await this.#connection.unary(AuthService.method.whoAmI, {}, options);
     return { tenant, actor, permissions: permissions.map(permissionOf), expires: expireTime && timestampDate(expireTime) };
   }
 
-  /** Has tokens of an OpenID Connect issuer let in, or changes what they allow. */
+  /** Adds or updates a trusted OpenID Connect issuer. */
   async setIssuer(name: string, issuer: IssuerOptions, options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(TenantService.method.setIssuer, { issuer: issuerMessage(name, issuer) }, options);
   }
 
-  /** Lists the issuers whose tokens are let in, by name. */
+  /** Lists the trusted issuers, sorted by name. */
   async issuers(options: CallOptions = {}): Promise<IssuerInfo[]> {
     const { issuers, unreachable } = await this.#connection.unary(TenantService.method.listIssuers, {}, options);
     return issuers.map((issuer) => issuerInfo(issuer, unreachable.includes(issuer.name)));
   }
 
-  /** Ends an issuer's tokens within two seconds. */
+  /** Deletes an issuer. Its tokens stop working within two seconds. */
   async deleteIssuer(name: string, options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(TenantService.method.deleteIssuer, { name }, options);
   }
 
-  /** Tells the sites that the tenant has named. */
+  /** Returns the tenant's allowed CORS origins. */
   async origins(options: CallOptions = {}): Promise<string[]> {
     return (await this.#connection.unary(TenantService.method.listOrigins, {}, options)).origins;
   }
 
-  /** Names all sites whose pages may call with the tenant's credentials, where nodes leave that to tenants. */
+  /**
+   * Replaces the CORS origins that can use the tenant's credentials. It applies only on nodes that let tenants
+   * choose their origins.
+   */
   async setOrigins(origins: readonly string[], options: CallOptions = {}): Promise<string[]> {
     return (await this.#connection.unary(TenantService.method.setOrigins, { origins: [...origins] }, options)).origins;
   }
 
-  /** Tells the limits that hold for the tenant, and the plan that they come from. */
+  /** Returns the tenant's plan and limits. */
   async limits(options: CallOptions = {}): Promise<{
     /** The name of the plan. */
     plan: string;
-    /** What holds, with the tenant's own limits. */
+    /** The effective limits, including the tenant's overrides. */
     limits: Limits | undefined;
   }> {
     const { plan, limits } = await this.#connection.unary(TenantService.method.getLimits, {}, options);
     return { plan, limits };
   }
 
-  /** Tells what the tenant has used in a time of up to 31 days. */
+  /** Returns the tenant's total usage over a period of up to 31 days. */
   async usage(start: Date, end: Date, options: CallOptions = {}): Promise<Usage | undefined> {
     const request = { startTime: timestampFromDate(start), endTime: timestampFromDate(end) };
     return (await this.#connection.unary(TenantService.method.getUsage, request, options)).total;
   }
 
-  /** Tells the same hour by hour, without those in which nothing was used. */
+  /** Like `usage`, but per hour. Hours without usage are omitted. */
   async usageByHour(start: Date, end: Date, options: CallOptions = {}): Promise<UsageHour[]> {
     const request = { startTime: timestampFromDate(start), endTime: timestampFromDate(end) };
     const { hours } = await this.#connection.unary(TenantService.method.getUsage, request, options);

@@ -1,5 +1,5 @@
 /**
- * What tests use: a client without a server, and nodes that end with the test.
+ * Test helpers: an in-memory client and temporary local nodes.
  *
  * @module @flotilla/client/testing
  */
@@ -13,18 +13,18 @@ import { join } from "node:path";
 import { type Client, createClient } from "./client.js";
 
 export interface DevNodeOptions {
-  /** The `flotilla` program. Default: `$FLOTILLA_PROGRAM`, else the one that is installed. */
+  /** The path of the `flotilla` binary. Default: `$FLOTILLA_PROGRAM`, or `flotilla` on the `PATH`. */
   readonly program?: string;
-  /** More flags of `flotilla dev`, such as `["--allow-origins", "*"]`. */
+  /** Additional flags for `flotilla dev`, such as `["--allow-origins", "*"]`. */
   readonly flags?: readonly string[];
-  /** Where the data is kept; it stays when the node stops. Default: a directory that goes with the node. */
+  /** A data directory, which is kept when the node stops. Default: a temporary directory. */
   readonly dataDir?: string;
 }
 
-/** How long a node may take to begin. */
+/** The startup timeout of a node. */
 const startMs = 60_000;
 
-/** The nodes of this process, which a test that fails may leave behind. */
+/** The running nodes. They are killed on exit, because a failed test may not stop them. */
 const running = new Set<ChildProcess>();
 
 function endAll(): void {
@@ -33,7 +33,7 @@ function endAll(): void {
   }
 }
 
-/** A node for tests: `flotilla dev` on free ports, with a tenant to try it. */
+/** A real node for tests. It runs `flotilla dev` on free ports, with a ready-to-use tenant. */
 export class DevNode {
   /** The API's URL, for `createClient`. */
   readonly url: string;
@@ -51,7 +51,7 @@ export class DevNode {
     this.#remove = remove;
   }
 
-  /** Starts a node, and waits until it serves. */
+  /** Starts a node and waits until it is ready. */
   static async start(options: DevNodeOptions = {}): Promise<DevNode> {
     const program = options.program ?? process.env["FLOTILLA_PROGRAM"] ?? "flotilla";
     const dir = options.dataDir ?? (await mkdtemp(join(tmpdir(), "flotilla-")));
@@ -70,12 +70,12 @@ export class DevNode {
     }
   }
 
-  /** A client of the node's tenant. */
+  /** Creates a client for the node's tenant. */
   client(): Client {
     return createClient({ url: this.url, apiKey: this.apiKey });
   }
 
-  /** Stops the node, and removes its data unless you named the directory. */
+  /** Stops the node, and deletes its data unless `dataDir` was set. */
   async stop(): Promise<void> {
     await end(this.#process, "SIGTERM");
     if (this.#remove !== undefined) {
@@ -83,7 +83,7 @@ export class DevNode {
     }
   }
 
-  /** Ends the node as a crash does. */
+  /** Kills the node, to simulate a crash. */
   async kill(): Promise<void> {
     await end(this.#process, "SIGKILL");
   }

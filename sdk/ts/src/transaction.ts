@@ -18,94 +18,94 @@ import { Message, testReceipt } from "./message.js";
 import { type SendResult, sendResult } from "./queue.js";
 import { operationOf, type Step } from "./step.js";
 
-/** How a key has to be, or every key of some. Without `is` it has to be equal. */
+/** A condition on a key, or on every key in a range. */
 export type If = {
-  /** How the two compare. Default: `=`. */
+  /** The comparison operator. Default: `=`. */
   readonly is?: "=" | "!=" | "<" | ">";
 } & (
   | {
-      /** The key that is compared. */
+      /** The key to compare. */
       readonly key: Data;
       readonly keys?: never;
     }
   | {
-      /** The keys that are compared: it holds if it does for each one. */
+      /** The keys to compare. The condition must be true for all of them. */
       readonly keys: Keys;
       readonly key?: never;
     }
 ) &
   (
     | {
-        /** Whether there is such a key. */
+        /** Whether the key exists. */
         readonly exists: boolean;
       }
     | {
-        /** Compared in byte order. A key that does not exist fails it. */
+        /** The value, compared in byte order. The condition is false if the key does not exist. */
         readonly value: Data;
       }
     | {
-        /** That of the last write; 0 if there was none. */
+        /** The revision of the last write, or 0 if the key does not exist. */
         readonly revision: bigint;
       }
     | {
-        /** How often the key was written; 0 if it does not exist. */
+        /** The number of writes to the key, or 0 if it does not exist. */
         readonly version: bigint;
       }
     | {
-        /** That of the key's creation; 0 if it does not exist. */
+        /** The revision at which the key was created, or 0 if it does not exist. */
         readonly createRevision: bigint;
       }
     | {
-        /** The lease that the key goes with; 0 for none. */
+        /** The ID of the key's lease, or 0 for none. */
         readonly lease: bigint;
       }
   );
 
 export interface Transaction {
-  /** If all of these hold then `do` is done, else `else`. */
+  /** The conditions that choose between `do` and `else`. */
   readonly if?: readonly If[];
-  /** What is done if all conditions hold. */
+  /** The steps to run if all conditions are true. */
   readonly do?: readonly Step[];
-  /** What is done if one does not. */
+  /** The steps to run if any condition is false. */
   readonly else?: readonly Step[];
-  /** Refuses the transaction unless this lock is still held. */
+  /** Rejects the request unless this lock is still held. */
   readonly fence?: Fence;
-  /** Names it, so that a retry of the program's own takes effect once. */
+  /** An idempotency key. If your application retries with the same ID, the request is applied only once. */
   readonly requestId?: string;
 }
 
-/** What one step did: what its kind tells. */
+/** The result of one step. The fields that are set depend on the kind of step. */
 export interface StepResult {
-  /** What `get` or `range` has read. */
+  /** The entries read by `get` or `range`. */
   readonly entries?: readonly Entry[];
-  /** Whether `range` left keys out. */
+  /** Whether the result of `range` was truncated. */
   readonly more?: boolean;
-  /** What `put` replaced or `delete` removed, if it was asked for. */
+  /** The entries that `put` replaced or `delete` removed, if `previous` was set. */
   readonly previous?: readonly Entry[];
-  /** The sum of `add`. */
+  /** The result of `add`. */
   readonly sum?: bigint;
   /** How many keys `delete` removed. */
   readonly deleted?: bigint;
-  /** The message that `send` has sent. */
+  /** The result of `send`. */
   readonly sent?: SendResult;
-  /** The version that `publish` has published. */
+  /** The version created by `publish`. */
   readonly version?: bigint;
   /** The server's warnings about that version, if there are any. */
   readonly warnings?: readonly string[];
-  /** When `schedule` is due next. */
+  /** The time of the next run of `schedule`. */
   readonly next?: Date;
-  /** What the transaction inside did. */
+  /** The result of a nested transaction. */
   readonly transaction?: TransactionResult;
 }
 
 export interface TransactionResult {
-  /** Whether all conditions held. */
+  /** Whether all conditions were true. */
   readonly succeeded: boolean;
   /** The revision of the commit. */
   readonly revision: bigint;
-  /** What each step that was done has read: one entry or none for `get`, all for `range`. */
+  /** The entries read by each executed step: at most one for `get`, and all matches for `range`. */
   readonly read: readonly (readonly Entry[])[];
-  /** What each step that was done did. */
+  /** The result of each executed step. */
   readonly results: readonly StepResult[];
 }
 
@@ -128,7 +128,7 @@ export async function transact(
   return releasedBy(transaction).reduce((act, claim) => () => claim.whileLeaving(act), run)();
 }
 
-/** releasedBy returns the locks that a transaction may give back. */
+/** Returns the locks that a transaction may release. */
 function releasedBy(transaction: Omit<Transaction, "requestId">): Claim[] {
   return [...(transaction.do ?? []), ...(transaction.else ?? [])].flatMap((step) => {
     if ("transaction" in step) {
@@ -152,12 +152,12 @@ function requestOf(transaction: Transaction, namespace: string): MessageInitShap
   };
 }
 
-/** isSent reports whether the server gets a step: all but the acknowledgement of a message that `Jobs.do` has made. */
+/** Reports whether a step is sent to the server. Only acknowledgements of messages from `Jobs.do` are not. */
 function isSent(step: Step): boolean {
   return !("ack" in step && step.ack.receipt === testReceipt);
 }
 
-/** fillIn adds an empty response for each step that was not sent, so that results keep the places of their steps. */
+/** Adds an empty response for each step that was not sent, so that results have the same indexes as their steps. */
 function fillIn(transaction: Omit<Transaction, "requestId">, answer: TxnResponse): void {
   const steps = (answer.succeeded ? transaction.do : transaction.else) ?? [];
   for (const [i, step] of steps.entries()) {
@@ -170,20 +170,20 @@ function fillIn(transaction: Omit<Transaction, "requestId">, answer: TxnResponse
   }
 }
 
-/** writes tells whether a transaction may write: one that does not costs the server no more than a read. */
+/** Reports whether a transaction may write. A read-only transaction costs no more than a read. */
 function writes(transaction: Omit<Transaction, "requestId">): boolean {
   return [...(transaction.do ?? []), ...(transaction.else ?? [])].some(
     (step) => !("get" in step || "range" in step || ("transaction" in step && !writes(step.transaction))),
   );
 }
 
-/** told has the locks and messages that were settled know. */
+/** Updates the local state of the locks and messages that a transaction released or acknowledged. */
 function told(transaction: Omit<Transaction, "requestId">, answer: TxnResponse): void {
   const steps = (answer.succeeded ? transaction.do : transaction.else) ?? [];
   for (const [i, step] of steps.entries()) {
     const inner = answer.responses[i]?.response;
     if ("release" in step && !("lock" in step.release)) {
-      void step.release.released(); // what is left of their leases ends behind the answer
+      void step.release.released(); // revokes a dedicated lease in the background
     } else if ("ack" in step && step.ack instanceof Message) {
       step.ack.settled = true;
     } else if ("transaction" in step && inner?.case === "txn") {

@@ -1,13 +1,13 @@
 import { fromMessage, timeout } from "./errors.js";
 import type { Operation, OperationResult } from "./gen/flotilla/v1/kv_pb.js";
 
-/** What an operation costs besides its keys and values. */
+/** The size of an operation, excluding its keys and values. */
 const overheadBytes = 64;
 
-/** A Call is an operation with the trace that it is a part of. */
+/** An operation and its trace context. */
 export type Call = Pick<Operation, "operation" | "traceParent">;
 
-/** Waiting is one operation whose caller waits: until it is answered, its time is over, or the caller wants it no more. */
+/** An operation that is pending until it gets a response, times out or is canceled. */
 export class Waiting {
   readonly call: Call;
   readonly bytes: number;
@@ -15,7 +15,7 @@ export class Waiting {
   readonly answered: Promise<OperationResult["result"]>;
   #resolve: (result: OperationResult["result"]) => void = () => {};
   #reject: (error: unknown) => void = () => {};
-  /** It was sent, and may have been done. */
+  /** Whether the operation was sent, and may therefore have been applied. */
   sent = false;
   #over = false;
   readonly #signal: AbortSignal | undefined;
@@ -35,7 +35,7 @@ export class Waiting {
     signal?.addEventListener("abort", this.#leave, { once: true });
   }
 
-  /** Nobody waits any more. */
+  /** Whether the caller has stopped waiting. */
   get over(): boolean {
     return this.#over;
   }

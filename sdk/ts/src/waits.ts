@@ -7,21 +7,21 @@ import { type AwaitRequest, AwaitRequestSchema, type WaitResult, WaitSchema, Wai
 import type { Awaiting } from "./loss.js";
 import { background } from "./time.js";
 
-/** After how long without an answer a proxy may be keeping a stream back until it is whole. */
+/** If there is no response within this time, a proxy may be buffering the stream. */
 const heldBackMs = 5000;
-/** How long streams are then not used; twice as long each time in a row, up to the second. */
+/** The initial and maximum time for which streams are then avoided. It doubles with each consecutive failure. */
 const avoidedFirstMs = 1000;
 const avoidedMaxMs = 600_000;
-/** How many waits begin with one message. */
+/** The maximum number of new waits in one message. */
 const messageMax = 1000;
 
-/** Waits carry all that a client waits for over one stream, which lasts for as long as there is something to wait for. */
+/** Multiplexes a client's waits over one stream, which stays open while any wait is pending. */
 export class Waits implements Awaiting {
   readonly #transport: Transport;
   readonly #closed: AbortSignal;
   #stream: Stream | undefined;
   #avoidedUntil = 0;
-  /** How often in a row a stream had no answer. */
+  /** The number of consecutive streams that got no response. */
   #unanswered = 0;
 
   constructor(transport: Transport, closed: AbortSignal) {
@@ -53,14 +53,14 @@ export class Waits implements Awaiting {
   }
 }
 
-/** Pending is a wait without an answer. */
+/** A wait that has no response yet. */
 interface Pending {
   resolve(): void;
   reject(error: unknown): void;
 }
 
 class Stream {
-  /** It takes nothing more. */
+  /** Whether the stream has stopped accepting waits. */
   over = false;
   readonly #pending = new Map<bigint, Pending>();
   #lastId = 0n;
@@ -94,7 +94,7 @@ class Stream {
     });
   }
 
-  /** run returns whether the server has answered, once the stream is over. */
+  /** Runs the stream until it ends, and returns whether the server ever responded. */
   async run(transport: Transport, closed: AbortSignal): Promise<boolean> {
     const silent = new AbortController();
     const heldBack = background(() => silent.abort(new Error("the server has not answered")), heldBackMs);
@@ -136,11 +136,11 @@ class Stream {
   }
 
   async *#messages(): AsyncGenerator<AwaitRequest> {
-    yield create(AwaitRequestSchema); // is answered at once: so it is known whether streams get through
+    yield create(AwaitRequestSchema); // gets an immediate response, which shows that streaming works
     while (!this.over) {
       if (this.#begun.length > 0 || this.#ended.length > 0) {
         const waits = this.#begun.splice(0, messageMax).map((one) => create(WaitSchema, one));
-        const cancelIds = this.#begun.length === 0 ? this.#ended.splice(0) : []; // none ends before it has begun
+        const cancelIds = this.#begun.length === 0 ? this.#ended.splice(0) : []; // never cancel a wait before it is sent
         yield create(AwaitRequestSchema, { waits, cancelIds });
       } else if (this.#pending.size === 0) {
         this.over = true;

@@ -8,58 +8,61 @@ import { Entry } from "./kv.js";
 import type { Lasting } from "./lasting.js";
 import type { Position } from "./watches.js";
 
-/** One change of one key. */
+/** A change to a key. */
 export type Change =
   | {
-      /** What happened to the key. */
+      /** The type of change. */
       readonly type: "put";
       /** The key as text. */
       readonly key: string;
-      /** The new version. */
+      /** The new entry. */
       readonly entry: Entry;
-      /** The version before, if it was asked for. */
+      /** The previous entry, if the `previous` option was set. */
       readonly previous: Entry | undefined;
       /** The revision of the change. */
       readonly revision: bigint;
     }
   | {
-      /** What happened to the key. */
+      /** The type of change. */
       readonly type: "delete";
       /** The key as text. */
       readonly key: string;
       readonly entry?: never;
-      /** The version before, if it was asked for. */
+      /** The previous entry, if the `previous` option was set. */
       readonly previous: Entry | undefined;
       /** The revision of the change. */
       readonly revision: bigint;
     };
 
-/** The changes of one revision, or of several whole ones; or none. */
+/** The changes of zero or more complete revisions. */
 export interface ChangeBatch {
-  /** All changes up to this one were shown: a watch from the revision after it misses and repeats nothing. */
+  /** All changes up to this revision have been delivered. Resume from the next revision to avoid gaps and duplicates. */
   readonly revision: bigint;
-  /** What has changed; nothing if the watch only tells how far it is. */
+  /** The changes. A progress notification has none. */
   readonly changes: readonly Change[];
 }
 
 export interface WatchOptions {
-  /** Ends the watch; the loop then ends without an error. */
+  /** Stops the watch. The loop then ends without an error. */
   readonly signal?: AbortSignal;
-  /** The first revision to show. Default: what changes from now on. */
+  /** The first revision to deliver. Default: only future changes. */
   readonly from?: bigint;
-  /** Asks for the versions before the changes. */
+  /** Includes the previous entry in each change. */
   readonly previous?: boolean;
-  /** Leaves out all changes but these. Default: both. */
+  /** Delivers only this type of change. Default: both types. */
   readonly only?: Change["type"];
-  /** Is told why the watch has no connection, each time: it goes on by itself, and may be late meanwhile. */
+  /** Called each time the watch loses its connection. It resumes automatically, but changes may be delayed. */
   readonly interrupted?: (error: FlotillaError) => void;
-  /** Is called when the watch has begun: every change after this revision will be shown. */
+  /** Called when the watch has started. All changes after this revision will be delivered. */
   readonly began?: (revision: bigint) => void;
 }
 
-/** @internal What is said of a watch besides, for what goes on with one after another. */
+/** @internal Options for a watch that may continue an earlier watch. */
 export interface FurtherOptions extends WatchOptions {
-  /** An earlier watch has worked: so a mistake may be mended, and does not end this one at once. */
+  /**
+   * Whether an earlier watch succeeded. If so, a misconfiguration is retried for a while instead of failing
+   * immediately.
+   */
   readonly worked?: boolean;
 }
 
@@ -99,7 +102,7 @@ export async function* watchBatches(
   }
 }
 
-/** What a request may take more once its watch has begun, and for the watch's id. */
+/** The space to reserve in a request for the start revision and the watch ID. */
 const revisionBytes = 32;
 
 async function* watchUntil(
@@ -113,7 +116,7 @@ async function* watchUntil(
   while (!end.aborted) {
     const seat = connection.watches.begin(state, bytes);
     const leave = whenEnded(end, () => seat.leave());
-    let lasts = false; // a connection may begin, and be refused right after
+    let lasts = false; // a stream may start and then be rejected immediately
     try {
       for await (const batch of seat.batches()) {
         if (lasts) {
@@ -132,21 +135,21 @@ async function* watchUntil(
       await lasting.outlast(failure, end, options.interrupted, seat.chance);
     } finally {
       leave();
-      seat.leave(); // also when the loop is left
+      seat.leave(); // also runs when the caller exits the loop
     }
   }
 }
 
-/** Watching is how far a watch is, over all its streams. */
+/** Tracks the position of a watch across streams. */
 class Watching implements Position {
   readonly #namespace: string;
   readonly #keys: Keys;
   readonly #options: WatchOptions;
-  /** The first revision that has not come; 0 until the watch has begun. */
+  /** The next expected revision, or 0 until the watch has started. */
   #next: bigint;
-  /** The greatest revision that the server told. */
+  /** The highest revision that the server has reported. */
   #told = 0n;
-  /** Events of a revision whose end has not come yet. */
+  /** The events of a partially received revision. */
   #parts: Event[] = [];
 
   constructor(namespace: string, keys: Keys, options: WatchOptions) {
@@ -166,19 +169,19 @@ class Watching implements Position {
       noPut: this.#options.only === "delete",
       noDelete: this.#options.only === "put",
       fragment: true,
-      progressNotify: true, // so that compaction does not overtake a watch that has nothing to show
+      progressNotify: true, // keeps an idle watch ahead of compaction
     });
   }
 
-  /** take returns what an answer shows; undefined if there is more to come of it. */
+  /** Returns the batch that a response completes, or undefined if more fragments follow. */
   take(answer: WatchResponse): ChangeBatch | undefined {
     if (answer.canceled) {
       throw new Error("the watch was ended");
     }
     if (answer.created) {
-      this.#parts = []; // the rest of them was on another stream
+      this.#parts = []; // discard fragments from the previous stream
     }
-    // A stream may begin with what another one has shown meanwhile.
+    // A new stream may repeat events that the previous stream has delivered in the meantime.
     this.#parts.push(...answer.events.filter(({ kv }) => kv === undefined || kv.modRevision >= this.#next));
     if (answer.fragment) {
       return undefined;

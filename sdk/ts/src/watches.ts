@@ -13,74 +13,78 @@ import {
 import { background } from "./time.js";
 import type { ChangeBatch } from "./watch.js";
 
-/** Silence of the server's for which a stream is given up: it says something every 10 to 15 s. */
+/** A stream is closed after this long without a message. The server sends one every 10 to 15 s. */
 const silenceMs = 45_000;
-/** For how long watches that begin gather. */
+/** How long to collect new watches before opening a stream. */
 const gatherMs = 3;
-/** For how long those that come later wait at most until these have begun. */
+/** The maximum time that new watches wait for the previous stream to start. */
 const beginMs = 1000;
-/** What the server takes in one request, less what else is in it. */
+/** The server's request limits, with a margin for overhead. */
 const watchesMax = 1000;
 const bytesMax = 3 << 20;
-/** How much may wait for the reader of a watch, besides one batch, before the watch leaves its stream. */
+/** The buffer limit of a watch, not counting one batch. A watch that exceeds it leaves its stream. */
 const waitingBytesMax = 1 << 20;
-/** How much a stream may bring for watches that have left it before it begins anew without them. */
+/** A stream is reopened after it has received this much data for watches that have left it. */
 const vainBytesMax = 1 << 20;
-/** What an event takes besides its keys and values, more or less. */
+/** The approximate size of an event, excluding its keys and values. */
 const eventBytes = 200;
 
-/** For how long the server may count watches whose stream was ended, and how long it has at least to notice. */
+/** The maximum and minimum time that the server is given to stop counting the watches of a closed stream. */
 const noticeMs = 1000;
 const noticeMinMs = 25;
 
-/** later is a timer that the fake ones of test runners do not stop. */
+/** Captured at load time, so that fake timers in tests do not affect it. */
 const later = setTimeout;
 
 function rest(ms: number): Promise<void> {
   return new Promise((resolve) => void later(resolve, ms));
 }
 
-/** The limits of a tenant that a watch may be refused for, though the tenant has room: see `Watches`. */
+/** The tenant limits that can be reached only because of how streams are shared. See `WatchMux`. */
 const watchesLimit = "watches_max";
 const streamsLimit = "watch_streams_max";
 
-/** A Position is how far a watch is: it asks for what follows. */
+/** The position of a watch, which builds the request that resumes it. */
 export interface Position {
   request(): WatchCreate;
-  /** Returns what an answer shows, or undefined if there is more to come of it, and throws why the watch has ended. */
+  /**
+   * Returns the batch that a response completes, or undefined if more fragments follow. Throws if the watch was
+   * canceled.
+   */
   take(answer: WatchResponse): ChangeBatch | undefined;
 }
 
 /**
- * Watches has all watches of a client share few streams: HTTP/2 has some hundred on a connection, and a browser opens six connections
- * to a site that speaks HTTP/1.1.
+ * Multiplexes a client's watches over a few streams. HTTP/2 allows only a few hundred streams per connection, and
+ * browsers open only six HTTP/1.1 connections per site.
  *
- * A stream takes no watches once it has begun. So there is a settled one, which carries many, and a young one, which is replaced by
- * another one with those that come. When young ones have begun as many watches, counted each time, as the settled one carries, all go on
- * one stream. So n watches that come together begin once, and n that come one after another begin about n^1.5 times in all. A settled
- * stream that is full stays as it is, and another one is there for more.
+ * Watches cannot be added to an open stream. Most watches therefore stay on a settled stream, while a young stream
+ * is reopened for new watches. Once the total number of watch starts on young streams reaches the size of the
+ * settled stream, the streams are merged. As a result, n simultaneous watches start once each, and n sequential
+ * watches cause about n^1.5 starts. A full settled stream is left alone, and another is opened.
  *
- * A watch that changes streams leaves its old one when it has begun on the new one. So nothing that befalls the new one concerns it.
+ * A watch leaves its old stream only after it has started on the new stream, so a failure to start does not affect
+ * it.
  *
- * The server counts a watch that has left until its stream ends. So when it refuses another one for a limit of the tenant's, the streams
- * that hold places in vain end first, and their watches begin again before the new ones do.
+ * The server counts a canceled watch until its stream closes. If a new watch hits a tenant limit, the streams that
+ * waste quota are closed, and their watches restart before the new watches.
  */
 export class Watches {
   readonly #connection: Connection;
-  /** Whether the server is known to have no shared streams. */
+  /** Whether the server is known not to support shared streams. */
   readonly #never: boolean;
-  /** Each watch has a stream of its own, until a server may be another one. */
+  /** Whether each watch uses its own stream. It is reset after a disconnect, because the next server may differ. */
   #apart: boolean;
   readonly #joining = new Set<Seat>();
   #gathering = false;
   readonly #streams = new Set<Stream>();
-  /** The stream that was begun last. */
+  /** The most recently opened stream. */
   #last: Stream | undefined;
-  /** How many watches have begun on young streams since one has settled. */
+  /** The number of watch starts on young streams since the last merge. */
   #begun = 0;
-  /** The limit for which a watch was refused that is to begin once there is room. */
+  /** The limit that rejected a watch which is now waiting for quota. */
   #short: string | undefined;
-  /** When streams were ended last to make room. */
+  /** When streams were last closed to free quota. */
   #madeRoomAt = Number.NEGATIVE_INFINITY;
 
   constructor(connection: Connection, apart = false) {
@@ -89,7 +93,7 @@ export class Watches {
     this.#apart = apart;
   }
 
-  /** begin has a watch go on from its position. `bytes` is what its request takes. */
+  /** Starts a watch from its position. `bytes` is the size of its request. */
   begin(position: Position, bytes: number): Seat {
     const seat = new Seat(position, bytes);
     this.#join([seat]);
@@ -115,7 +119,7 @@ export class Watches {
   async #gather(): Promise<void> {
     while (this.#joining.size > 0) {
       await rest(gatherMs);
-      await this.#last?.begun; // or watches that keep coming would keep each other from beginning
+      await this.#last?.begun; // otherwise, a steady flow of new watches would prevent any from starting
       if (this.#short !== undefined) {
         await this.#makeRoom(this.#short);
         continue;
@@ -147,7 +151,7 @@ export class Watches {
     }
   }
 
-  /** refuse has a watch begin again if there may be room for it soon, and fail otherwise. */
+  /** Retries a rejected watch if quota may become available soon, and fails it otherwise. */
   #refuse(seat: Seat, failure: unknown): void {
     const { limit } = fromCall(failure).metadata;
     const full = !this.#apart && (limit === watchesLimit || limit === streamsLimit);
@@ -159,12 +163,12 @@ export class Watches {
     }
   }
 
-  /** Whether the server may still count what was ended to make room. */
+  /** Whether the server may still count streams that were closed to free quota. */
   get #makingRoom(): boolean {
     return performance.now() - this.#madeRoomAt < noticeMs;
   }
 
-  /** vain returns the streams whose end makes room for more watches. */
+  /** Returns the streams that can be closed to free quota. */
   #vain(limit: string, joining: Iterable<Seat>): Stream[] {
     const open = [...this.#streams].filter((stream) => stream.open);
     if (limit === watchesLimit) {
@@ -173,7 +177,10 @@ export class Watches {
     return requestsOf([...open.flatMap((stream) => stream.seats()), ...joining]).length <= open.length ? open : [];
   }
 
-  /** makeRoom begins what has no place: one request after the other, and first what had begun before, which must not lose its place. */
+  /**
+   * Frees quota and restarts watches, one request at a time. Established watches go first, so that new watches
+   * cannot displace them.
+   */
   async #makeRoom(limit: string): Promise<void> {
     if (!this.#makingRoom) {
       for (const stream of this.#vain(limit, this.#joining)) {
@@ -189,7 +196,7 @@ export class Watches {
     this.#joining.clear();
     this.#short = undefined;
     for (const request of requestsOf(joining)) {
-      const seats = request.filter((seat) => !seat.over); // some may have left meanwhile
+      const seats = request.filter((seat) => !seat.over); // some may have been canceled in the meantime
       if (this.#short !== undefined) {
         this.#join(seats);
       } else if (seats.length > 0) {
@@ -228,7 +235,7 @@ export class Watches {
   }
 }
 
-/** requestsOf divides watches among as few requests as take them. */
+/** Splits watches into as few requests as possible. */
 function requestsOf(seats: Iterable<Seat>): Seat[][] {
   const requests: Seat[][] = [];
   let request: Seat[] = [];
@@ -245,32 +252,32 @@ function requestsOf(seats: Iterable<Seat>): Seat[][] {
   return requests;
 }
 
-/** A Place is that of a watch on a stream. */
+/** A watch's slot on a stream. */
 interface Place {
   readonly stream: Stream;
   readonly id: bigint;
-  /** The first revision that was asked for; 0 if the watch begins there with what comes then. */
+  /** The requested start revision, or 0 for future changes only. */
   readonly from: bigint;
 }
 
-/** A Seat is what a watch has on the streams, from one failure to the next. Its reader is as slow as it likes. */
+/** Buffers a watch's batches and tracks its stream, until the next failure. A slow reader never blocks the stream. */
 export class Seat {
   readonly position: Position;
   readonly bytes: number;
-  /** It takes nothing more. */
+  /** Whether it has stopped accepting responses. */
   over = false;
-  /** Is the same for all that share a stream, so that they come back together after it has failed. */
+  /** Shared by all watches on a stream, so that they reconnect together after a failure. */
   chance = Math.random();
   #failure: { readonly error: unknown } | undefined;
   #waiting: { readonly batch: ChangeBatch; readonly bytes: number }[] = [];
   #waitingBytes = 0;
-  /** What has come of a revision whose end has not. */
+  /** The size of the partially received revision. */
   #partBytes = 0;
-  /** Where its answers come from. */
+  /** The slot that currently delivers its responses. */
   #place: Place | undefined;
-  /** Where they are to come from once it has begun there. */
+  /** The slot to switch to once the watch has started there. */
   #next: Place | undefined;
-  /** It has begun, on whichever stream. */
+  /** Whether the watch has started on any stream. */
   heard = false;
   #wake = () => {};
 
@@ -279,7 +286,7 @@ export class Seat {
     this.bytes = bytes;
   }
 
-  /** offer gives the watch a place on another stream. */
+  /** Offers the watch a slot on another stream. */
   offer(place: Place): void {
     this.#decline();
     if (this.#place === undefined) {
@@ -289,14 +296,14 @@ export class Seat {
     }
   }
 
-  /** decline has the watch stay where it is. */
+  /** Declines the offered slot. */
   #decline(): void {
     const declined = this.#next;
     this.#next = undefined;
     declined?.stream.drop(declined.id);
   }
 
-  /** withdraw takes back the place on a stream that has ended. */
+  /** Removes the slot on a closed stream. */
   withdraw(stream: Stream): void {
     if (this.isOn(stream)) {
       this.#place = undefined;
@@ -306,7 +313,7 @@ export class Seat {
     }
   }
 
-  /** Whether it has a place. */
+  /** Whether it has a slot. */
   get seated(): boolean {
     return this.#place !== undefined;
   }
@@ -315,10 +322,11 @@ export class Seat {
     return this.#place?.stream === stream;
   }
 
-  /** hear takes an answer of one of the streams on which the watch has a place. */
+  /** Handles a response from the current or the offered stream. */
   hear(stream: Stream, answer: WatchResponse): void {
     if (this.#next?.stream === stream) {
-      // The stream that it is on knows best whether it ends. And it may have begun there since it asked to begin here.
+      // Only the current stream can cancel the watch. Also stay there if the watch started after this slot was
+      // requested.
       if (answer.canceled || (this.#next.from === 0n && this.heard)) {
         this.#decline();
         return;
@@ -335,7 +343,7 @@ export class Seat {
   #take(answer: WatchResponse): void {
     let batch: ChangeBatch | undefined;
     if (answer.created) {
-      this.#partBytes = 0; // the rest of them was on another stream
+      this.#partBytes = 0; // discard fragments from the previous stream
     }
     try {
       batch = this.position.take(answer);
@@ -348,24 +356,24 @@ export class Seat {
       return;
     }
     if (batch.changes.length === 0 && this.#waiting.at(-1)?.batch.changes.length === 0) {
-      this.#waitingBytes -= this.#waiting.pop()?.bytes ?? 0; // the new one tells how far the watch is now
+      this.#waitingBytes -= this.#waiting.pop()?.bytes ?? 0; // the new progress notification replaces it
     }
     this.#waiting.push({ batch, bytes: this.#partBytes });
     this.#waitingBytes += this.#partBytes;
     this.#partBytes = 0;
     if (this.#waitingBytes > waitingBytesMax && this.#waiting.length > 1) {
-      this.#end(); // and its reader begins again from here, once it has read what waits
+      this.#end(); // the reader resumes from here after draining the buffer
     }
     this.#wake();
   }
 
-  /** fail has the reader know why the watch does not go on, after what came before. */
+  /** Delivers an error to the reader, after the buffered batches. */
   fail(error: unknown): void {
     this.#failure = { error };
     this.#end();
   }
 
-  /** leave ends the watch for its reader, too. */
+  /** Stops the watch and discards its buffer. */
   leave(): void {
     this.#waiting = [];
     this.#end();
@@ -381,7 +389,7 @@ export class Seat {
     this.#wake();
   }
 
-  /** batches ends without an error when its reader has left, or was too slow and has caught up. */
+  /** Yields the batches. It returns normally after `leave`, or once a slow reader has drained an overflowed buffer. */
   async *batches(): AsyncGenerator<ChangeBatch, void, undefined> {
     for (;;) {
       const next = this.#waiting.shift();
@@ -408,28 +416,28 @@ function bytesOf({ events }: WatchResponse): number {
   }, 0);
 }
 
-/** A Stream carries the watches it has begun with, until each has left. */
+/** A stream with a fixed set of watches. It closes when the last watch leaves. */
 class Stream {
   readonly settled: boolean;
   readonly shared: boolean;
-  /** Comes when each watch has been answered, or that takes long. */
+  /** Resolves when every watch has a response, or after a timeout. */
   readonly begun: Promise<void>;
-  /** The watches by their ids, also those that have yet to come from another stream. */
+  /** The watches by ID, including those that are still moving from another stream. */
   readonly #seats = new Map<bigint, Seat>();
   readonly #creates: WatchCreate[];
   readonly #unanswered: Set<bigint>;
   readonly #end = new AbortController();
   readonly #renew: (seats: readonly Seat[]) => void;
   readonly #refuse: (seat: Seat, failure: unknown) => void;
-  /** How many watches the server counts. */
+  /** The number of watches that the server counts. */
   #counted: number;
   #taken = false;
   #allBegun = () => {};
   #vainBytes = 0;
 
   /**
-   * `renew` finds another stream for the watches when this one is busy with those that have left it, and `refuse` gets those that find no
-   * room.
+   * `renew` moves the watches to another stream when too much data arrives for watches that have left. `reject`
+   * handles watches that the server rejects.
    */
   constructor(
     seats: readonly Seat[],
@@ -461,22 +469,22 @@ class Stream {
     });
   }
 
-  /** Whether the server has taken it, and it goes on. */
+  /** Whether the server has accepted the stream and it still has watches. */
   get open(): boolean {
     return this.#taken && this.#seats.size > 0;
   }
 
-  /** How many watches have left that the server counts. */
+  /** The number of watches that have left, but that the server still counts. */
   get left(): number {
     return this.#counted - this.#seats.size;
   }
 
-  /** seats returns the watches whose answers come from here. */
+  /** Returns the watches that currently receive from this stream. */
   seats(): Seat[] {
     return [...this.#seats.values()].filter((seat) => seat.isOn(this));
   }
 
-  /** drop has a watch leave, and the last one end the stream. */
+  /** Removes a watch, and closes the stream if it was the last. */
   drop(id: bigint): void {
     this.#seats.delete(id);
     this.#answered(id);
@@ -485,7 +493,7 @@ class Stream {
     }
   }
 
-  /** close takes all places back, and returns the watches that have no other one. */
+  /** Closes the stream, and returns the watches that have no other stream. */
   close(): Seat[] {
     const seats = [...this.#seats.values()];
     this.#seats.clear();
@@ -497,7 +505,7 @@ class Stream {
     });
   }
 
-  /** run returns why the stream has ended. */
+  /** Runs the stream, and returns the error that ended it. */
   async run({ transport, closed }: Connection): Promise<unknown> {
     const ending = either(closed, this.#end.signal);
     try {
@@ -563,7 +571,7 @@ async function* once<T>(message: T): AsyncGenerator<T> {
   yield message;
 }
 
-/** heard ends a stream on which nothing is heard for too long. */
+/** Forwards messages, and aborts the stream if it is silent for too long. */
 async function* heard<T>(messages: AsyncIterable<T>, end: AbortController): AsyncGenerator<T> {
   const next = messages[Symbol.asyncIterator]();
   for (;;) {

@@ -13,96 +13,106 @@ import { randomHex } from "./random.js";
 import { durationOf, msOf } from "./time.js";
 
 export interface WorkOptions {
-  /** Ends the work: `run` returns once all functions have. */
+  /** Stops the worker. `run` returns once all handlers have returned. */
   readonly signal?: AbortSignal;
-  /** How many partitions the group has; it is made if there is none. Default: what it has. */
+  /** The number of partitions. If set, the group is created when it does not exist. Default: the group's current number. */
   readonly partitions?: number;
-  /** This worker's name. One that comes back under it gets its partitions back, if the group waits for it. */
+  /**
+   * The worker's name. A worker that rejoins with the same name within the group's grace period gets its partitions
+   * back.
+   */
   readonly worker?: string;
-  /** After how long without a sign of this process others have its partitions. Default: 15 s. */
+  /** How long after the last heartbeat the worker's partitions are reassigned. Default: 15 s. */
   readonly ttlMs?: number;
-  /** How long before that the functions are told to end. Default: a third of `ttlMs`, and at most half. */
+  /** How long before the TTL expires the handlers are aborted. At most half of `ttlMs`. Default: a third of `ttlMs`. */
   readonly noticeMs?: number;
-  /** The worker does not come back once its signal has ended: its partitions do not wait for it. */
+  /** Leaves the group permanently when the signal aborts, so that partitions are reassigned without a grace period. */
   readonly forGood?: boolean;
-  /** How long a partition rests whose function has failed so often in a row. Default: about a second, twice as long each time, up to 5 minutes. */
+  /**
+   * The delay before a failed partition is retried, given its consecutive failures. Default: about one second,
+   * doubling up to 5 minutes.
+   */
   readonly backoffMs?: (failures: number) => number;
-  /** Is told why the function of a partition has failed, each time. Default: `console.error`. */
+  /** Called each time a partition's handler throws. Default: `console.error`. */
   readonly onError?: (error: unknown, partition: Partition) => void;
 }
 
 export interface WorkGroupSettings {
-  /** How many there are, 1 to 4,096. They are numbered from 0. */
+  /** The number of partitions, from 1 to 4,096. They are numbered from 0. */
   readonly partitions: number;
-  /**
-   * For how long the partitions of a worker that is gone wait for it to come back under its name. Default: not at all.
-   */
+  /** How long a departed worker's partitions stay reserved for a worker with the same name. Default: 0. */
   readonly graceMs?: number;
-  /** After how long without progress a worker loses its partitions: see `Partition.progress`. Default: never. */
+  /**
+   * How long a worker can go without progress before it loses its partitions. See `Partition.progress`. Default: no
+   * limit.
+   */
   readonly progressWithinMs?: number;
 }
 
-/** A part of the work that this process has. */
+/** A partition that this worker owns. */
 export interface Partition {
-  /** From 0 on. */
+  /** The partition number, starting at 0. */
   readonly number: number;
-  /** For writes: they are refused once somebody else has the partition. */
+  /** Pass this to writes. The server rejects them once another worker owns the partition. */
   readonly fence: Fence;
-  /** The group that it is of. */
+  /** The name of the work group. */
   readonly group: string;
   /** The token of this worker's membership in the group. */
   readonly worker: bigint;
-  /** Says that the work goes on, in a group that asks for that. */
+  /** Reports progress. Required if the group has `progressWithinMs`. */
   progress(): void;
 }
 
 export type Work = (partition: Partition, signal: AbortSignal) => unknown;
 
-/** A partition that somebody has. */
+/** An assigned partition. */
 export interface PartitionInfo {
-  /** Its number, from 0 on. */
+  /** The partition number, starting at 0. */
   readonly number: number;
-  /** Its owner's fencing token; 0 while that one is away. */
+  /** The owner's fencing token, or 0 while the owner is away. */
   readonly token: bigint;
-  /** Its owner is to stop, because somebody else is to have it. */
+  /** Whether the owner has been asked to release the partition to another worker. */
   readonly releasing: boolean;
 }
 
-/** Who works on what. */
+/** A worker and its partitions. */
 export interface WorkerInfo {
   /** The worker's name. */
   readonly name: string;
-  /** When it joined, or went away. */
+  /** When the worker joined or left. */
   readonly since: Date | undefined;
-  /** It is away, and its partitions wait for it. */
+  /** Whether the worker has left and its partitions are reserved for its return. */
   readonly away: boolean;
-  /** Another process has joined under its name, and waits until it has stopped. */
+  /** Whether another process has joined with the same name and is waiting for this worker to stop. */
   readonly replaced: boolean;
   /** The numbers of its partitions. */
   readonly partitions: readonly number[];
-  /** The same with all that is known of them. */
+  /** The details of its partitions. */
   readonly owned: readonly PartitionInfo[];
 }
 
-/** A group, and how many work in it. */
+/** A work group and its number of workers. */
 export interface WorkGroupInfo {
   /** The group's name. */
   readonly name: string;
-  /** How it divides the work. */
+  /** The group's settings. */
   readonly settings: WorkGroupSettings;
-  /** How many workers there are, without those who are away. */
+  /** The number of workers, excluding those that are away. */
   readonly workerCount: number;
 }
 
 /** A group with its workers. */
 export interface WorkGroupDetails extends WorkGroupInfo {
-  /** In the order in which they joined. */
+  /** The workers, in the order in which they joined. */
   readonly workers: readonly WorkerInfo[];
-  /** The partitions that nobody has. */
+  /** The unassigned partitions. */
   readonly free: readonly number[];
 }
 
-/** The work groups of a namespace: work in numbered parts, each of which one worker has at a time. */
+/**
+ * The work groups of a namespace. A group divides work into numbered partitions, and each partition has one owner
+ * at a time.
+ */
 export class WorkGroups {
   readonly #connection: Connection;
   readonly #namespace: string;
@@ -114,10 +124,10 @@ export class WorkGroups {
   }
 
   /**
-   * Takes part in a group until the signal ends it: the function is called for each partition that this worker
-   * has, and its signal ends when another one is to have it. The partition passes on once the function has
-   * returned. One that throws is called again after a while, and the other partitions go on; but an error that is marked by
-   * `permanent` ends all, and `run` throws it.
+   * Joins a group and calls `work` for each assigned partition, until `options.signal` aborts. When a partition is
+   * reassigned, its signal aborts, and the new owner starts after `work` returns. If `work` throws, it is retried
+   * after a delay, without affecting other partitions. An error marked with `permanent` stops all partitions, and
+   * `run` throws it.
    */
   async run(group: string, work: Work, options: WorkOptions = {}): Promise<void> {
     const { ttlMs = ttlMsDefault, noticeMs = 0 } = options;
@@ -137,12 +147,12 @@ export class WorkGroups {
     }
   }
 
-  /** Tells who works on what; empty if there is no such group. */
+  /** Returns the workers and their partitions, or an empty list if the group does not exist. */
   async get(group: string, options: CallOptions = {}): Promise<WorkerInfo[]> {
     return (await this.#get(group, options)).workers.map(workerOf);
   }
 
-  /** Tells all of a group: its settings, its workers and what nobody has; `undefined` if there is no such group. */
+  /** Returns a group's settings, workers and unassigned partitions, or `undefined` if it does not exist. */
   async info(group: string, options: CallOptions = {}): Promise<WorkGroupDetails | undefined> {
     const { settings, workers, free } = await this.#get(group, options);
     if (settings === undefined) {
@@ -156,10 +166,10 @@ export class WorkGroups {
     return this.#connection.unary(WorkGroupService.method.getWorkGroup, { namespace: this.#namespace, name: group }, options);
   }
 
-  /** Lists the groups, in the order of their names. */
+  /** Lists the groups, sorted by name. */
   async *list(
     options: CallOptions & {
-      /** What their names begin with. Default: all. */
+      /** Lists only names with this prefix. Default: all names. */
       readonly prefix?: string;
     } = {},
   ): AsyncGenerator<WorkGroupInfo, void, undefined> {
@@ -176,7 +186,7 @@ export class WorkGroups {
     }
   }
 
-  /** Makes a group, or sets all settings of one. */
+  /** Creates a group, or replaces all its settings. */
   async set(group: string, settings: WorkGroupSettings, options: CallOptions = {}): Promise<void> {
     const { partitions, graceMs, progressWithinMs } = settings;
     const message = {
@@ -188,7 +198,7 @@ export class WorkGroups {
     await this.#connection.unary(WorkGroupService.method.setWorkGroup, request, options);
   }
 
-  /** Removes a group, whose workers lose their partitions at once; it tells whether there was one. */
+  /** Deletes a group. Its workers lose their partitions immediately. Returns whether the group existed. */
   async delete(group: string, options: CallOptions = {}): Promise<boolean> {
     const request = { namespace: this.#namespace, requestId: this.#connection.requestId(), name: group };
     return (await this.#connection.unary(WorkGroupService.method.deleteWorkGroup, request, options)).deleted;

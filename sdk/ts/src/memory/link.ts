@@ -5,12 +5,12 @@ import type { Lease } from "../lease.js";
 import type { Leases } from "./leases.js";
 
 /**
- * A Link keeps leases alive in the place of renewals: the server and its only client are one program. So a lease lives
- * on however far a test advances the time, and its loss is known at once.
+ * Keeps leases alive by pinning them in the in-memory server instead of renewing them. A lease survives however far
+ * a test advances the clock, and its loss is reported immediately.
  */
 export class Link extends Keeper {
   readonly #leasesOf: (namespace: string) => Leases;
-  /** What is held, and where. */
+  /** The held leases, each with the lease table of its namespace. */
   readonly #held = new Map<Lease, Leases>();
 
   constructor(connection: Connection, leasesOf: (namespace: string) => Leases) {

@@ -13,7 +13,7 @@ export function checkCount(field: string, all: readonly unknown[]): void {
   checkSize("queue_batch_max", all.length, 1000);
 }
 
-/** visibilityOf is a time for which messages are kept from others; undefined if it is absent. */
+/** Validates a visibility timeout and returns it in milliseconds, or undefined if it is not set. */
 export function visibilityOf(field: string, duration: Duration | undefined): number | undefined {
   checkTime(field, duration, 0, dayMs / 2);
   return duration && msOf(duration);
@@ -25,7 +25,7 @@ function checkTime(field: string, duration: Duration | undefined, least: number,
   }
 }
 
-/** checkMessage refuses a message for its form, and returns when it can be received. */
+/** Validates a message, and returns when it becomes available. */
 export function checkMessage(message: NewMessage, settings: QueueSettings | undefined, now: number): number {
   const { body, attributes, priority, group, dedupId, delay, at, afterLease, uniqueKey, uniqueUntil } = message;
   checkSize("message_body_bytes_max", body.length, 256 << 10);
@@ -55,7 +55,7 @@ export function checkDelay(delay: Duration | undefined): void {
   checkTime("delay", delay, 0, 365 * dayMs);
 }
 
-/** momentOf is when a message can be received by what a request says of it. */
+/** Returns when a message becomes available, given the request's delay or time. */
 export function momentOf({ delay, at }: { delay?: Duration | undefined; at?: Timestamp | undefined }, now: number): number {
   if (at === undefined) {
     return now + msOf(delay);
@@ -83,7 +83,7 @@ export function checkSettings(queue: string, settings: QueueSettings): void {
   }
 }
 
-/** checkLimits refuses limits of deliveries, of which a server speaks only after all else. */
+/** Validates the delivery limits. A real server checks them after the other settings. */
 export function checkLimits({ fifo, inFlightMax, groupInFlightMax, deliveriesPerSecond, groupDeliveriesPerSecond }: QueueSettings): void {
   for (const [field, most] of [["in_flight_max", inFlightMax] as const, ["group_in_flight_max", groupInFlightMax] as const]) {
     if (most > 1_000_000) {

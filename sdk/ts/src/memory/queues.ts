@@ -46,7 +46,7 @@ export class Queues {
     this.#serveNumbers();
   }
 
-  /** serveNumbers has the calls about one message by its number. */
+  /** Registers the calls that address a message by ID. */
   #serveNumbers(): void {
     const { method } = QueueService;
     this.#space.serve(method.getMessage, ({ queue, id }) => this.#having(queue, id).look(id));
@@ -70,7 +70,7 @@ export class Queues {
     });
   }
 
-  /** having is the queue of a request about one message. */
+  /** Validates a message ID and returns the queue. */
   #having(queue: string, id: bigint): Queue {
     if (id === 0n) {
       throw invalid("id", "must be the number of a message");
@@ -125,7 +125,7 @@ export class Queues {
     };
   }
 
-  /** each does one of several things, which is refused by itself but in a transaction. */
+  /** Runs one item of a batch. A rejection affects only that item, except in a transaction. */
   #each<T>(run: () => T): T | { error: ErrorMessage } {
     try {
       return this.#space.journal.commit(run);

@@ -2,7 +2,7 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorInfoSchema, type Error as ErrorMessage, ErrorSchema, Reason } from "../gen/flotilla/v1/error_pb.js";
 
-/** Refused is a refusal as the server tells it: nothing was changed. */
+/** A rejected request, which changed nothing. */
 export class Refused extends Error {
   readonly reason: Exclude<keyof typeof Reason, "UNSPECIFIED">;
   readonly #metadata: Record<string, string>;
@@ -13,12 +13,12 @@ export class Refused extends Error {
     this.#metadata = metadata;
   }
 
-  /** toMessage is the error of one operation of several. */
+  /** Returns the error for one operation in a batch. */
   toMessage(): ErrorMessage {
     return create(ErrorSchema, { code: Code.FailedPrecondition, message: this.message, info: this.#info() });
   }
 
-  /** toCall is the error of a whole call. */
+  /** Returns the error for a whole call. */
   toCall(): ConnectError {
     return new ConnectError(this.message, Code.FailedPrecondition, undefined, [{ desc: ErrorInfoSchema, value: this.#info() }]);
   }
@@ -32,19 +32,19 @@ export function invalid(field: string, message: string): Refused {
   return new Refused("INVALID_FIELD", `${field}: ${message}`, { field });
 }
 
-/** missing refuses what only a server has. */
+/** Rejects a feature that only a real server supports. */
 export function missing(what: string): Refused {
   return new Refused("UNIMPLEMENTED", `a client in memory does not do this (${what}): start a DevNode for it`);
 }
 
-/** checkSize refuses what is larger than a limit. */
+/** Rejects a size above a limit. */
 export function checkSize(limit: string, size: number, max: number): void {
   if (size > max) {
     throw new Refused("TOO_LARGE", `${size} is more than the limit ${limit} of ${max}`, { limit, value: String(size), max: String(max) });
   }
 }
 
-/** checkName refuses names that are empty, or longer than so many bytes. */
+/** Rejects a name that is empty or longer than `max` bytes. */
 export function checkName(field: string, name: string, max: number): void {
   const size = new TextEncoder().encode(name).length;
   if (size === 0 || size > max) {

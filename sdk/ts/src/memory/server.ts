@@ -29,7 +29,7 @@ import { Space } from "./space.js";
 import { watch } from "./watches.js";
 import { WorkGroups } from "./workgroups.js";
 
-/** What runs in namespaces. Methods that none of their parts serves are refused. */
+/** The services that run in a namespace. Methods without a handler return `UNIMPLEMENTED`. */
 const services: readonly DescService[] = [
   KVService,
   LeaseService,
@@ -45,7 +45,7 @@ const services: readonly DescService[] = [
 const methods = services.flatMap((service) => service.methods).filter((method) => method.methodKind === "unary") as DescMethodUnary[];
 const byRequest = new Map(methods.map((method) => [method.input.typeName, method]));
 
-/** A Namespace is the parts of one that others than its callers need. */
+/** The parts of a namespace that the server accesses directly. */
 interface Namespace {
   readonly space: Space;
   readonly leases: Leases;
@@ -53,15 +53,15 @@ interface Namespace {
   readonly madeAt: number;
 }
 
-/** How long an answer is waited for, before it is asked for again. */
+/** The duration of one wait, after which the client repeats the request. */
 const waitMs = 3_600_000;
 
-/** A Server is one tenant's, in memory. */
+/** An in-memory server for one tenant. */
 export class Server implements Awaiting {
   readonly clock = new Clock();
   readonly #namespaces = new Map([["default", this.#make()]]);
 
-  /** transport carries calls to the server. None runs out of time: a test may have much pass at once. */
+  /** Returns a transport to this server. It ignores timeouts, because a test may advance the clock by any amount. */
   transport(): Transport {
     const { unary, stream } = createRouterTransport((router) => this.#route(router));
     return {
@@ -70,7 +70,7 @@ export class Server implements Awaiting {
     };
   }
 
-  /** wait implements Awaiting. */
+  /** Implements `WaitChannel`. */
   async wait(question: Any, signal: AbortSignal): Promise<boolean> {
     const method = byRequest.get(question.typeUrl.replace(/.*\//, ""));
     const request = method && (anyUnpack(question, method.input) as Message & { namespace: string });
@@ -138,7 +138,7 @@ export class Server implements Awaiting {
     });
     router.rpc(deleteNamespaces, ({ names }) =>
       told(() => {
-        names.map((name) => this.namespace(name)); // all or none
+        names.map((name) => this.namespace(name)); // check all names before deleting any
         for (const name of names) {
           this.#namespaces.delete(name);
         }
@@ -164,7 +164,7 @@ export class Server implements Awaiting {
     return { namespaces };
   }
 
-  /** operate answers one of several operations, which has its own error. */
+  /** Runs one operation of a batch. An error affects only that operation. */
   #operate({ id, operation }: Operation): OperationResult {
     let result: OperationResult["result"];
     try {
@@ -178,7 +178,7 @@ export class Server implements Awaiting {
       } else if (operation.case === undefined) {
         throw invalid("operation", "one must be set");
       } else {
-        // Answers stand in the member of the same name as their requests.
+        // A result uses the same oneof case as its request.
         result = { case: operation.case, value: this.#answer(operation.value) } as OperationResult["result"];
       }
     } catch (error) {
@@ -199,7 +199,7 @@ function describe(name: string, { madeAt }: Namespace) {
   return { name, createTime: timestampFromMs(madeAt) };
 }
 
-/** told has callers told of a refusal as the server does it. */
+/** Runs a handler, and converts a rejection to the error that a real server sends. */
 async function told<T>(answer: () => T | Promise<T>): Promise<T> {
   try {
     return await answer();

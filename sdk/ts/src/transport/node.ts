@@ -14,14 +14,14 @@ import { Sessions } from "./sessions.js";
 /** HTTP/1.1 has no pings, so a connection is not reused after this long: a gateway may have dropped it silently. */
 const idleMs = 10_000;
 
-/** shared says that a signal is listened to by many calls at once, which Node takes for a leak. */
+/** Disables Node's listener leak warning for a signal that many calls share. */
 export function shared(signal: AbortSignal): void {
   setMaxListeners(0, signal);
 }
 
 /**
- * newTransport speaks HTTP/2, on one connection, and HTTP/1.1 to a proxy that knows no better. One that is `aside` does not
- * keep the program from ending, whatever it carries.
+ * Creates a transport that uses one HTTP/2 connection, and falls back to HTTP/1.1 if a proxy requires it. A
+ * `detached` transport never keeps the process alive.
  */
 export function newTransport(baseUrl: string, interceptors: Interceptor[], aside = false): Transport {
   const options = { baseUrl, useBinaryFormat: true, interceptors, acceptCompression: [] };
@@ -36,7 +36,7 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], aside
       }
       const agent = new Agent({ keepAlive: true, timeout: idleMs });
       old = createConnectTransport({ ...options, httpVersion: "1.1", nodeOptions: { agent } });
-      return call(old); // nothing was understood of the call
+      return call(old); // safe, because the peer could not parse the first attempt
     }
   };
   const sessionManager = new Sessions(baseUrl, aside ? { createConnection: connectAside } : undefined);
@@ -53,18 +53,18 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], aside
   };
 }
 
-/** connectAside connects without keeping the program from ending, also while there are calls on the connection. */
+/** Opens a socket that does not keep the process alive, even during calls. */
 function connectAside({ protocol, hostname, port }: URL): Socket {
   const host = hostname.replace(/^\[|\]$/g, "");
   const socket =
     protocol === "https:"
       ? connectTls({ host, port: Number(port || 443), ALPNProtocols: ["h2"], ...(isIP(host) === 0 && { servername: host }) })
       : connect({ host, port: Number(port || 80) });
-  socket.ref = () => socket; // which HTTP/2 calls for each stream
+  socket.ref = () => socket; // HTTP/2 calls ref for each stream
   return socket.unref();
 }
 
-/** What Node says when the other side does not speak HTTP/2: without TLS, and with it. */
+/** Node's errors for a peer that does not support HTTP/2, without and with TLS. */
 const refusals = ["ERR_HTTP2_ERROR Protocol error", "ERR_SSL_TLSV1_ALERT_NO_APPLICATION_PROTOCOL"];
 
 function speaksHttp1(error: unknown): boolean {
@@ -77,8 +77,8 @@ function speaksHttp1(error: unknown): boolean {
   return false;
 }
 
-/** openStreams has operations go by streams, which HTTP/2 has in both directions. */
+/** Sends operations over bidirectional HTTP/2 streams. */
 export const openStreams: OpenStreams | undefined = (...shared) => new Pipelines(...shared);
 
-/** openWaits has a client wait for much at a time by one such stream. */
+/** Multiplexes waits over one bidirectional stream. */
 export const openWaits: ((transport: Transport, closed: AbortSignal) => Awaiting) | undefined = (...shared) => new Waits(...shared);

@@ -11,10 +11,11 @@ const connectTimeoutMs = 10_000;
 const idleMs = 15 * 60_000;
 
 /**
- * A Session is one HTTP/2 connection. It closes itself when the server stops responding to pings.
+ * One HTTP/2 connection, which closes itself when the server stops responding to pings.
  *
- * It replaces `Http2SessionManager` of @connectrpc/connect-node 2.1, which cancels the timeout of a ping when the last stream closes.
- * All later requests then wait for that ping forever. This happens when a frozen process resumes and its overdue timers fire together.
+ * It replaces `Http2SessionManager` of @connectrpc/connect-node 2.1, which cancels the timeout of a ping when the
+ * last stream closes. All later requests then wait for that ping forever. This happens when a frozen process
+ * resumes and its overdue timers fire together.
  */
 export class Session {
   /** Why the connection failed, if it did. */
@@ -51,7 +52,10 @@ export class Session {
     return this.#connection.closed || this.#connection.destroyed;
   }
 
-  /** open starts a stream. It returns undefined if an established connection turns out to be closed, and throws if connecting fails. */
+  /**
+   * Starts a stream. Returns undefined if an established connection turns out to be closed, and throws if
+   * connecting fails.
+   */
   async open(...request: Parameters<ClientHttp2Session["request"]>): Promise<ClientHttp2Stream | undefined> {
     const fresh = !this.#connected;
     this.#use(1);
@@ -72,7 +76,7 @@ export class Session {
     }
   }
 
-  /** heard records that the server has sent something. */
+  /** Records that the server has sent data. */
   heard(): void {
     this.#heardAt = Date.now();
   }
@@ -88,7 +92,7 @@ export class Session {
     }
   }
 
-  /** plan sets the timer for the next ping or the idle timeout. It never replaces the timeout of a handshake or a ping. */
+  /** Sets the timer for the next ping or the idle timeout. It never replaces the timeout of a handshake or a ping. */
   #plan(): void {
     if (this.#pending !== undefined || this.#connection.destroyed) {
       return;
@@ -123,7 +127,7 @@ export class Session {
     this.#connection.ping((error) => error ?? this.#confirm());
   }
 
-  /** expect destroys the connection unless `confirm` is called in time. */
+  /** Destroys the connection unless `confirm` is called in time. */
   #expect(timeoutMs: number, failure: () => Error): void {
     let finish = () => {};
     const done = new Promise<void>((resolve) => {
@@ -147,7 +151,7 @@ export class Session {
   }
 }
 
-/** notSent is the error of a request that certainly has not reached the server. */
+/** Creates the error for a request that certainly did not reach the server. */
 export function notSent(why: string): ConnectError {
   const message = `the server cannot be reached: ${why}`;
   return new ConnectError(message, Code.Unavailable, undefined, undefined, FlotillaError.of(message, { reason: "UNREACHABLE" }));

@@ -22,7 +22,7 @@ export class Sessions {
   #session: Session | undefined;
   /** The session of each stream, which may be an earlier one that is shutting down. */
   readonly #sessions = new WeakMap<ClientHttp2Stream, Session>();
-  /** When the first and the last connection since the last answer were opened, and when the next may be. */
+  /** When the first and last connections since the last response were opened, and when the next is allowed. */
   #outage: { readonly first: number; readonly last: number; readonly next: number } | undefined;
 
   constructor(url: string, options?: SecureClientSessionOptions) {
@@ -56,7 +56,7 @@ export class Sessions {
     this.#sessions.get(stream)?.heard();
   }
 
-  /** pace notes that a connection is about to be opened, or throws during a pause. */
+  /** Records a connection attempt, or throws during a pause. */
   #pace(): void {
     const now = performance.now();
     const outage = this.#outage;
@@ -69,7 +69,7 @@ export class Sessions {
   }
 }
 
-/** notTried is the error of a request during a pause, given why the last connection failed, if that is known. */
+/** Returns the error for a request during a pause, based on the last connection failure, if any. */
 function notTried(failure: unknown): unknown {
   if (failure !== undefined && !fromCall(failure).outcomeUnknown) {
     return failure; // such as a refused connection or a certificate that is not trusted, which holds for this request too

@@ -3,16 +3,16 @@ import { createConnectTransport } from "@connectrpc/connect-web";
 import type { OpenStreams } from "../gathering.js";
 import type { Awaiting } from "../loss.js";
 
-/** shared does nothing: see that of Node. */
+/** Does nothing, because only Node limits listeners. */
 export function shared(_signal: AbortSignal): void {}
 
-/** newTransport uses fetch, which browsers and edge runtimes have. */
+/** Creates a transport that uses `fetch`, for browsers and edge runtimes. */
 export function newTransport(baseUrl: string, interceptors: Interceptor[], _aside = false): Transport {
   return createConnectTransport({ baseUrl, useBinaryFormat: true, interceptors });
 }
 
-/** openStreams is not there: what fetch sends is whole before it is answered. */
+/** Unavailable, because `fetch` does not support bidirectional streams. */
 export const openStreams: OpenStreams | undefined = undefined;
 
-/** openWaits is not there for the same reason. */
+/** Unavailable, because `fetch` does not support bidirectional streams. */
 export const openWaits: ((transport: Transport, closed: AbortSignal) => Awaiting) | undefined = undefined;
