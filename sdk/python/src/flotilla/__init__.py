@@ -1,6 +1,6 @@
-"""The client of Flotilla.
+"""The Flotilla client for Python.
 
-`Client` blocks, and any number of threads may share it. `AsyncClient` has the same methods for asyncio.
+`Client` is blocking and thread-safe. `AsyncClient` has the same methods for asyncio.
 """
 
 from . import txn

@@ -1,7 +1,7 @@
 """Runs the asyncio client for blocking callers.
 
-One daemon thread for each process runs an event loop, and all of the client's logic runs there. A blocking call hands
-a coroutine to that loop and waits. Functions of the program never run on the loop: each gets threads of its own.
+All client logic runs on an event loop in one daemon thread per process. A blocking call submits a coroutine to that
+loop and waits. Application callbacks run on their own threads, never on the loop.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ T = TypeVar("T")
 _BLOCKING_CALLS_MAX = 16  # DNS lookups and file operations that run at the same time
 
 _facades: dict[type[Any], type[Facade]] = {}
-# By process id. A forked child starts a loop of its own. It keeps its parent's, so that nothing in that is finalized.
+# Keyed by process ID. A forked child starts its own loop, but keeps its parent's loop to prevent finalization.
 _loops: dict[int, _Loop] = {}
 
 
 class Facade:
-    """The base of the blocking classes. Each wraps an object of its asyncio twin."""
+    """The base of the blocking classes. Each instance wraps the corresponding asyncio object."""
 
     __slots__ = ("_inner", "__weakref__")
     _inner: Any
@@ -70,7 +70,7 @@ def unwrap(value: Any) -> Any:
 
 
 def listed(values: Any) -> Any:
-    """Run a generator of the program on the caller's thread, where it may block."""
+    """Consume an application's iterable on the calling thread, where it can safely block."""
     return values if isinstance(values, (str, bytes)) else list(values)
 
 
@@ -81,7 +81,7 @@ class _Loop(asyncio.SelectorEventLoop):
         # A forked child would share an epoll or kqueue object with its parent. poll has no state in the kernel.
         selector: Any = getattr(selectors, "PollSelector", selectors.SelectSelector)()
         if _host.patched("select") and hasattr(select, "poll"):
-            selector._selector = _host.original("select", "poll")()  # that of gevent belongs to the calling thread
+            selector._selector = _host.original("select", "poll")()  # gevent's poll is tied to the calling thread
         super().__init__(selector)
         self.thread_id: int | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -166,7 +166,7 @@ class _Call:
         self.task.add_done_callback(lambda _: self.done.set())
 
     def abandon(self) -> None:
-        """Cancel the call. If it has opened something already, such as a lock, close that."""
+        """Cancel the call, and close any resource that it has already opened, such as a lock."""
         if self.task is None:
             self._work.close()
         elif not self.task.cancel() and not self.task.cancelled() and self.task.exception() is None:
@@ -239,14 +239,14 @@ def iterate(iterator: AsyncIterator[T]) -> Iterator[T]:
 
 
 def threaded(function: Any) -> Any:
-    """Return a coroutine function that calls a function of the program on another thread."""
+    """Wrap an application callback in a coroutine function that runs it on another thread."""
     if inspect.iscoroutinefunction(function):
         raise TypeError(f"{function!r} is a coroutine function: use flotilla.AsyncClient")
     return _Threads(function) if callable(function) else function
 
 
 class _Threads:
-    """Calls one function. It has as many threads as calls have run at the same time, and they end with it."""
+    """A thread pool for one callback. It grows to the peak concurrency, and stops when it is garbage collected."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
@@ -281,7 +281,7 @@ class _Threads:
         worker.give(call)
         cancelled = False
         while not done.done():
-            # A thread cannot be cancelled, and nothing may be given back while it still works on it.
+            # A thread cannot be cancelled, and its message or partition must not be released while it runs.
             try:
                 await asyncio.wait([done])
             except asyncio.CancelledError:
@@ -289,7 +289,7 @@ class _Threads:
         self._idle.append(worker)
         result, error = outcome
         if cancelled and not any(hasattr(arg, "cancelled") for arg in args):
-            raise asyncio.CancelledError  # the function had no way to know
+            raise asyncio.CancelledError  # the callback could not observe the cancellation
         if isinstance(error, Exception):
             raise error
         if error is not None:
@@ -306,7 +306,7 @@ class _Worker:
         threads.start("flotilla-handler", self._serve)
 
     def give(self, call: Callable[[], None] | None) -> None:
-        """Start a call. None ends the thread."""
+        """Start a call. None stops the thread."""
         self._call = call
         self._given.set()
 

@@ -1,4 +1,4 @@
-"""Calls with all their attempts: deadlines, request ids, retries, long polls, and the state of the client."""
+"""Deadlines, request IDs, retries, long polling and the client's connection state."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ _POLL_SECONDS = 15
 _POLLS_MAX = 32
 _KNOWN_OUTAGE_SECONDS = 1
 _MEND_SECONDS = 5 * 60
-_QUIET_SECONDS = 1  # shorter trouble is not reported: servers restart, and leaders change
-# Retries may be a tenth of the calls, and ten more each second. Beyond that they wait longer.
+_QUIET_SECONDS = 1  # shorter outages, such as restarts and leader changes, are not reported
+# The budget allows one retry per ten calls, plus ten per second. Further retries are delayed.
 _BUDGET_MAX, _BUDGET_PER_SECOND, _RETRY_COST, _SPREAD_SECONDS = 20_000, 100, 10, 4
 
 _REFUSALS = frozenset({"INTERNAL", "TENANT_SUSPENDED", "QUOTA_EXCEEDED", "DISK_FULL"})
@@ -41,10 +41,10 @@ _CUT_OFF = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """Whether a client can do its work. It suits a readiness probe."""
+    """The connection state of a client, suitable for a readiness probe."""
 
     error: FlotillaError | None = None
-    """Why the client has been interrupted for a second or longer."""
+    """The cause, if the client has been disconnected for at least a second."""
     interrupted_at: datetime | None = None
 
     @property
@@ -53,7 +53,7 @@ class State:
 
 
 class Link:
-    """What a client has on one event loop of one process."""
+    """A client's connections and tasks on one event loop in one process."""
 
     def __init__(self, settings: Settings) -> None:
         self.tasks = Tasks()
@@ -61,7 +61,7 @@ class Link:
         self.gatherer = Gatherer(self.http, self.tasks)
         self.polls = 0
         self.renewals: dict[str, list[Any]] = {}  # the leases that are due, by namespace
-        self.troubles: dict[object, tuple[float, FlotillaError]] = {}  # since when, and the latest error
+        self.troubles: dict[object, tuple[float, FlotillaError]] = {}  # the start time and latest error
         self._request_prefix = secrets.token_urlsafe(15)
         self._requests = itertools.count()
         self._budget: float = _BUDGET_MAX
@@ -86,7 +86,7 @@ class Link:
             self.tasks.spawn(self._probe())
 
     def retry_penalty(self) -> float:
-        """Pay for a retry, and return how much longer it has to wait because there were too many."""
+        """Charge a retry to the budget, and return the extra delay if the budget is exhausted."""
         now = time.monotonic()
         self._budget = min(self._budget + (now - self._budget_at) * _BUDGET_PER_SECOND, _BUDGET_MAX)
         self._budget_at = now
@@ -101,9 +101,9 @@ class Link:
         await self.tasks.join(5)
 
     async def _probe(self) -> None:
-        """Find out when the server is back, even if the program makes no more calls."""
+        """Detect when the server recovers, even if the application makes no more calls."""
         pause = 0.25
-        # One probe comes just before the trouble would be reported, so the backoff does not prolong a short outage.
+        # Probe just before the problem would be reported, so that the backoff does not prolong a short outage.
         before_report = time.monotonic() + _QUIET_SECONDS * random.uniform(0.8, 0.9)
         while self in self.troubles and not self.tasks.closing.done():
             delay, left = pause * random.uniform(0.5, 1), before_report - time.monotonic()
@@ -122,7 +122,7 @@ _inherited: list[Link] = []
 
 
 class Shared:
-    """What all views of a client share. It starts over in a forked process, and after its event loop has closed."""
+    """The state shared by all views of a client. It is reset after a fork, or when its event loop closes."""
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
@@ -166,10 +166,10 @@ class Shared:
 
 
 class Lasting:
-    """Something that goes on until the program ends it, such as a watch or a consumer.
+    """The retry state of a long-running operation, such as a watch or a consumer.
 
-    Outages do not end it, nor do refusals that may pass. A mistake, such as a wrong credential, ends it at once if
-    nothing has worked yet, and otherwise if nobody has mended it within five minutes.
+    Outages and temporary rejections never stop it. A misconfiguration, such as an invalid credential, stops it after
+    five minutes, or immediately if it has never worked.
     """
 
     def __init__(self, link: Link, *, worked: bool = False) -> None:
@@ -184,7 +184,7 @@ class Lasting:
         self._failures = 0
 
     def begins(self) -> None:
-        """Note an answer after which the next failure may come at once, so that the pauses stay long."""
+        """Record that a stream has started. Keep the backoff, because the stream may fail again immediately."""
         self.refused, self._worked, self._wrong_since = False, True, None
         self.ends()
 
@@ -192,7 +192,7 @@ class Lasting:
         self._link.troubles.pop(self, None)
 
     async def outlast(self, error: FlotillaError) -> None:
-        """Return when another try is worth it, or raise the error if none is."""
+        """Wait before the next attempt, or raise the error if it is permanent."""
         outage = isinstance(error, UnavailableError)
         if error.reason in _MISTAKES:
             self._wrong_since = self._wrong_since or time.monotonic()
@@ -225,7 +225,7 @@ class Lasting:
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Makes calls in one namespace, each within one timeout."""
+    """Makes calls with a fixed namespace and timeout."""
 
     shared: Shared
     namespace: str
@@ -239,19 +239,19 @@ class Caller:
         return Caller(self.shared, self.namespace, timeout)
 
     def after_waiting(self) -> Caller:
-        """Return a caller for the call that ends a wait: it tells an outage from a wait that has merely timed out."""
+        """Return a caller for the final check after a wait, which distinguishes an outage from a timeout."""
         return self.within(min(self.timeout, _KNOWN_OUTAGE_SECONDS)) if self.link in self.link.troubles else self
 
     async def read(self, rpc: str, request: Json) -> Json:
         return await self.call(rpc, {"namespace": self.namespace, **request}, changes=False)
 
     async def write(self, rpc: str, request: Json, request_id: str | None = None) -> Json:
-        """Make a change that takes effect once, however often it is sent."""
+        """Send a write with a request ID, which makes retries idempotent."""
         request = {"namespace": self.namespace, "requestId": request_id or self.link.request_id(), **request}
         return await self.call(rpc, request, changes=True)
 
     async def pages(self, rpc: str, field: str, prefix: str) -> AsyncIterator[Json]:
-        """Yield the members of a list that is ordered by name."""
+        """Yield the items of a paginated list that is sorted by name."""
         after = None
         while True:
             page = await self.read(rpc, {"prefix": prefix, "after": after})
@@ -264,10 +264,10 @@ class Caller:
     async def wait_for(
         self, rpc: str, request: Json, done: Callable[[Json], object], lasting: Lasting, *, idle: float | None = None
     ) -> Json:
-        """Ask, over any outage, until `done` accepts the answer.
+        """Poll, across outages, until `done` accepts the response.
 
-        A long poll takes a connection, so only some calls at a time may poll long. The others ask twice a second.
-        `idle` marks a question that can wait: it leaves half of the long polls to others, and is asked that often.
+        Each long poll uses a connection, so their number is limited. Other calls poll twice per second. `idle` marks a
+        low-priority wait, which uses at most half of the long polls and otherwise polls every `idle` seconds.
         """
         link = self.link
         request = {"namespace": self.namespace, **request}
@@ -290,9 +290,9 @@ class Caller:
             await link.tasks.sleep(asked + (idle or 0.5) - time.monotonic())
 
     async def call(self, rpc: str, request: Json, *, changes: bool, waits: float | None = None) -> Json:
-        """Try until the call succeeds, its error is final, or its time is over.
+        """Retry a call until it succeeds, fails permanently or times out.
 
-        A call with `waits` may take that much longer, and does not queue behind other calls.
+        With `waits`, each attempt can take that many extra seconds, and does not queue behind other calls.
         """
         link = self.link
         body = encode(request)
@@ -301,7 +301,7 @@ class Caller:
         unknown, wrong_servers = False, 0
         for attempt in itertools.count(1):
             asked = time.monotonic()
-            # A connection or a server that is silent must not use up all the time.
+            # An unresponsive connection or server must not consume the whole timeout.
             limit = min(max(deadline - asked, 0.001), (waits or 0) + attempt * (3 if servers > 1 else 10))
             try:
                 if waits is None:
@@ -328,7 +328,7 @@ class Caller:
                     raise
             pause = least + backoff(attempt) + link.retry_penalty()
             try:
-                # A server that comes back late is still found.
+                # Shorten the delay to fit the deadline, in case the server recovers late.
                 await link.tasks.sleep(pause if pause <= left else max(least, left * random.uniform(0.5, 1)))
             except FlotillaError as error:
                 error.outcome_unknown = unknown

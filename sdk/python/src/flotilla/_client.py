@@ -30,7 +30,7 @@ _TIMEOUT_SECONDS_MIN = 0.001
 
 
 class AsyncClient:
-    """A client of one namespace. Make one, use it everywhere, and close it last."""
+    """A client for one namespace. Create one client, share it, and close it at shutdown."""
 
     def __init__(
         self,
@@ -42,15 +42,15 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         watches_max: int = 256,
     ) -> None:
-        """Make a client. It connects with its first call.
+        """Create a client. It connects on the first call.
 
-        :param url: the address of the API, or those of several nodes in a list or separated by commas. The default is
-            $FLOTILLA_API_URL, or else http://127.0.0.1:7700.
-        :param api_key: an API key or a token, or a function that returns the present one without blocking. The default
-            is $FLOTILLA_API_KEY.
-        :param timeout: how long a call may take, with all its attempts.
-        :param tls: the context for https. The default trusts the authorities of the system.
-        :param watches_max: how many watches of keys may be open. Each takes a connection.
+        :param url: the API address, or several node addresses as a list or comma-separated string. Defaults to
+            $FLOTILLA_API_URL, or http://127.0.0.1:7700 if that is not set.
+        :param api_key: an API key, a token, or a non-blocking function that returns the current credential. Defaults to
+            $FLOTILLA_API_KEY.
+        :param timeout: the timeout of a call, including retries.
+        :param tls: the SSL context for HTTPS. The default trusts the system's certificate authorities.
+        :param watches_max: the maximum number of open key watches. Each watch uses a connection.
         """
         urls = _urls(os.environ.get("FLOTILLA_API_URL") or "http://127.0.0.1:7700" if url is None else url)
         if tls is None:
@@ -97,7 +97,7 @@ class AsyncClient:
         return AsyncQueue(self._caller, name)
 
     async def queues(self, prefix: str = "") -> AsyncIterator[QueueInfo]:
-        """Iterate over the queues by name."""
+        """Iterate over the queues, sorted by name."""
         async for queue in self._caller.pages("QueueService/ListQueues", "queues", prefix):
             yield queue_info(queue)
 
@@ -110,7 +110,7 @@ class AsyncClient:
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> Result:
-        """Run `then` in one commit if all conditions in `when` hold, and `otherwise` if not. See `flotilla.txn`."""
+        """Atomically run `then` if all conditions in `when` are true, or `otherwise` if not. See `flotilla.txn`."""
         conditions = _all_of(Condition, when)
         success, failure = _all_of(Operation, then), _all_of(Operation, otherwise)
         request = {
@@ -133,20 +133,20 @@ class AsyncClient:
         return self._view(Caller(self._caller.shared, _namespace(name), self._caller.timeout))
 
     def with_timeout(self, timeout: Duration) -> AsyncClient:
-        """Return a view of this client whose calls have another timeout."""
+        """Return a view of this client with a different call timeout."""
         return self._view(self._caller.within(to_seconds(timeout, "timeout", _TIMEOUT_SECONDS_MIN)))
 
     async def create_namespace(self, name: str) -> None:
-        """Create a namespace of the tenant. Raise ConflictError if it exists."""
+        """Create a namespace. Raise ConflictError if it already exists."""
         await self._caller.call("TenantService/CreateNamespaces", {"names": [name]}, changes=True)
 
     @property
     def state(self) -> State:
-        """Whether the client can do its work and, if not, why and since when."""
+        """Whether the client is connected and, if not, since when and why."""
         return self._caller.shared.state
 
     async def close(self) -> None:
-        """End all calls and background work. What is still held counts as lost, and is free after its TTL."""
+        """Cancel all calls and background tasks. Held resources are marked as lost, and expire after their TTL."""
         await self._caller.shared.close()
 
     async def __aenter__(self: T) -> T:
@@ -174,7 +174,7 @@ def _urls(given: str | Sequence[str]) -> list[str]:
             good = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0
         except ValueError:
             good = False
-        # The message does not repeat the URL, which may have a password in it.
+        # The message omits the URL, which may contain a password.
         if not good or not url.isprintable() or any(character in url for character in " @?#"):
             raise invalid("url", "must be like http://127.0.0.1:7700, without a user, a query or a fragment")
     return urls

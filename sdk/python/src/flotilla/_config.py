@@ -1,4 +1,4 @@
-"""Configuration documents, and values that stay current."""
+"""Configuration documents and live values."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ._wire import Data, Duration, Fence, Json, bytes_of, datetime_of, int_of, t
 
 T = TypeVar("T")
 
-_OLDER_MAX = 20  # how many older versions are tried if the newest one is not good
+_OLDER_MAX = 20  # the number of older versions to try if the latest version is invalid
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,13 +31,13 @@ class Document:
     name: str
     version: int
     body: bytes
-    """The document as it was published. It is empty in a history."""
+    """The document as it was published. Empty in the results of `history`."""
     content_type: str
     comment: str
     author: str
     published_at: datetime
     aborted: bool
-    """Its rollout was given up."""
+    """Whether this version's rollout was aborted."""
     _json: bytes = field(repr=False)
 
     @property
@@ -45,7 +45,7 @@ class Document:
         return self.body.decode()
 
     def json(self) -> Any:
-        """Return what the document means. The server translates YAML and TOML."""
+        """Return the parsed document. The server converts YAML and TOML to JSON."""
         return json.loads(self._json or self.body)
 
 
@@ -56,7 +56,7 @@ class ConfigInfo:
     name: str
     newest_version: int
     current_version: int
-    """The version for callers whom no rollout reaches."""
+    """The version served to clients outside a rollout."""
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,7 @@ class _Value(Generic[T]):
 
 
 class AsyncLiveConfig(AsyncRunning, Generic[T]):
-    """The newest good value of a configuration document. Reading it makes no call."""
+    """The latest valid value of a configuration document. Reading it makes no request."""
 
     def __init__(self, caller: Caller, name: str, options: _Options[T]) -> None:
         super().__init__(caller)
@@ -99,12 +99,12 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
 
     @property
     def stale(self) -> bool:
-        """Whether the value is the saved one or the default, and the server has not confirmed it yet."""
+        """Whether the value comes from the cache or the default, and the server has not confirmed it yet."""
         return self._current.stale
 
     @property
     def error(self) -> Exception | None:
-        """Why the value is not that of the newest version, or why it is no longer kept current."""
+        """Why the latest version was rejected or updates have stopped, or None."""
         return self._error or self._rejection
 
     def __repr__(self) -> str:
@@ -149,7 +149,7 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
 
     async def _follow(self) -> None:
         rpc, request = "ConfigService/FetchConfigs", self._options.request
-        lasting = Lasting(self._link, worked=self._value is not None)  # with a value, a mistake can wait to be mended
+        lasting = Lasting(self._link, worked=self._value is not None)  # with a value, wait for a fix
         answer = await lasting.persist(lambda: self._caller.read(rpc, request))
         while True:
             [served] = answer.get("documents") or [{}]
@@ -159,7 +159,7 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
             answer = await self._caller.wait_for(rpc, question, lambda news: news.get("documents"), lasting)
 
     async def _take(self, document: Document | None, lasting: Lasting) -> None:
-        """Make a version the value or, if it is not good, the newest one before it that is."""
+        """Set the value from a version or, if that is invalid, from the latest valid version before it."""
         value: _Value[T] | None
         try:
             value = await self._value_of(document)
@@ -241,15 +241,17 @@ class AsyncConfigs:
         labels: Mapping[str, str] | None = None,
         on_change: Callable[[T], object] | None = None,
     ) -> AsyncLiveConfig[T]:
-        """Return the value of a document, which the client keeps current from then on.
+        """Return a live value of a document, which the client keeps up to date.
 
-        :param parse: makes the value from decoded JSON, YAML or TOML, or from plain text. If it raises, that version is
-            skipped, and the newest good one holds.
-        :param default: the value while there is no such document. Without one, that is a NotFoundError.
-        :param cache: a file that keeps the newest good version, so that the program can start without the server.
-        :param start_wait: how long to wait for the server before starting with the saved value or the default.
-        :param subject: who this is for a rollout by percentage, such as a host name. `labels` are for other rollouts.
-        :param on_change: is called with each later value.
+        :param parse: builds the value from decoded JSON, YAML or TOML, or from plain text. If it raises an exception,
+            the version is skipped and the latest valid version is used.
+        :param default: the value to use while the document does not exist. Without a default, a missing document raises
+            NotFoundError.
+        :param cache: a file that stores the latest valid version, so that the application can start during an outage.
+        :param start_wait: how long to wait for the server before starting with the cached value or the default.
+        :param subject: identifies this client in percentage rollouts, for example by its host name.
+        :param labels: the labels to match against a rollout's labels.
+        :param on_change: called with each value after the first.
         """
         if not callable(parse):
             raise TypeError(f"parse must be callable, not {type(parse).__name__}")
@@ -261,7 +263,7 @@ class AsyncConfigs:
         return live
 
     async def get(self, name: str, *, version: int | None = None) -> Document | None:
-        """Return a version of a document, or None. The default is the one for callers whom no rollout reaches."""
+        """Return a version of a document, or None. Defaults to the version served outside a rollout."""
         answer = await self._caller.read("ConfigService/GetConfig", {"name": name, "version": version})
         return _document(answer["document"]) if "document" in answer else None
 
@@ -276,12 +278,12 @@ class AsyncConfigs:
         schema: str | None = None,
         fence: Fence | None = None,
     ) -> int:
-        """Publish a document, and return its version. A mapping is published as JSON.
+        """Publish a document and return its version. A mapping is published as JSON.
 
-        The logger `flotilla` gets the server's warnings, such as for numbers that YAML 1.1 and 1.2 read differently.
+        Server warnings, such as a number that YAML 1.1 and 1.2 parse differently, go to the `flotilla` logger.
 
-        :param content_type: such as "json", "yaml", "toml" or "text/plain".
-        :param if_version: raise ConflictError unless this is the newest version. 0 is a document that does not exist.
+        :param content_type: the format, such as "json", "yaml", "toml" or "text/plain".
+        :param if_version: raise ConflictError unless this is the latest version. Use 0 to require a new document.
         :param schema: a JSON Schema that this and all later versions must satisfy.
         """
         if isinstance(body, Mapping):
@@ -303,12 +305,12 @@ class AsyncConfigs:
         return int_of(response, "version")
 
     async def rollback(self, name: str, version: int, *, comment: str = "") -> int:
-        """Publish an earlier version again, and return the new version."""
+        """Republish an earlier version, and return the new version number."""
         request = {"name": name, "version": version, "comment": comment}
         return int_of(await self._caller.write("ConfigService/RollbackConfig", request), "version")
 
     async def history(self, name: str) -> AsyncIterator[Document]:
-        """Iterate over the versions of a document, the newest first, without their bodies."""
+        """Iterate over a document's versions without their bodies, newest first."""
         before = None
         while True:
             page = await self._caller.read("ConfigService/ListConfigVersions", {"name": name, "before": before})
@@ -319,11 +321,11 @@ class AsyncConfigs:
                 return
 
     async def delete(self, name: str) -> bool:
-        """Delete a document with all its versions, and report whether it existed."""
+        """Delete a document and all its versions. Return whether it existed."""
         return "deleted" in await self._caller.write("ConfigService/DeleteConfig", {"name": name})
 
     async def scan(self, prefix: str = "") -> AsyncIterator[ConfigInfo]:
-        """Iterate over the documents by name."""
+        """Iterate over the documents, sorted by name."""
         async for info in self._caller.pages("ConfigService/ListConfigs", "configs", prefix):
             yield ConfigInfo(info["name"], int_of(info, "newestVersion"), int_of(info, "currentVersion"))
 
@@ -343,7 +345,7 @@ def _document(document: Json) -> Document:
 
 
 def _replace_file(path: Path, text: str) -> None:
-    """Replace a file in one step, so that a crash leaves the old content or the new. Only its owner may read it."""
+    """Replace a file atomically. The new file is readable only by its owner."""
     descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=path.name + ".")
     try:
         with open(descriptor, "w", encoding="utf-8") as file:

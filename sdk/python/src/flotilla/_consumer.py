@@ -1,4 +1,4 @@
-"""The consumer of a queue: it receives messages, keeps them while handlers work, and settles them."""
+"""The queue consumer, which receives messages, extends their visibility timeouts, and acks or nacks them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ._tasks import Interrupted, disregard, fire, first, invoke, log, notify, re
 from ._wire import Duration, Json, error_of_result, to_duration, to_seconds
 
 RECEIVED_MAX = 100
-_SETTLE_SECONDS = 10  # how long a consumer that stops keeps trying to report what its handlers have done
+_SETTLE_SECONDS = 10  # how long a stopping consumer retries acks and nacks
 _DELAY_SECONDS_MAX = 12 * 3600
 
 
@@ -35,7 +35,7 @@ class _Job:
     message: AsyncMessage
     handling: asyncio.Task[object] | None = None
     expiry: asyncio.TimerHandle | None = None
-    stale: bool = False  # the server has refused its receipt
+    stale: bool = False  # the server has rejected its receipt
 
     def keep(self, seconds: float) -> None:
         self.forget()
@@ -56,7 +56,7 @@ class _Job:
 
 
 class AsyncConsumer(AsyncRunning):
-    """Runs a handler for each message of a queue. Closing it lets the handlers finish, and settles their messages."""
+    """Runs a handler for each message. Closing it waits for running handlers, and acks or nacks their messages."""
 
     def __init__(self, caller: Caller, queue: str, options: ConsumerOptions) -> None:
         super().__init__(caller)
@@ -85,12 +85,12 @@ class AsyncConsumer(AsyncRunning):
 
     async def _receive(self) -> None:
         lasting = Lasting(self._link)
-        # A request whose answer was lost is repeated as it was, so that its messages do not wait out their visibility.
+        # If a response is lost, repeat the same request, so that its messages arrive before their visibility timeout.
         request_id, limit, asked = "", 0, 0.0
         try:
             while not self._stopping.done():
                 self._tasks.check()
-                # The next messages are received while the last ones are acknowledged.
+                # Receives overlap with pending acknowledgements.
                 concurrency = self._options.concurrency
                 room = min(concurrency - self._handling, 2 * concurrency - len(self._jobs), RECEIVED_MAX)
                 if room <= 0:
@@ -101,7 +101,7 @@ class AsyncConsumer(AsyncRunning):
                     request_id, limit, asked = self._link.request_id(), room, time.monotonic()
                 request = {"queue": self._queue, "limit": limit, "visibility": self._visibility}
                 try:
-                    # Stopping does not interrupt this: the answer may have messages, which have to be given back.
+                    # Stopping does not cancel this call, because any messages in its response must be nacked.
                     answer = await self._caller.write("QueueService/ReceiveMessages", request, request_id)
                 except FlotillaError as error:
                     await until(lasting.outlast(error), self._stopping)
@@ -178,7 +178,7 @@ class AsyncConsumer(AsyncRunning):
             return rest(deliveries)
 
     async def _settle(self, message: AsyncMessage, method: str, request: Json) -> None:
-        """Tell the server what became of a message, over any outage."""
+        """Ack or nack a message, retrying across outages."""
         request_id = self._link.request_id()
         lasting = Lasting(self._link, worked=True)
         settling = self._tasks.spawn(lasting.persist(lambda: message._settle(method, request, request_id)))
@@ -197,7 +197,7 @@ class AsyncConsumer(AsyncRunning):
             await notify(self._options.on_error, error, message)
 
     async def _renew(self) -> None:
-        """Keep the messages from others, and cancel the work on those that are lost."""
+        """Extend the visibility timeout of held messages, and cancel the handlers of lost messages."""
         interval = self._options.visibility / 3
         asked = time.monotonic()
         while True:
@@ -206,7 +206,7 @@ class AsyncConsumer(AsyncRunning):
             asked = time.monotonic()
             jobs = [job for job in self._jobs if not job.stale and not job.message._settled]
             for at in range(0, len(jobs), RECEIVED_MAX):
-                with contextlib.suppress(Exception):  # each job's own timer says when it has been too long
+                with contextlib.suppress(Exception):  # each job has its own expiry timer
                     await self._extend(jobs[at:at + RECEIVED_MAX], interval)
 
     async def _extend(self, jobs: list[_Job], timeout: float) -> None:
@@ -220,7 +220,7 @@ class AsyncConsumer(AsyncRunning):
             if "error" not in result:
                 job.keep(asked + self._options.visibility - time.monotonic())
             elif isinstance(error_of_result(result["error"]), LostError):
-                # The handler may have acknowledged it itself, and the answer to that may still be on its way.
+                # The handler may have acknowledged the message itself, and may still be waiting for the response.
                 job.stale = True
                 job.keep(min(timeout, 1))
 
@@ -237,7 +237,7 @@ class AsyncConsumer(AsyncRunning):
 
 
 async def wait_for_messages(caller: Caller, queue: str, lasting: Lasting) -> None:
-    """Return when there may be something to receive. Unlike receiving, this is safe to cancel."""
+    """Wait until a message may be available. Unlike a receive, this is safe to cancel."""
     await caller.wait_for("QueueService/AwaitMessages", {"queue": queue}, lambda answer: answer.get("ready"), lasting)
 
 

@@ -1,4 +1,4 @@
-"""The exceptions that calls raise, and which reason belongs to which class."""
+"""The exception classes, and the reasons that map to them."""
 
 from __future__ import annotations
 
@@ -6,16 +6,17 @@ from collections.abc import Mapping
 
 
 class FlotillaError(Exception):
-    """A call failed. The message is for people, and `reason` is for programs."""
+    """The base class for errors from calls. Use `reason` to handle an error in code."""
 
     reason: str
-    """The server's reason, such as "KEY_EXISTS", or one of the client's: "UNREACHABLE", "TIMEOUT", "CLOSED"."""
+    """An error code from the server, such as "KEY_EXISTS", or the client, such as "UNREACHABLE", "TIMEOUT" or "CLOSED".
+    """
     metadata: Mapping[str, str]
-    """More facts, such as the name of the limit that was reached."""
+    """Additional details, such as the name of the limit that was reached."""
     retry_after: float | None
-    """After how many seconds another try is worth it, if the server says so."""
+    """How many seconds to wait before retrying, if the server specified a delay."""
     outcome_unknown: bool
-    """Whether the change may have been applied in spite of the error."""
+    """Whether the write may have been applied despite the error."""
 
     def __init__(
         self,
@@ -38,15 +39,15 @@ class InvalidError(FlotillaError, ValueError):
 
 
 class NotFoundError(FlotillaError, LookupError):
-    """There is no such namespace, document, schedule, instance, work group or message."""
+    """The namespace, document, schedule, instance, work group or message does not exist."""
 
 
 class ConflictError(FlotillaError):
-    """A condition of the call does not hold. Read again, and decide again."""
+    """A precondition failed. Read the current state and try again."""
 
 
 class CompactedError(FlotillaError):
-    """The revision has been dropped from the history. Read the present state, and go on from there."""
+    """The revision has been compacted. Read the current state and continue from its revision."""
 
     @property
     def compact_revision(self) -> int:
@@ -55,31 +56,31 @@ class CompactedError(FlotillaError):
 
 
 class LockHeldError(FlotillaError):
-    """Somebody else holds the lock, or leads."""
+    """Another client holds the lock or is the leader."""
 
 
 class LostError(FlotillaError):
-    """The lease, lock, partition or message may belong to somebody else by now. Stop working on it."""
+    """The lease, lock, partition or message was lost, and may have a new owner. Stop working on it."""
 
 
 class AccessError(FlotillaError):
-    """The credential is wrong or has expired, or does not allow the call."""
+    """The credential is invalid, has expired, or lacks a required permission."""
 
 
 class QuotaError(FlotillaError):
-    """A limit is reached. If waiting helps, `retry_after` says for how long."""
+    """A limit was reached. `retry_after` is set if retrying later can help."""
 
 
 class UnavailableError(FlotillaError):
-    """No server answered in time. `outcome_unknown` says whether the change may have been applied."""
+    """No server responded in time. If `outcome_unknown` is true, the write may have been applied."""
 
 
 class ClosedError(FlotillaError):
-    """The client is closed, or the object belongs to the process that this one was forked from."""
+    """The client is closed, or the object was created before a fork."""
 
 
 class PermanentError(Exception):
-    """Raise it in a handler if no later try can succeed: the message becomes a dead letter, or the worker ends."""
+    """Raise this in a handler to prevent retries. A consumer dead-letters the message, and a worker stops."""
 
 
 _REASONS: dict[type[FlotillaError], str] = {
@@ -117,7 +118,7 @@ def timed_out(*, sent: bool) -> UnavailableError:
 
 
 def copy_of(error: FlotillaError) -> FlotillaError:
-    """Return an equal error without a traceback. An exception that is raised many times collects all their frames."""
+    """Copy an error without its traceback, which would otherwise grow each time the error is raised."""
     copy = type(error)(*error.args)
     copy.__dict__.update(error.__dict__)
     copy.__cause__ = error.__cause__

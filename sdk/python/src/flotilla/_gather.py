@@ -1,4 +1,4 @@
-"""Calls that are made at the same time travel in one request."""
+"""Batches concurrent calls into one request."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from ._http import Http
 from ._tasks import Slots, Tasks, disregard, first
 from ._wire import Json, error_of_result, wrong_server
 
-_CALLS_MAX = 32  # requests under way, apart from long polls and renewals of leases
-_BATCHES_MAX = 4  # of them for one namespace
+_CALLS_MAX = 32  # requests in flight, excluding long polls and lease renewals
+_BATCHES_MAX = 4  # batches in flight per namespace
 _BATCH_CALLS_MAX = 200
 _BATCH_BYTES_MAX = 512 << 10
 
-# The calls that have a field of their own in flotilla.v1.Operation, and those that go in its field `call`.
+# The calls that have their own field in flotilla.v1.Operation, and the calls that use its `call` field.
 _FIELDS = {"Get": "get", "Put": "put", "Delete": "delete", "Txn": "txn"}
 _OTHERS = frozenset(
     "Add AcquireLock AwaitLock ReleaseLock Campaign AwaitLeadership Resign SendMessages AwaitMessages AckMessages "
@@ -31,7 +31,7 @@ class _Call:
     method: str
     body: str
     deadline: float
-    answer: asyncio.Future[Json | None]  # None tells the caller to send the call alone
+    answer: asyncio.Future[Json | None]  # None means that the call must be sent unbatched
     server: int | None = None  # where it was sent
 
 
@@ -44,7 +44,7 @@ class _Lane:
 
 
 class Gatherer:
-    """Makes one attempt at a call, with a bounded number of requests. A lone call never waits for company."""
+    """Makes one attempt at a call, limiting the requests in flight. It never delays a call to fill a batch."""
 
     def __init__(self, http: Http, tasks: Tasks) -> None:
         self._http = http
@@ -128,7 +128,7 @@ class Gatherer:
             if "error" not in result:
                 call.answer.set_result(result.get(_FIELDS.get(call.method, "call"), {}))
             elif (refusal := error_of_result(result["error"])).reason == "TOO_LARGE":
-                call.answer.set_result(None)  # its answer may only have been too large for the batch
+                call.answer.set_result(None)  # the response may fit outside a batch
             else:
                 if refusal.reason in ("SHUTTING_DOWN", "NOT_LEADER") and call.server is not None:
                     self._http.leave(call.server)

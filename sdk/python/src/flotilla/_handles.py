@@ -1,4 +1,4 @@
-"""What long-lived objects have in common: things that are held, things that run, and streams."""
+"""The base classes for held resources, background operations and streams."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ P = ParamSpec("P")
 
 
 class Opening(Coroutine[Any, Any, T]):
-    """A coroutine whose result has to be closed. Await it, or use it in `async with`, or a stream in `async for`."""
+    """A coroutine whose result must be closed. Use it with `await`, `async with` or, for streams, `async for`."""
 
     def __init__(self, opening: Coroutine[Any, Any, T]) -> None:
         self._opening = opening
@@ -69,9 +69,9 @@ def limit_of(timeout: Duration | None) -> float | None:
 
 
 class AsyncHeld:
-    """Something that the client keeps alive until it is released or lost.
+    """A resource that the client keeps alive until it is released or lost.
 
-    Leaving its `with` block releases it, and raises the error in `lost` if it was lost inside the block.
+    Leaving its `with` block releases it. If it was lost inside the block, leaving raises the error in `lost`.
     """
 
     def __init__(self, caller: Caller) -> None:
@@ -84,7 +84,7 @@ class AsyncHeld:
 
     @property
     def lost(self) -> FlotillaError | None:
-        """Why it was lost. None while it is held, and after it was released."""
+        """Why the resource was lost, or None if it is still held or was released."""
         if self._lost is None and not self._released:
             if self._tasks.forked:
                 self._lost = inherited()
@@ -96,24 +96,24 @@ class AsyncHeld:
 
     @property
     def held(self) -> bool:
-        """Whether it is neither lost nor released. This looks at the clock, so it is right after a long pause too."""
+        """Whether the resource is still held. This checks the clock, so it is accurate after a long pause."""
         return self.lost is None and not self._released
 
     def check(self) -> None:
-        """Raise unless it is held."""
+        """Raise an exception if the resource is no longer held."""
         if (lost := self.lost) is not None:
             raise copy_of(lost)
         if self._released:
             raise LostError("it has been released", "LEASE_NOT_FOUND")
 
     async def wait_lost(self, timeout: Duration | None = None) -> bool:
-        """Wait until it is lost or released, and report whether that happened within the timeout."""
+        """Wait until the resource is lost or released. Return False if the timeout expires first."""
         if self.held:
             await first(self._ended, self._tasks.closing, timeout=limit_of(timeout))
         return not self.held
 
     async def release(self) -> None:
-        """Give it back. If the server cannot be reached, it ends after its TTL. A second call does nothing."""
+        """Release the resource. If the server is unreachable, it expires after its TTL. Further calls do nothing."""
         if self._released or self._tasks.forked or self._tasks.closing.done():
             return
         held = self.held
@@ -121,7 +121,7 @@ class AsyncHeld:
         self._end()
         giving_back = self._tasks.spawn(self._give_back(held))
         giving_back.add_done_callback(disregard)
-        if held:  # otherwise the server may well be away, and the caller should not wait for it
+        if held:  # otherwise the server is probably unreachable, so do not wait
             await first(giving_back)
             giving_back.result()
 
@@ -152,7 +152,7 @@ class AsyncHeld:
 
 
 class AsyncRunning:
-    """Something that runs in the background, over any outage, until it is closed or an error ends it for good."""
+    """A background operation that continues across outages, until it is closed or fails permanently."""
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
@@ -163,11 +163,11 @@ class AsyncRunning:
         self._error: Exception | None = None
 
     def stop(self) -> None:
-        """Tell it to stop, without waiting. Any thread, handler or signal handler may call this."""
+        """Request a stop without waiting. This is safe to call from any thread, handler or signal handler."""
         call_soon(self._tasks, fire, self._stopping)
 
     async def wait(self, timeout: Duration | None = None) -> bool:
-        """Wait until it has ended, and report whether it did within the timeout. Raise the error that ended it."""
+        """Wait until the operation stops, and raise its error if it failed. Return False on a timeout."""
         if self._tasks.forked:
             raise inherited()
         await first(self._ended, timeout=limit_of(timeout))
@@ -176,7 +176,7 @@ class AsyncRunning:
         return self._ended.done()
 
     async def close(self) -> None:
-        """Stop it, and wait until it has ended. Its own handlers must call `stop` instead."""
+        """Stop the operation and wait for it to finish. Its own handlers must call `stop` instead."""
         if not self._tasks.forked:
             fire(self._stopping)
             await first(self._ended)
@@ -204,24 +204,24 @@ class AsyncRunning:
 
 
 def call_soon(tasks: Tasks, function: Callable[..., object], *args: object) -> None:
-    """Have the event loop call a function, unless the loop is gone."""
+    """Schedule a function on the event loop, unless the loop is gone."""
     if not tasks.forked:
         with contextlib.suppress(RuntimeError):
             tasks.loop.call_soon_threadsafe(function, *args)
 
 
 class Feed(Generic[T]):
-    """Passes items from the task that fetches them to a stream. It holds one answer of the server at a time."""
+    """Passes items from the fetching task to a stream. It buffers one response at a time."""
 
     def __init__(self) -> None:
         self.items: deque[T] = deque()
         self.begun = signal()
         self.filled = signal()
         self.emptied = signal()
-        self.failure: FlotillaError | None = None  # the latest one that the task goes on after
+        self.failure: FlotillaError | None = None  # the latest error that was retried
 
     async def extend(self, items: Iterable[T]) -> None:
-        """Add items, and wait until the reader has taken them."""
+        """Add items, and wait until they have been read."""
         self.items.extend(items)
         self._announce()
         while self.items:
@@ -229,7 +229,7 @@ class Feed(Generic[T]):
             await self.emptied
 
     def replace(self, item: T) -> None:
-        """Offer a state in place of one that the reader has not taken."""
+        """Replace any unread state with a newer state."""
         self.items.clear()
         self.items.append(item)
         self._announce()
@@ -241,7 +241,7 @@ class Feed(Generic[T]):
 
 
 class AsyncStream(Generic[T]):
-    """An iterator that goes on over outages. It ends when it is closed, or when nothing refers to it any more."""
+    """An iterator that resumes after outages. It stops when it is closed or garbage collected."""
 
     def __init__(self, tasks: Tasks, feed: Feed[T], fetching: asyncio.Task[None]) -> None:
         self._tasks = tasks
@@ -258,11 +258,11 @@ class AsyncStream(Generic[T]):
         return self._take()
 
     async def poll(self, timeout: Duration) -> T | None:
-        """Return the next item, or None if none comes within the timeout or the stream is closed."""
+        """Return the next item, or None if the timeout expires or the stream is closed."""
         return self._take() if await self._wait(limit_of(timeout)) else None
 
     async def close(self) -> None:
-        """End the stream. A loop over it ends without an error, also in another task or thread."""
+        """Close the stream. Loops over it end without an error, including loops in other tasks or threads."""
         self._closed = True
         if not self._tasks.forked:
             self._fetching.cancel()
@@ -304,7 +304,7 @@ class AsyncStream(Generic[T]):
 
 
 async def open_stream(caller: Caller, fetch: Callable[[Feed[T]], Coroutine[Any, Any, None]]) -> AsyncStream[T]:
-    """Start a stream, and return it once the server has answered. `fetch` runs until it is cancelled or fails."""
+    """Start a stream, and return it after the first response. `fetch` runs until it is cancelled or fails."""
     tasks = caller.link.tasks
     feed: Feed[T] = Feed()
     fetching = tasks.spawn(fetch(feed))

@@ -105,7 +105,7 @@ class Threads:
             threading.Thread(target=function, name=name, daemon=True).start()
 
     def latch(self) -> Latch:
-        """Return a latch for what `start` has started."""
+        """Return a latch for threads created by `start`."""
         return Latch()
 
     def close(self) -> None:

@@ -1,8 +1,8 @@
-"""Single HTTP requests: which server gets them, on which connection, and what their failures mean.
+"""HTTP requests, with server selection, connection pooling and error mapping.
 
-The client keeps its own pool, with an httpx transport for each connection. The pool of httpx looks at all of its
-connections for each request, and older versions lose a connection when a request is cancelled at the wrong moment.
-Here a request that fails or is cancelled takes its transport with it.
+The client has its own pool, with one httpx transport per connection. The httpx pool scans all connections for each
+request, and older versions can leak a connection when a request is cancelled. This pool discards the transport of any
+request that fails or is cancelled.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _SILENCE_SECONDS = 45  # the server writes to a quiet stream every 10 to 15 s
 _ANSWER_BYTES_MAX = 128 << 20
 _ENVELOPE = struct.Struct(">BI")
 _END_OF_STREAM = 2
-# After these the next server is asked.
+# The reasons that cause a failover to the next server.
 _SERVER_FAULTS = frozenset({"UNREACHABLE", "TIMEOUT", "SHUTTING_DOWN", "NOT_LEADER", "WRONG_SERVER"})
 
 
@@ -51,7 +51,7 @@ class Http:
         self.server = 0
         self._settings = settings
         self._tasks = tasks
-        self._idle: list[_Connection] = []  # to the present server, the most recently used one last
+        self._idle: list[_Connection] = []  # to the current server, most recently used last
         self._streams = 0
         self._urls: dict[tuple[int, str], httpx.URL] = {}
 
@@ -77,7 +77,7 @@ class Http:
             return answer
 
     async def stream(self, rpc: str, body: str, timeout: float) -> AsyncGenerator[Json, None]:
-        """Yield the messages of a stream that is not meant to end. `timeout` is for its beginning."""
+        """Yield the messages of an endless stream. `timeout` applies only to opening it."""
         self._tasks.check()
         if self._streams >= self._settings.watches_max:
             message = f"the client has {self._streams} watches open: watch a common prefix, or raise watches_max"
@@ -104,7 +104,7 @@ class Http:
             connection.discard()
 
     def leave(self, server: int) -> None:
-        """Go on to the next server. Of many calls that fail together only the first one moves on."""
+        """Fail over to the next server. If several calls fail together, only the first causes a failover."""
         if server == self.server:
             self.server = (server + 1) % len(self._settings.urls)
             self.close_idle()
@@ -136,14 +136,14 @@ class Http:
         connect: float = _CONNECT_SECONDS
         if timeout is not None:
             headers["connect-timeout-ms"] = str(max(1, math.ceil(timeout * 1000)))
-            connect = min(connect, timeout * 0.9)  # ends first, so that the caller learns that nothing was sent
+            connect = min(connect, timeout * 0.9)  # expires first, which proves that nothing was sent
         extensions = {"timeout": {"connect": connect}}
         return httpx.Request("POST", url, headers=headers, content=content, extensions=extensions)
 
     def _credential(self) -> str:
         try:
             return checked_credential(self._settings.credential())
-        except Exception as error:  # it may work again, so it must not end what lasts
+        except Exception as error:  # it may recover, so long-running operations must be able to retry
             raise AccessError(f"the function passed as api_key has failed: {error}", "UNAUTHENTICATED") from error
 
 
@@ -223,7 +223,7 @@ def _acceptable(tls: ssl.SSLContext) -> ssl.SSLContext:
 
 
 def _messages(buffer: bytearray) -> Iterator[Json]:
-    """Take the complete messages from the front of the buffer."""
+    """Remove and yield the complete messages at the start of the buffer."""
     while len(buffer) >= _ENVELOPE.size:
         flags, size = _ENVELOPE.unpack_from(buffer)
         if size > _ANSWER_BYTES_MAX:

@@ -22,13 +22,13 @@ class Entry:
     """One version of a key."""
 
     key: str
-    """Bytes that are not UTF-8 appear as surrogates, as in file names, so any key can be passed back."""
+    """The key. As in file names, invalid UTF-8 is decoded to surrogates, so any key can be passed back."""
     value: bytes
     revision: int
     """The revision of the write."""
     create_revision: int
     version: int
-    """How often the key was written since it was created."""
+    """The number of writes since the key was created."""
     lease: int | None
 
     @property
@@ -41,14 +41,14 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One change of one key."""
+    """A change to a key."""
 
     key: str
     revision: int
     entry: Entry | None
-    """The new version, or None if the key was deleted."""
+    """The new entry, or None if the key was deleted."""
     previous: Entry | None
-    """The version before, if the watch asked for it and there was one."""
+    """The previous entry, if it existed and the watch was started with `previous=True`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,24 +61,24 @@ class Sum:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The keys of a range at one revision. A watch from `revision + 1` misses and repeats nothing."""
+    """The keys of a range at one revision. Watch from `revision + 1` to avoid gaps and duplicates."""
 
     entries: list[Entry]
     revision: int
 
 
 class AsyncKV:
-    """The keys of a namespace.
+    """The key-value store of a namespace.
 
-    A range is the keys that have a `prefix`, are not less than `start`, and are less than `end`, in byte order.
-    A write with the `request_id` of an earlier one within ten minutes is not applied again, and gets the same answer.
+    A range selects keys by `prefix`, `start` (inclusive) and `end` (exclusive), in byte order. If a write is repeated
+    with the same `request_id` within ten minutes, it returns the original result and is not applied again.
     """
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
 
     async def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> Entry | None:
-        """Return a key, or None. A `serializable` read is faster in a cluster, and may lag."""
+        """Return a key's entry, or None. A `serializable` read is faster in a cluster, but may be stale."""
         request = {"key": to_bytes(key, "key"), "revision": revision, "serializable": serializable or None}
         return entry_in(await self._caller.read("KVService/Get", request), "kv")
 
@@ -95,9 +95,9 @@ class AsyncKV:
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> int:
-        """Write a key, and return the revision. If a condition does not hold, raise ConflictError.
+        """Write a key and return the revision. Raise ConflictError if a precondition fails.
 
-        The key is deleted `ttl` after its last write, or when `lease` ends.
+        With `ttl`, the key is deleted that long after its last write. With `lease`, it is deleted when the lease ends.
         """
         name, content = to_bytes(key, "key"), to_bytes(value, "value")
         if ttl is not None:
@@ -122,7 +122,7 @@ class AsyncKV:
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> Sum:
-        """Add to the decimal number in a key. A key that does not exist counts as 0."""
+        """Atomically add to an integer stored as decimal text. A missing key counts as 0."""
         precondition = _precondition(None, if_exists)
         request = {"key": to_bytes(key, "key"), "delta": delta, "precondition": precondition, "fence": fence}
         answer = await self._caller.write("KVService/Add", request, request_id)
@@ -131,7 +131,7 @@ class AsyncKV:
     async def delete(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
     ) -> bool:
-        """Delete a key, and report whether it existed."""
+        """Delete a key. Return whether it existed."""
         request = {"key": to_bytes(key, "key"), "precondition": _precondition(if_revision), "fence": fence}
         return int_of(await self._caller.write("KVService/Delete", request, request_id), "deleted") > 0
 
@@ -144,7 +144,7 @@ class AsyncKV:
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> int:
-        """Delete the keys of a range in one revision, and return how many there were. The prefix "" is all keys."""
+        """Delete a range atomically, and return the number of deleted keys. The prefix "" matches all keys."""
         request = {"range": named_range(prefix, start, end), "fence": fence}
         return int_of(await self._caller.write("KVService/Delete", request, request_id), "deleted")
 
@@ -159,7 +159,7 @@ class AsyncKV:
         keys_only: bool = False,
         revision: int | None = None,
     ) -> AsyncIterator[Entry]:
-        """Iterate over a range of any size, page by page. All pages are of the same revision."""
+        """Iterate over a range. It is paginated automatically, and all pages are read at the same revision."""
         if limit is not None and limit < 0:
             raise invalid("limit", "must not be negative")
         request = {"descending": descending, "keysOnly": keys_only, "revision": revision}
@@ -192,10 +192,10 @@ class AsyncKV:
         from_revision: int | None = None,
         previous: bool = False,
     ) -> AsyncStream[Change]:
-        """Iterate over the changes of a key or a range: in order, each once, and none left out, over any outage.
+        """Iterate over every change to a key or range, once and in order. The watch resumes after outages.
 
-        It shows what changes after it has returned, or from `from_revision` on. If the changes that it needs are no
-        longer in the history, it raises CompactedError.
+        It starts at `from_revision`, or by default with changes made after this call returns. It raises CompactedError
+        if the required history has been compacted.
         """
         if key is None:
             target: Json = {"range": named_range(prefix, start, end)}
@@ -207,7 +207,7 @@ class AsyncKV:
         return await open_stream(self._caller, watch.run)
 
     async def compact(self, revision: int) -> None:
-        """Drop the history before a revision."""
+        """Discard the history before a revision."""
         await self._caller.write("KVService/Compact", {"revision": revision})
 
     async def _pages(self, keys: Json, request: Json, limit: int | None) -> AsyncIterator[Json]:
@@ -224,14 +224,14 @@ class AsyncKV:
 
 
 class _Watch:
-    """How far a watch has come, over all its streams."""
+    """Tracks the position of a watch across streams."""
 
     def __init__(self, caller: Caller, request: Json, first: int) -> None:
         self._caller = caller
-        # Notices of progress keep compaction from overtaking a watch that has nothing to show.
+        # Progress notifications keep an idle watch ahead of compaction.
         self._request = {**request, "namespace": caller.namespace, "fragment": True, "progressNotify": True}
-        self._next = first  # the first revision that has not come; 0 until a watch "from now" has begun
-        self._told = 0  # the greatest revision that the server has named
+        self._next = first  # the next expected revision; 0 until a watch without from_revision has started
+        self._told = 0  # the highest revision that the server has reported
 
     async def run(self, feed: Feed[Change]) -> None:
         link = self._caller.link
@@ -255,7 +255,7 @@ class _Watch:
         link = self._caller.link
         resumes = self._told != 0 and self._told + 1 == self._next
         body = encode({"watch": {**self._request, "startRevision": self._next, "resumes": resumes}})
-        changes: list[Change] = []  # of a revision whose end has not come yet
+        changes: list[Change] = []  # from a partially received revision
         timeout = 3 if len(self._caller.shared.settings.urls) > 1 else 10
         async with contextlib.aclosing(link.http.stream("WatchService/WatchOne", body, timeout)) as messages:
             async for message in messages:
@@ -283,7 +283,7 @@ def key_range(prefix: Data | None, start: Data | None, end: Data | None) -> Json
 
 
 def named_range(prefix: Data | None, start: Data | None, end: Data | None) -> Json:
-    """Return a range that does not become all keys because an argument was forgotten."""
+    """Build a range that requires an explicit bound, so that a forgotten argument cannot select all keys."""
     if not (keys := key_range(prefix, start, end)):
         raise invalid("prefix", 'is missing: pass "" for all keys')
     return keys

@@ -1,7 +1,7 @@
-"""Leases, and their renewal.
+"""Leases and their renewal.
 
-A lease counts as lost one TTL after the last successful renewal was sent. The server counts from when that renewal
-arrived, so the holder knows before anybody else can have what depends on the lease.
+A lease is marked as lost one TTL after the last successful renewal was sent. The server counts from when the renewal
+arrived, so the holder detects the loss before another client can take over.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _RENEWED_MAX = 10_000
 
 @dataclass(frozen=True, slots=True)
 class LeaseInfo:
-    """A lease as the server knows it."""
+    """The state of a lease on the server."""
 
     id: int
     ttl: timedelta
@@ -45,7 +45,7 @@ class AsyncLease(AsyncHeld):
         self.ttl = timedelta(seconds=ttl)
         self._ttl = ttl
         self._notice = notice
-        # While its holder only waits in line, nothing depends on the clock, and only the server can end the lease.
+        # A lease that only backs a waiting claim has no local deadline. It is lost only when the server says so.
         self._waiting = waiting
         self._lost_at = 0.0
         self._failures = 0
@@ -91,16 +91,16 @@ class AsyncLease(AsyncHeld):
         await asyncio.sleep(_GATHER_SECONDS)
         due = self._link.renewals.pop(self._caller.namespace)
         parts = (due[at:at + _RENEWED_MAX] for at in range(0, len(due), _RENEWED_MAX))
-        await asyncio.gather(*map(_renew, parts), return_exceptions=True)  # each lease has noted the failure
+        await asyncio.gather(*map(_renew, parts), return_exceptions=True)  # each lease records its own failure
 
     async def _lives(self) -> bool:
-        """Ask the server whether the lease goes on."""
+        """Ask the server whether the lease is alive."""
         if self.held:
             await _renew([self])
         return self.held
 
     def _stop_waiting(self) -> bool:
-        """Let the clock end the lease from now on, unless too little time is left for that."""
+        """Start enforcing the local deadline. Return False if too little time remains."""
         if self._lost_at - time.monotonic() < (self._ttl - self._notice) / 4:
             return False
         self._waiting = False
@@ -130,7 +130,7 @@ class AsyncLease(AsyncHeld):
             self._lost = self._lost or error
 
     async def _drop(self) -> None:
-        """End a lease that the client has made for itself. If that fails, it ends after its TTL."""
+        """Revoke a dedicated lease. On failure, it expires after its TTL."""
         try:
             await self.release()
         except FlotillaError:
@@ -162,7 +162,7 @@ async def hold(caller: Caller, ttl: Duration, notice: Duration = 0, *, waiting: 
         raise invalid("notice", f"must be at most half of ttl, which is {seconds / 2:g} s")
     asked = time.monotonic()
     granted = await caller.write("LeaseService/GrantLease", {"ttl": to_duration(seconds, "ttl")})
-    # The grant may have taken long. The lease is nobody's yet, so it can be renewed before the clock counts.
+    # The grant may have been slow. Nothing uses the lease yet, so it can be renewed before its deadline applies.
     lease = AsyncLease(caller, int_of(granted, "id"), seconds_of(granted, "ttl"), asked, early, True)
     try:
         while not waiting and not lease._stop_waiting():
@@ -175,9 +175,9 @@ async def hold(caller: Caller, ttl: Duration, notice: Duration = 0, *, waiting: 
 
 
 async def lease_for_key(caller: Caller, key: bytes, ttl: Duration) -> int:
-    """Grant or renew the lease of a key that is written for a time.
+    """Grant or renew the lease for a key with a TTL.
 
-    Its id is derived from the key and the TTL as in the other SDKs, so a key has one lease however often it is written.
+    The lease ID is derived from the key and the TTL, as in the other SDKs, so repeated writes share one lease.
     """
     nanoseconds = round(to_seconds(ttl, "ttl", 1) * 1e6) * 1000
     if nanoseconds >= 1 << 63:
@@ -205,11 +205,11 @@ class AsyncLeases:
 
     @opens
     async def hold(self, ttl: Duration = 15) -> AsyncLease:
-        """Grant a lease and keep it alive. It ends `ttl` after this process does."""
+        """Grant a lease and renew it automatically. If the process exits, the lease expires after `ttl`."""
         return await hold(self._caller, ttl)
 
     async def get(self, id: int) -> LeaseInfo | None:
-        """Return a lease with its keys, or None if it has ended."""
+        """Return a lease and its keys, or None if it no longer exists."""
         try:
             found = await self._caller.read("LeaseService/GetLease", {"id": id, "keys": True})
         except LostError:
@@ -218,11 +218,11 @@ class AsyncLeases:
         return LeaseInfo(id, ttl, remaining, [key_of(key) for key in found.get("keys", ())])
 
     async def revoke(self, id: int) -> None:
-        """End a lease, whoever holds it."""
+        """Revoke a lease, even if another client holds it."""
         await self._caller.write("LeaseService/RevokeLease", {"id": id})
 
     async def ids(self) -> AsyncIterator[int]:
-        """Iterate over the ids of all leases."""
+        """Iterate over the IDs of all leases."""
         last = 0
         while True:
             page = await self._caller.read("LeaseService/ListLeases", {"afterId": last})

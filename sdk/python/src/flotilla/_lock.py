@@ -1,4 +1,4 @@
-"""Locks and elections. Both are claims: a fencing token on a lease, which waits in line and then holds."""
+"""Locks and elections. Both use claims: fencing tokens that are attached to a lease and wait in a queue."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from ._wire import Data, Duration, Fence, Json, bytes_of, datetime_of, int_of, t
 
 T = TypeVar("T")
 
-_SHORT_SECONDS = 0.1  # most locks are released sooner, and then nobody has to watch for their loss
-_LEAVE_SECONDS = 2  # how long a caller who gives up waits for the server to hear of it
+_SHORT_SECONDS = 0.1  # most locks are released sooner, and never need to be monitored
+_LEAVE_SECONDS = 2  # the timeout for leaving the wait queue after the caller gives up
 
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """Somebody who holds a lock, or waits for it."""
+    """A holder or waiter of a lock."""
 
     token: int
     lease: int
@@ -35,7 +35,7 @@ class Holder:
 
 @dataclass(frozen=True, slots=True)
 class LockInfo:
-    """A lock that is held."""
+    """The holders and waiters of a lock."""
 
     name: str
     permits: int
@@ -43,7 +43,7 @@ class LockInfo:
     waiter_count: int
     holders: list[Holder]
     waiters: list[Holder]
-    """The first hundred."""
+    """The first 100 waiters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ _ELECTION = _Calls("ElectionService/Campaign", "ElectionService/AwaitLeadership"
 
 
 class _Place:
-    """One place in the line for a claim."""
+    """One position in a wait queue."""
 
     def __init__(self, caller: Caller, calls: _Calls, request: Json, lease: AsyncLease, own: bool) -> None:
         self.caller = caller
@@ -86,7 +86,7 @@ class _Place:
         self._may_stand = False
 
     async def join(self) -> bool:
-        """Take the place, and report whether it has to wait."""
+        """Join the wait queue. Return whether the claim has to wait."""
         stood, self._may_stand = self._may_stand, True
         try:
             answer = await self.caller.write(self.calls.join, self._request, self._join_id)
@@ -106,11 +106,11 @@ class _Place:
 
     async def leave(self) -> None:
         if not self.token:
-            await self.join()  # the answer was lost, and the same request gets it again
+            await self.join()  # the response was lost, so repeat the request to get the token
         await self.caller.write(self.calls.leave, {"name": self.name, "token": self.token}, self._leave_id)
 
     async def give_up(self) -> None:
-        """Leave the line. On a lease that goes on, a forgotten place would block the lock, so this keeps trying."""
+        """Leave the wait queue. On the caller's lease, keep retrying, because an abandoned claim blocks the lock."""
         if self.own:
             await self.lease._drop()
         elif self._may_stand:
@@ -127,7 +127,7 @@ async def _take(
     notice: Duration | None,
     lease: AsyncLease | None,
 ) -> _Place:
-    """Join the line, and return the place once it holds the claim."""
+    """Join the wait queue, and return once the claim is held."""
     if lease is not None:
         if ttl is not None or notice is not None:
             raise invalid("lease", "has a TTL of its own: leave out ttl and notice")
@@ -164,7 +164,7 @@ async def _take(
             return place
         except BaseException as error:
             try:
-                # A caller whose own lease ended lines up again. One that was put out of the line does not.
+                # Rejoin if the dedicated lease expired, but not if an administrator removed the claim.
                 again = place.own and isinstance(error, LostError) and not await step(on._lives)
             finally:
                 await first(tasks.spawn(place.give_up()), timeout=_LEAVE_SECONDS)
@@ -175,11 +175,11 @@ async def _take(
 
 
 class AsyncLock(AsyncHeld):
-    """A lock that is held. It counts as lost before the server can give it to anybody else, even without a network."""
+    """A held lock. Even during an outage, it is marked as lost before the server can grant it to another client."""
 
     name: str
     token: int
-    """The fencing token, which is greater than that of every holder before."""
+    """The fencing token, which is greater than the token of every previous holder."""
 
     def __init__(self, place: _Place) -> None:
         super().__init__(place.caller)
@@ -190,7 +190,7 @@ class AsyncLock(AsyncHeld):
 
     @property
     def fence(self) -> Fence:
-        """Pass it to writes: the server refuses them once the lock is lost, even if this process does not know yet."""
+        """Pass this to writes. The server rejects them once the lock is lost, even if this process is unaware."""
         return Fence(self.name, self.token)
 
     def __repr__(self) -> str:
@@ -203,7 +203,7 @@ class AsyncLock(AsyncHeld):
         return lease.lost or LostError(f"the lease of {self.name!r} was released", "LEASE_NOT_FOUND")
 
     async def _watch(self) -> None:
-        """End the lock with its lease, or when an administrator takes it away."""
+        """Mark the lock as lost when its lease ends or an administrator force-releases it."""
         lease = self._place.lease
         ends = (self._ended, lease._ended, self._tasks.closing)
         await first(*ends, timeout=_SHORT_SECONDS)
@@ -216,11 +216,11 @@ class AsyncLock(AsyncHeld):
                 loss = LostError(f"the lease {lease.id} no longer holds {self.name!r}", "LEASE_NOT_FOUND")
                 loss.__cause__ = error
                 self._end(loss)
-            except (Interrupted, FlotillaError):  # the lease still tells of every loss but a forced one
+            except (Interrupted, FlotillaError):  # the lease still detects all losses except a forced release
                 await first(*ends, timeout=60)
         self._end()
         if self._place.own and not self._released:
-            lease._end(self._lost)  # it runs out, which leaves the holder its notice
+            lease._end(self._lost)  # let it expire, so that the holder keeps its notice period
 
     async def _give_back(self, held: bool) -> None:
         place = self._place
@@ -240,7 +240,7 @@ class AsyncLeadership(AsyncLock):
     """The leadership of an election. Releasing it resigns."""
 
     async def proclaim(self, value: Data) -> None:
-        """Change what others are told about the leader."""
+        """Publish a new leader value to observers."""
         request = {"name": self.name, "token": self.token, "value": to_bytes(value, "value")}
         await self._caller.write("ElectionService/Proclaim", request)
 
@@ -263,31 +263,31 @@ class AsyncLocks:
         shared: bool = False,
         permits: int | None = None,
     ) -> AsyncLock:
-        """Take a lock, and keep it alive until it is released. Locks are not reentrant.
+        """Acquire a lock, and renew it until it is released. Locks are not reentrant.
 
-        :param wait: how long to wait in line before LockHeldError, or UnavailableError if the server cannot be reached
-            at that point. 0 only tries, and None waits over any outage.
-        :param ttl: how long the lock outlives this process. The default is 15 s.
-        :param notice: how much earlier than that it counts as lost, for work that needs time to stop.
-        :param lease: a lease to hold it on, instead of one of its own.
-        :param shared: hold it together with others who pass this, as readers do.
-        :param permits: make it a semaphore with this many holders.
+        :param wait: how long to wait before raising LockHeldError, or UnavailableError if the server is unreachable at
+            that point. Use 0 to try once, or None to wait indefinitely, even across outages.
+        :param ttl: how long the lock stays held if this process crashes. Defaults to 15 s.
+        :param notice: mark the lock as lost this long before the TTL expires, so that work has time to stop.
+        :param lease: an existing lease to use instead of a dedicated lease.
+        :param shared: acquire a shared (read) lock.
+        :param permits: make the lock a semaphore with this many permits.
         """
         request = {"name": name, "shared": shared, "permits": permits}
         return AsyncLock(await _take(self._caller, _LOCK, request, wait, ttl, notice, lease))
 
     async def get(self, name: str) -> LockInfo | None:
-        """Return who holds a lock and who waits for it, or None if it is free."""
+        """Return the holders and waiters of a lock, or None if it is free."""
         answer = await self._caller.read("LockService/GetLock", {"name": name})
         return _lock_info(answer["lock"]) if "lock" in answer else None
 
     async def force_release(self, name: str) -> list[Holder]:
-        """Take a lock from its holders, and return who they were. It needs the permission `admin`."""
+        """Remove all holders of a lock and return them. This requires the `admin` permission."""
         answer = await self._caller.write("LockService/ForceReleaseLock", {"name": name})
         return [_holder(claim) for claim in answer.get("released", ())]
 
     async def scan(self, prefix: str = "") -> AsyncIterator[LockInfo]:
-        """Iterate over the locks that are held, each with its first holder."""
+        """Iterate over the held locks. Each result includes only the first holder."""
         async for lock in self._caller.pages("LockService/ListLocks", "locks", prefix):
             yield _lock_info(lock)
 
@@ -309,22 +309,22 @@ class AsyncElections:
         notice: Duration | None = None,
         lease: AsyncLease | None = None,
     ) -> AsyncLeadership:
-        """Return once this process leads. Everybody can read `value`. The options are those of a lock."""
+        """Wait until this process is the leader. Observers then see `value`. See `Locks.acquire` for the options."""
         request = {"name": name, "value": to_bytes(value, "value")}
         return AsyncLeadership(await _take(self._caller, _ELECTION, request, wait, ttl, notice, lease))
 
     async def leader(self, name: str) -> Leader | None:
-        """Return who leads, or None."""
+        """Return the current leader, or None."""
         return _leader(await self._caller.read("ElectionService/Leader", {"name": name}))
 
     @opens
     async def watch(self, name: str) -> AsyncStream[Leader | None]:
-        """Iterate over who leads: now, and after each change. A slow reader gets the newest state."""
+        """Iterate over the current leader and each change. A slow reader skips to the latest state."""
         return await follow(self._caller, "ElectionService/Leader", {"name": name}, _leader)
 
 
 async def follow(caller: Caller, rpc: str, request: Json, decode: Callable[[Json], T]) -> AsyncStream[T]:
-    """Stream the states of something that has a version which the server can wait on."""
+    """Stream the states of a versioned object by long polling."""
 
     async def fetch(feed: Feed[T]) -> None:
         answer = await caller.read(rpc, request)

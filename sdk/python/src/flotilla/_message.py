@@ -1,4 +1,4 @@
-"""Messages: those to send, those that wait in a queue, and those that were received."""
+"""Outgoing, stored and received messages."""
 
 from __future__ import annotations
 
@@ -49,14 +49,17 @@ class Sent:
 
     id: int
     duplicate: bool
-    """Nothing was added, because of its `dedup_id` or `unique_key`. `id` is that of the earlier message."""
+    """Whether `dedup_id` or `unique_key` matched an earlier message.
+
+    If so, nothing was added, and `id` is the earlier message's ID.
+    """
     error: FlotillaError | None = None
-    """Why this message of a batch was refused."""
+    """Why the message was rejected, if it was part of a batch."""
 
 
 @dataclass(frozen=True, slots=True)
 class MessageInfo:
-    """A message that was looked at, and not received."""
+    """A message that was inspected without being received."""
 
     id: int
     body: bytes
@@ -66,11 +69,11 @@ class MessageInfo:
     deliveries: int
     sent_at: datetime
     dead_from: str
-    """The queue that a dead letter comes from."""
+    """For a dead letter, the source queue."""
     reason: str
-    """Why it came back last, or why it is a dead letter."""
+    """The reason given for the last nack or for dead-lettering."""
     state: str
-    """One of "ready", "delayed" and "in flight"."""
+    """One of "ready", "delayed" or "in flight"."""
 
     @property
     def text(self) -> str:
@@ -78,7 +81,7 @@ class MessageInfo:
 
 
 class AsyncMessage:
-    """A message that was received. Others receive it again unless it is acknowledged in time."""
+    """A received message. It is redelivered unless it is acknowledged before its visibility timeout expires."""
 
     id: int
     queue: str
@@ -86,7 +89,7 @@ class AsyncMessage:
     attributes: Mapping[str, str]
     group: str
     deliveries: int
-    """Which delivery this is. The first is 1."""
+    """The number of deliveries, including this one."""
     sent_at: datetime
     receipt: str
 
@@ -112,19 +115,19 @@ class AsyncMessage:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the consumer wants its handler to stop: others may have the message, or the grace time is over."""
+        """Whether the handler should stop, because the message may be redelivered or the grace period has ended."""
         return self._cancelled
 
     async def ack(self) -> None:
-        """Remove the message. Raise LostError if this delivery has ended already."""
+        """Acknowledge and delete the message. Raise LostError if its receipt is stale."""
         await self._settle("AckMessages", {})
 
     async def nack(self, *, delay: Duration | None = None, reason: str = "", dead_letter: bool = False) -> None:
-        """Give the message back: at once, after a delay, or as a dead letter."""
+        """Return the message for redelivery, optionally after a delay, or move it to the dead-letter queue."""
         await self._settle("NackMessages", nack_request(delay, reason, dead_letter))
 
     async def extend(self, visibility: Duration | None = None) -> None:
-        """Keep the message from others for this long from now on. The default is the queue's setting."""
+        """Reset the visibility timeout, starting now. Defaults to the queue's setting."""
         await self._call("ExtendMessages", {"visibility": to_duration(visibility, "visibility")}, None)
 
     def __repr__(self) -> str:

@@ -22,21 +22,21 @@ _DURATIONS = ("visibility", "retention", "delay", "dedup_window")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueSettings:
-    """The settings of a queue. None and 0 stand for the default, or for no limit."""
+    """The settings of a queue. None and 0 mean the default, or no limit."""
 
     visibility: Duration | None = None
-    """How long a receiver has a message. The default is 30 s."""
+    """The visibility timeout: how long a received message is hidden from other consumers. Defaults to 30 s."""
     deliveries_max: int = 0
-    """After this many deliveries a message goes to `dead_letter_queue`."""
+    """The number of deliveries after which a message goes to `dead_letter_queue`."""
     dead_letter_queue: str = ""
     retention: Duration | None = None
     delay: Duration | None = None
     messages_max: int = 0
     dedup_window: Duration | None = None
     fifo: bool = False
-    """The messages of each group come one at a time, in order."""
+    """Deliver each group's messages in order, one at a time."""
     stops: bool = False
-    """With `fifo`: a group stops at a message that has had all its deliveries."""
+    """Stop a group when a message reaches `deliveries_max`. Requires `fifo`."""
     in_flight_max: int = 0
     deliveries_per_second: float = 0
     group_in_flight_max: int = 0
@@ -45,7 +45,7 @@ class QueueSettings:
 
 @dataclass(frozen=True, slots=True)
 class QueueInfo:
-    """A queue, and how many messages it has."""
+    """A queue's settings and message counts."""
 
     name: str
     settings: QueueSettings
@@ -57,7 +57,7 @@ class QueueInfo:
 
 
 class AsyncQueue:
-    """A queue. It exists from its first message on, and delivers each message at least once."""
+    """A queue with at-least-once delivery. It is created when its first message is sent."""
 
     name: str
 
@@ -82,11 +82,13 @@ class AsyncQueue:
     ) -> Sent:
         """Send a message of up to 256 KiB.
 
-        :param delay: nobody receives it before this time has passed, or before the moment `at`.
-        :param priority: 0 to 9. The highest comes first.
-        :param group: groups are served fairly, and in a FIFO queue each keeps its order.
-        :param dedup_id: messages with the same id within the queue's `dedup_window` are one.
-        :param unique_key: the queue has one message with this key at a time, until that is "begun" or "done".
+        :param delay: delay delivery by this duration.
+        :param at: delay delivery until this time.
+        :param priority: from 0 to 9. Messages with a higher priority are delivered first.
+        :param group: the message group. Groups are served fairly, and a FIFO queue preserves each group's order.
+        :param dedup_id: messages with the same ID are enqueued only once within the queue's `dedup_window`.
+        :param unique_key: the queue holds at most one message with this key.
+        :param unique_until: reserve `unique_key` until the message is received ("begun") or finished ("done").
         """
         message = NewMessage(
             body,
@@ -107,7 +109,7 @@ class AsyncQueue:
     async def send_all(
         self, messages: Iterable[NewMessage | Data], *, fence: Fence | None = None, request_id: str | None = None
     ) -> list[Sent]:
-        """Send up to 1,000 messages. One that is refused has an `error` in its result, and keeps no other out."""
+        """Send up to 1,000 messages. A rejected message has an `error` in its result, and does not affect others."""
         if isinstance(messages, (str, bytes)):
             raise TypeError("send_all takes several messages: call send for one")
         if not (encoded := [new_message(message) for message in messages]):
@@ -118,7 +120,10 @@ class AsyncQueue:
     async def receive(
         self, limit: int = 1, *, wait: Duration = 0, visibility: Duration | None = None
     ) -> list[AsyncMessage]:
-        """Receive up to `limit` messages, at most 100, and wait up to `wait` for the first. Acknowledge each."""
+        """Receive up to `limit` messages (at most 100), waiting up to `wait` for the first.
+
+        Acknowledge each message before its visibility timeout expires, or it is redelivered.
+        """
         if limit < 1:
             raise invalid("limit", "must be at least 1")
         deadline = time.monotonic() + to_seconds(wait, "wait")
@@ -145,16 +150,16 @@ class AsyncQueue:
         backoff: Callable[[int], Duration] | None = None,
         on_error: Callable[[Exception, AsyncMessage], object] | None = None,
     ) -> AsyncConsumer:
-        """Start calling `handler` with each message, and return the running consumer.
+        """Start a consumer that calls `handler` for each message, and return it.
 
-        A message is acknowledged when the handler returns. If the handler raises, the message comes again later, or
-        becomes a dead letter if the exception is a PermanentError.
+        A message is acknowledged when its handler returns. If the handler raises an exception, the message is retried
+        after a delay. A PermanentError sends it to the dead-letter queue instead.
 
-        :param concurrency: how many handlers run at a time.
-        :param visibility: how long messages outlive this process. The consumer extends it while handlers work.
-        :param grace: how long handlers may go on after a stop before they are cancelled.
-        :param backoff: returns the delay after a number of deliveries. The default doubles from 1 s to 5 min.
-        :param on_error: gets the errors of handlers and of acknowledgements. By default they are logged.
+        :param concurrency: the maximum number of concurrent handlers.
+        :param visibility: the visibility timeout, which the consumer extends while a handler runs.
+        :param grace: how long handlers can keep running after a stop before they are cancelled.
+        :param backoff: returns the retry delay for a delivery count. The default doubles from 1 s to 5 min.
+        :param on_error: called with errors from handlers and acknowledgements. By default, they are logged.
         """
         if not callable(handler):
             raise TypeError(f"handler must be callable, not {type(handler).__name__}")
@@ -167,11 +172,11 @@ class AsyncQueue:
         return AsyncConsumer(self._caller, self.name, options)
 
     async def info(self) -> QueueInfo:
-        """Return the settings and the numbers of messages."""
+        """Return the queue's settings and message counts."""
         return queue_info((await self._read("GetQueue", {}))["queue"])
 
     async def configure(self, settings: QueueSettings) -> None:
-        """Replace all settings. To change one, pass `dataclasses.replace` of those in `info`."""
+        """Replace all settings. To change one setting, use `dataclasses.replace` on the settings from `info`."""
         encoded = {field.name: getattr(settings, field.name) for field in fields(settings)}
         encoded |= {name: to_duration(encoded[name], name) for name in _DURATIONS}
         await self._write("SetQueue", {"settings": {_camel(name): value for name, value in encoded.items()}})
@@ -182,11 +187,11 @@ class AsyncQueue:
         return [message_info(message, "ready") for message in answer.get("messages", ())]
 
     async def purge(self) -> int:
-        """Remove all messages, and return how many there were."""
+        """Delete all messages and return their number."""
         return int_of(await self._write("PurgeQueue", {}), "messages")
 
     async def redrive(self, *, to: str | None = None) -> int:
-        """Send this queue's dead letters back to where they come from, or `to` a queue, and return their number."""
+        """Move this queue's dead letters to their source queues, or to the queue `to`. Return the number moved."""
         moved = 0
         while True:
             answer = await self._write("RedriveMessages", {"to": to})
@@ -195,27 +200,30 @@ class AsyncQueue:
                 return moved
 
     async def resume_group(self, group: str, *, skip: bool = False) -> bool:
-        """Let a group go on that has stopped at a message, with it or without. Report whether it had stopped."""
+        """Resume a stopped group. Return whether it was stopped.
+
+        The message that stopped the group is redelivered. With `skip`, it goes to the dead-letter queue instead.
+        """
         return "resumed" in await self._write("ResumeGroup", {"group": group, "skip": skip})
 
     async def message(self, id: int) -> MessageInfo | None:
-        """Return one message without receiving it, or None."""
+        """Look up a message by ID without receiving it. Return None if it is not in the queue."""
         answer = await self._read("GetMessage", {"id": id})
         if "message" not in answer:
             return None
         return message_info(answer["message"], answer["state"].removeprefix("MESSAGE_STATE_").replace("_", " ").lower())
 
     async def cancel(self, id: int) -> None:
-        """Remove a message that nobody has received."""
+        """Delete a message that is not in flight."""
         await self._write("CancelMessage", {"id": id})
 
     async def reschedule(self, id: int, *, delay: Duration | None = None, at: datetime | None = None) -> None:
-        """Change when a message can be received. The default is now."""
+        """Change when a message becomes available. Defaults to now."""
         request = {"id": id, "delay": to_duration(delay, "delay"), "at": to_timestamp(at, "at")}
         await self._write("RescheduleMessage", request)
 
     async def redrive_message(self, id: int, *, to: str | None = None) -> None:
-        """Send one dead letter back."""
+        """Move one dead letter to its source queue, or to the queue `to`."""
         await self._write("RedriveMessage", {"id": id, "to": to})
 
     def __repr__(self) -> str:

@@ -1,4 +1,4 @@
-"""Services: registering instances, and finding them."""
+"""Service registration and discovery."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Health: TypeAlias = Literal["passing", "warning", "critical"]
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """One running copy of a service."""
+    """A registered instance of a service."""
 
     service: str
     id: str
@@ -35,12 +35,12 @@ class Instance:
     health: Health
     health_note: str
     doubtful: bool = False
-    """Its lease has ended, and it is still listed because too many instances went at the same time."""
+    """Whether the instance is still listed after its lease expired, because too many leases expired at once."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceInfo:
-    """A service, and how many instances it has."""
+    """A service and its instance counts."""
 
     name: str
     instances: int
@@ -50,7 +50,8 @@ class ServiceInfo:
 class AsyncRegistration(AsyncHeld):
     """An instance that this process has registered.
 
-    If its lease is lost, it registers again by itself. It is lost if somebody deregisters it, or takes its id.
+    If its lease expires, it registers again automatically. The registration is lost if another client deregisters the
+    instance or takes its ID.
     """
 
     instance: Instance
@@ -62,10 +63,10 @@ class AsyncRegistration(AsyncHeld):
         self._lease = lease
         self._token = 0
         self._token_lease = lease  # differs from the newest lease until the instance has registered again
-        self._turn = asyncio.Lock()  # one request after the other, so that the last one holds
+        self._turn = asyncio.Lock()  # serializes requests, so that the last update wins
 
     async def set_health(self, health: Health, note: str = "") -> None:
-        """Say how the instance is. If it has to register again, it says the same then."""
+        """Set the instance's health. The value is kept if the instance has to register again."""
         request = {**self._name, "health": _health(health), "note": note}
         async with self._turn:
             self.check()
@@ -132,7 +133,7 @@ class AsyncRegistration(AsyncHeld):
     async def _register_again(self, lasting: Lasting) -> bool:
         try:
             self._lease = await lasting.persist(lambda: hold(self._caller, self._ttl, waiting=True))
-            # All attempts are the same request. Otherwise one whose answer was lost would look like another process.
+            # All attempts share a request ID. Otherwise, a retry after a lost response looks like another process.
             said, request_id = self.instance, self._link.request_id()
             await lasting.persist(lambda: self._register(said, request_id))
         except FlotillaError as error:
@@ -174,11 +175,14 @@ class AsyncRegistry:
         health: Health = "passing",
         ttl: Duration = 15,
     ) -> AsyncRegistration:
-        """List an instance until it is released, or until `ttl` after this process ends. The default id is random."""
+        """Register an instance until it is released. The default ID is random.
+
+        If the process exits, the instance is removed after `ttl`.
+        """
         _health(health)
         name = secrets.token_hex(8) if id is None else id
         instance = Instance(service, name, address, port, zone, weight, version, dict(metadata or {}), health, "")
-        # Nothing is exclusive here, so the lease lasts for as long as the server says, whatever the clock says.
+        # A registration is not exclusive, so its lease needs no local deadline.
         lease = await hold(self._caller, ttl, waiting=True)
         tasks = lease._tasks
         try:
@@ -193,7 +197,7 @@ class AsyncRegistry:
     async def resolve(
         self, service: str, *, healthy: bool = False, zone: str = "", metadata: Mapping[str, str] | None = None
     ) -> list[Instance]:
-        """Return the instances of a service. `healthy` leaves out those that are critical."""
+        """Return the instances of a service. With `healthy`, critical instances are omitted."""
         request = {"service": service, "healthy": healthy, "zone": zone, "metadata": metadata}
         return _instances(await self._caller.read("RegistryService/ResolveService", request))
 
@@ -201,12 +205,12 @@ class AsyncRegistry:
     async def watch(
         self, service: str, *, healthy: bool = False, zone: str = "", metadata: Mapping[str, str] | None = None
     ) -> AsyncStream[list[Instance]]:
-        """Iterate over the instances of a service: now, and after each change. A slow reader gets the newest list."""
+        """Iterate over a service's instances, initially and after each change. A slow reader gets the latest list."""
         request = {"service": service, "healthy": healthy, "zone": zone, "metadata": metadata}
         return await follow(self._caller, "RegistryService/ResolveService", request, _instances)
 
     async def scan(self, prefix: str = "") -> AsyncIterator[ServiceInfo]:
-        """Iterate over the services by name."""
+        """Iterate over the services, sorted by name."""
         async for info in self._caller.pages("RegistryService/ListServices", "services", prefix):
             yield ServiceInfo(info["name"], int_of(info, "instances"), int_of(info, "healthy"))
 

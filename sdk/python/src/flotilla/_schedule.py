@@ -27,7 +27,7 @@ from ._wire import (
 
 @dataclass(frozen=True, slots=True)
 class ScheduleInfo:
-    """A schedule, and when it is due next."""
+    """A schedule and its upcoming runs."""
 
     name: str
     queue: str
@@ -39,22 +39,22 @@ class ScheduleInfo:
     paused: bool
     next: list[datetime]
     skipping: Run | None = None
-    """The newest ledger entry while runs are being skipped, for example behind an unacknowledged message."""
+    """The latest history entry while runs are being skipped, for example because of an unacknowledged message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """An entry in the ledger of a schedule: a run, or due times that were skipped."""
+    """An entry in a schedule's history: one run, or a series of skipped runs."""
 
     due_at: datetime | None
     message_id: int | None
-    """None if the times were skipped."""
+    """The ID of the message, or None if the runs were skipped."""
     manual: bool
     going: bool
     skipped: str
-    """Why the times were skipped: "overlap", "missed" or "queue full"."""
+    """Why the runs were skipped: "overlap", "missed" or "queue full"."""
     count: int
-    """How many times were skipped."""
+    """The number of skipped runs."""
 
 
 class AsyncSchedules:
@@ -82,11 +82,11 @@ class AsyncSchedules:
         ends_at: datetime | None = None,
         paused: bool = False,
     ) -> datetime | None:
-        """Create or replace a schedule, and return when it is due next. Pass one of `cron`, `every` and `at`.
+        """Create or replace a schedule, and return the time of its next run. Pass one of `cron`, `every` or `at`.
 
-        :param zone: the time zone of `cron`, such as "Europe/Berlin". The default is UTC.
-        :param overlap: what happens to a run while the message of the one before is not acknowledged.
-        :param catch_up: how many missed runs are made up for. The default is one.
+        :param zone: the time zone of `cron`, such as "Europe/Berlin". Defaults to UTC.
+        :param overlap: what to do if the previous message is still unacknowledged when a run is due.
+        :param catch_up: how many missed runs to send after an outage or a pause. Defaults to 1.
         """
         if sum(when is not None for when in (cron, every, at)) != 1:
             raise invalid("schedule", "needs exactly one of cron, every and at")
@@ -115,7 +115,7 @@ class AsyncSchedules:
         return _schedule_info(answer) if "schedule" in answer else None
 
     async def run(self, name: str) -> int:
-        """Send the schedule's message now, and return its id."""
+        """Send the schedule's message immediately, and return the message ID."""
         return int_of(await self._caller.write("ScheduleService/RunSchedule", {"name": name}), "messageId")
 
     async def pause(self, name: str) -> None:
@@ -125,16 +125,16 @@ class AsyncSchedules:
         await self._caller.write("ScheduleService/PauseSchedule", {"name": name, "resume": True})
 
     async def runs(self, name: str) -> list[Run]:
-        """Return the newest hundred entries of the ledger, the newest first."""
+        """Return the last 100 history entries, newest first."""
         answer = await self._caller.read("ScheduleService/ListRuns", {"name": name})
         return [_run(run) for run in answer.get("runs", ())]
 
     async def delete(self, name: str) -> bool:
-        """Delete a schedule, and report whether it existed."""
+        """Delete a schedule. Return whether it existed."""
         return "deleted" in await self._caller.write("ScheduleService/DeleteSchedule", {"name": name})
 
     async def scan(self, prefix: str = "") -> AsyncIterator[ScheduleInfo]:
-        """Iterate over the schedules by name."""
+        """Iterate over the schedules, sorted by name."""
         async for answer in self._caller.pages("ScheduleService/ListSchedules", "schedules", prefix):
             yield _schedule_info(answer)
 

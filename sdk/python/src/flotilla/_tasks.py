@@ -1,4 +1,4 @@
-"""Small tools for asyncio, and the owner of a client's background tasks."""
+"""asyncio helpers, and tracking of a client's background tasks."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from ._errors import closed
 
 T = TypeVar("T")
 Signal: TypeAlias = "asyncio.Future[None]"
-"""Something that happens once. Unlike an asyncio.Event it can be passed to asyncio.wait."""
+"""A one-time event. Unlike an asyncio.Event, it can be passed to asyncio.wait."""
 
 log = logging.getLogger("flotilla")
 
 
 class Interrupted(Exception):
-    """`until` has given up the work."""
+    """Raised by `until` when it cancels the work."""
 
 
 def signal() -> Signal:
@@ -34,13 +34,13 @@ def fire(event: Signal) -> None:
 
 
 async def first(*futures: asyncio.Future[Any], timeout: float | None = None) -> None:
-    """Wait until one of the futures is done, or the time is over. None of them is cancelled."""
+    """Wait until any future is done or the timeout expires, without cancelling the futures."""
     if not any(future.done() for future in futures):
         await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
 
 
 async def until(work: Coroutine[Any, Any, T], *ends: asyncio.Future[Any], timeout: float | None = None) -> T:
-    """Return the result of the work. Cancel it and raise Interrupted if an end comes first, or the time is over."""
+    """Return the work's result. Cancel it and raise Interrupted on a timeout, or if one of `ends` is done first."""
     task = asyncio.create_task(work)
     task.add_done_callback(disregard)
     try:
@@ -53,19 +53,19 @@ async def until(work: Coroutine[Any, Any, T], *ends: asyncio.Future[Any], timeou
 
 
 def disregard(future: asyncio.Future[Any]) -> None:
-    """Keep asyncio from logging an exception that nobody may ask for."""
+    """Prevent asyncio from logging an exception that is never retrieved."""
     if not future.cancelled():
         future.exception()
 
 
 async def invoke(function: Callable[..., Any], *args: Any) -> Any:
-    """Call a function of the program, which may or may not be a coroutine function."""
+    """Call an application callback, which can be a regular function or a coroutine function."""
     result = function(*args)
     return await result if inspect.isawaitable(result) else result
 
 
 async def notify(function: Callable[..., Any], *args: Any) -> None:
-    """Call a function of the program whose failure must not stop the client."""
+    """Call an application callback, and log any exception instead of raising it."""
     try:
         await invoke(function, *args)
     except Exception:
@@ -73,12 +73,12 @@ async def notify(function: Callable[..., Any], *args: Any) -> None:
 
 
 def backoff(failures: int, most: float = 1) -> float:
-    """Return a random pause below a bound that doubles, so that clients that failed together come back apart."""
+    """Return an exponential backoff delay with full jitter, which spreads out simultaneous retries."""
     return random.uniform(0, min(0.01 * 2.0 ** min(failures - 1, 20), most))
 
 
 def rest(failures: int) -> float:
-    """Return how long failed work rests: about a second at first, and at most five minutes."""
+    """Return the delay before a failed handler is retried: about one second, doubling up to five minutes."""
     return random.uniform(0.5, 1) * min(2.0 ** min(failures - 1, 10), 300)
 
 
@@ -113,7 +113,7 @@ class Slots:
 
 
 class Tasks:
-    """The background tasks of one client on one event loop. Each ends by itself once `closing` is done."""
+    """The background tasks of one client on one event loop. Each task exits once `closing` is done."""
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
@@ -123,7 +123,7 @@ class Tasks:
 
     @property
     def forked(self) -> bool:
-        """Whether the tasks belong to the process that this one was forked from."""
+        """Whether the tasks belong to the parent of this forked process."""
         return self._pid != os.getpid()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -133,7 +133,7 @@ class Tasks:
         return task
 
     async def finish(self, work: Coroutine[Any, Any, T]) -> T:
-        """Do work that has to go on if the caller is cancelled, such as giving a lock back."""
+        """Run work that must complete even if the caller is cancelled, such as releasing a lock."""
         task = self.spawn(work)
         task.add_done_callback(disregard)
         await first(task)

@@ -1,4 +1,4 @@
-"""How values and errors are written in the JSON form of the Connect protocol."""
+"""Encodes and decodes values and errors in the JSON format of the Connect protocol."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Json: TypeAlias = dict[str, Any]
 Data: TypeAlias = str | bytes
 """A key, value or body. Text is sent as UTF-8."""
 Duration: TypeAlias = float | timedelta
-"""A length of time. A number is seconds."""
+"""A duration, as a timedelta or a number of seconds."""
 
 # The names of flotilla.v1.Reason, in the order of their numbers.
 REASONS = """
@@ -34,7 +34,7 @@ REASONS = """
 
 @dataclass(frozen=True, slots=True)
 class Fence:
-    """Makes the server refuse a write, with LostError, unless the lock is still held under this fencing token."""
+    """A lock name and fencing token. A write with a fence raises LostError unless the token still holds the lock."""
 
     lock: str
     token: int
@@ -151,7 +151,7 @@ def error_of_result(error: Json) -> FlotillaError:
 
 
 def error_of_call(status: int, body: object) -> FlotillaError:
-    """Decode the error of a whole call. The answer may come from a proxy, or from another kind of server."""
+    """Decode the error of a whole call. The response may come from a proxy or an unrelated server."""
     error = body if isinstance(body, dict) else {}
     message = str(error.get("message", f"HTTP status {status}"))
     try:
@@ -159,7 +159,7 @@ def error_of_call(status: int, body: object) -> FlotillaError:
             if detail["type"] == "flotilla.v1.ErrorInfo":
                 return _error_of_info(message, detail)
     except (ValueError, LookupError, TypeError, AttributeError):
-        pass  # the code and the status have to do
+        pass  # fall back to the code and the status
     code = error.get("code")
     if code == "invalid_argument":
         return _refusal(message, "INVALID_FIELD")

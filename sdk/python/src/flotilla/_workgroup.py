@@ -17,7 +17,7 @@ from ._lease import AsyncLease, hold
 from ._tasks import Interrupted, Signal, backoff, disregard, fire, first, invoke, log, rest, signal, until
 from ._wire import Duration, Fence, Json, int_of, seconds_of, to_duration, to_seconds
 
-_WORKED_WELL_SECONDS = 5 * 60  # a failure after this much work counts as the first one
+_WORKED_WELL_SECONDS = 5 * 60  # the backoff resets after a handler has run this long
 _LEAVE_SECONDS = 2
 
 
@@ -31,11 +31,11 @@ class WorkGroupInfo:
 
 
 class AsyncPartition:
-    """A partition that this worker has."""
+    """A partition that this worker owns."""
 
     number: int
     fence: Fence
-    """Pass it to writes: the server refuses them once the partition belongs to another worker."""
+    """Pass this to writes. The server rejects them once another worker owns the partition."""
 
     def __init__(self, group: str, number: int, token: int) -> None:
         self.number = number
@@ -46,16 +46,16 @@ class AsyncPartition:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the work has to stop. The next worker gets the partition once the function has returned."""
+        """Whether the handler must stop. The next worker gets the partition once the handler returns."""
         return self._cancelled.done()
 
     async def wait_cancelled(self, timeout: Duration | None = None) -> bool:
-        """Wait until the work has to stop, and report whether that happened within the timeout."""
+        """Wait until the partition is cancelled. Return False if the timeout expires first."""
         await first(self._cancelled, timeout=limit_of(timeout))
         return self.cancelled
 
     def progress(self) -> None:
-        """Note that the work gets on. A group with `progress_within` takes the partitions of a worker that is stuck."""
+        """Report progress. In a group with `progress_within`, a worker without progress loses its partitions."""
         self._progressed = True
 
     def __repr__(self) -> str:
@@ -63,7 +63,7 @@ class AsyncPartition:
 
 
 class _Membership:
-    """The time of a worker in its group on one lease."""
+    """A worker's membership in its group, for the lifetime of one lease."""
 
     def __init__(self, worker: AsyncWorker, lease: AsyncLease) -> None:
         self.token = 0
@@ -80,7 +80,7 @@ class _Membership:
         self._failure: BaseException | None = None
 
     async def serve(self, former_token: int, lasting: Lasting) -> None:
-        """Work until the worker stops or the membership is lost. Raise if joining again is of no use."""
+        """Run until the worker stops or the membership is lost. Raise if the worker should not rejoin."""
         try:
             await until(self._follow(former_token, lasting), self._over, self._lease._ended, self._worker._stopping)
         except Interrupted:
@@ -137,7 +137,7 @@ class _Membership:
             self._reporting = self._tasks.spawn(self._report_progress(within)) if within else None
 
     async def _work(self, partition: AsyncPartition) -> None:
-        """Call the program's function until it returns, resting after each failure."""
+        """Run the handler until it returns, backing off after each failure."""
         failures = 0
         try:
             while not partition.cancelled:
@@ -166,11 +166,11 @@ class _Membership:
             await first(working)
         request = {"token": self.token, "partitionTokens": [partition.fence.token]}
         lasting = Lasting(self._worker._link, worked=True)
-        with contextlib.suppress(FlotillaError, Interrupted):  # then it goes with the membership
+        with contextlib.suppress(FlotillaError, Interrupted):  # it is then released when the membership ends
             await until(lasting.persist(lambda: self._write("ReleasePartitions", request)), self._over)
 
     async def _report_progress(self, within: float) -> None:
-        """Tell the server that all partitions get on. If they do not, stop before the server takes them away."""
+        """Report progress while all partitions make it. Otherwise, stop before the server reassigns them."""
         reported = time.monotonic()
         request = {"name": self._worker._group, "token": self.token, "progressWithin": to_duration(within, "within")}
         for partition in self._working:
@@ -207,7 +207,7 @@ class _Membership:
 
 
 class AsyncWorker(AsyncRunning):
-    """A member of a work group. Closing it cancels its partitions, waits for their functions, and leaves the group."""
+    """A member of a work group. Closing it cancels its partitions, waits for their handlers, and leaves the group."""
 
     name: str
 
@@ -229,7 +229,7 @@ class AsyncWorker(AsyncRunning):
         lasting = Lasting(self._link)
         token = memberships = 0
         while not self._stopping.done():
-            # The work has a third of the TTL to stop before others can have its partitions.
+            # Handlers have a third of the TTL to stop before their partitions can be reassigned.
             holding = lasting.persist(lambda: hold(self._caller, self._ttl, self._ttl / 3))
             try:
                 membership = _Membership(self, await until(holding, self._stopping))
@@ -258,14 +258,14 @@ class AsyncWorkGroups:
         name: str | None = None,
         ttl: Duration = 15,
     ) -> AsyncWorker:
-        """Join a group, and call `work` once for each partition that this worker gets. Return the running worker.
+        """Join a group, and return a running worker that calls `work` for each assigned partition.
 
-        `work` runs until its partition is cancelled. If it raises, it is called again after a pause, unless the
-        exception is a PermanentError, which ends the worker.
+        `work` should run until its partition is cancelled. If it raises an exception, it is retried after a delay. A
+        PermanentError stops the worker instead.
 
-        :param partitions: creates the group with this many if it does not exist.
-        :param name: a worker that restarts under its name within the group's `grace` gets its partitions back.
-        :param ttl: how long the partitions outlive this process.
+        :param partitions: if the group does not exist, create it with this many partitions.
+        :param name: a worker that rejoins with the same name within the group's `grace` gets its partitions back.
+        :param ttl: how long the worker keeps its partitions if this process crashes.
         """
         if not callable(work):
             raise TypeError(f"work must be callable, not {type(work).__name__}")
@@ -284,10 +284,10 @@ class AsyncWorkGroups:
         await self._caller.write("WorkGroupService/SetWorkGroup", {"name": group, "settings": settings})
 
     async def delete(self, group: str) -> bool:
-        """Delete a group, and report whether it existed."""
+        """Delete a group. Return whether it existed."""
         return "deleted" in await self._caller.write("WorkGroupService/DeleteWorkGroup", {"name": group})
 
     async def scan(self, prefix: str = "") -> AsyncIterator[WorkGroupInfo]:
-        """Iterate over the groups by name."""
+        """Iterate over the groups, sorted by name."""
         async for info in self._caller.pages("WorkGroupService/ListWorkGroups", "groups", prefix):
             yield WorkGroupInfo(info["name"], int_of(info["settings"], "partitions"), int_of(info, "workers"))

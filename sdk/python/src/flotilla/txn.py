@@ -44,7 +44,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition that the server tests. `Key` makes them."""
+    """A condition that the server evaluates. Use `Key` to create conditions."""
 
     _compare: Json
 
@@ -77,7 +77,7 @@ class Field(Generic[T]):
 
 
 class Key:
-    """The subject of conditions. A key that does not exist has 0 in all numbers, and no value that compares."""
+    """Builds conditions on a key. If the key is missing, its numeric fields are 0 and value comparisons are false."""
 
     def __init__(self, key: Data) -> None:
         name = to_bytes(key, "key")
@@ -98,7 +98,7 @@ class Key:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One operation of a transaction. The functions of this module make them."""
+    """An operation in a transaction. Use the functions in `flotilla.txn` to create operations."""
 
     _kind: str
     _request: Json
@@ -107,12 +107,12 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What a transaction did. It is true if all conditions held."""
+    """The result of a transaction. It is truthy if all conditions were true."""
 
     succeeded: bool
     revision: int
     results: list[Any]
-    """One for each operation that ran, in their order."""
+    """The results of the executed operations, in order."""
 
     def __bool__(self) -> bool:
         return self.succeeded
@@ -141,12 +141,12 @@ def add(key: Data, delta: int = 1) -> Operation:
 
 
 def delete(key: Data) -> Operation:
-    """Delete a key. The result says whether it existed."""
+    """Delete a key. The result is True if it existed."""
     return Operation("delete", {"key": to_bytes(key, "key")}, lambda answer: int_of(answer, "deleted") > 0)
 
 
 def delete_range(prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> Operation:
-    """Delete a range. The result is the number of its keys."""
+    """Delete a range. The result is the number of deleted keys."""
     return Operation("delete", {"range": named_range(prefix, start, end)}, lambda answer: int_of(answer, "deleted"))
 
 
@@ -157,7 +157,7 @@ def send(queue: str, message: NewMessage | Data) -> Operation:
 
 
 def ack(message: Message | AsyncMessage) -> Operation:
-    """Acknowledge a message. If its delivery has ended, the whole transaction raises LostError. The result is None."""
+    """Acknowledge a message. If its receipt is stale, the transaction raises LostError. The result is None."""
 
     def settled(_: Json) -> None:
         received: Any = getattr(message, "_inner", message)
