@@ -163,7 +163,7 @@ class BadInput(Case):
             "key must be str or bytes, not NoneType": lambda: client.kv.get(None),
             "ttl must be seconds or a timedelta": lambda: client.leases.hold("15s"),
             "of type object": lambda: client.kv.put("a", "", fence=object()),
-            "call send for one": lambda: client.queue("jobs").send_all("abc"),
+            "use send for a single message": lambda: client.queue("jobs").send_all("abc"),
             "must be callable": lambda: client.queue("jobs").consume(None),
             "use flotilla.AsyncClient": lambda: client.queue("jobs").consume(coroutine_function),
             "txn.Condition, not bool": lambda: client.transaction(when=[True]),

@@ -149,7 +149,7 @@ class Outages(Case):
             for call in (client.kv.get, client.kv.watch):
                 with self.subTest(status=status, body=body), self.refused(flotilla.FlotillaError, "WRONG_SERVER"):
                     call("a")
-        with self.assertRaisesRegex(flotilla.FlotillaError, "write http://"):
+        with self.assertRaisesRegex(flotilla.FlotillaError, "use http://"):
             self.connect(node().url.replace("http:", "https:")).kv.get("a")
 
     def test_a_limit_is_not_tried_again_if_the_wait_is_longer_than_the_call(self):

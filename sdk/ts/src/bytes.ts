@@ -27,7 +27,7 @@ export function encode(data: Data): Uint8Array<ArrayBuffer> {
     return encoder.encode(data);
   }
   if (!ArrayBuffer.isView(data)) {
-    throw invalid(`keys and values are text or a Uint8Array, and this is ${data === null ? "null" : typeof data}: json(value) writes JSON`);
+    throw invalid(`keys and values must be strings or Uint8Arrays, not ${data === null ? "null" : typeof data}: use json(value) to encode JSON`);
   }
   // Protobuf requires a buffer that is not shared with another thread.
   return data as Uint8Array<ArrayBuffer>;
@@ -57,7 +57,7 @@ export function parse(bytes: Uint8Array): unknown {
 export function json(value: unknown): string {
   const text = JSON.stringify(value);
   if (text === undefined) {
-    throw new TypeError("this value has no JSON: a function, a symbol or undefined cannot be stored");
+    throw new TypeError("cannot encode a function, a symbol or undefined as JSON");
   }
   return text;
 }

@@ -92,7 +92,7 @@ export class Claim extends Holding {
     }
     void lossOf(connection, line.loss(token), lease.ttlMs, this.signal).then((why) => {
       if (why !== undefined) {
-        this.#gone = lostLease(`the lease ${lease.id} does not have ${JSON.stringify(name)} any more`, why);
+        this.#gone = lostLease(`the lease ${lease.id} no longer holds ${JSON.stringify(name)}`, why);
         this.#tellGone();
       }
     });
@@ -220,17 +220,17 @@ export function keptFor(atLeastMs: number, { ttlMs = ttlMsDefault, lease }: Clai
     throw invalid("cannot be negative", "atLeastMs");
   }
   if (atLeastMs > 0 && lease !== undefined) {
-    throw invalid("needs a lease that the lock has for itself: leave lease out", "atLeastMs");
+    throw invalid("requires a dedicated lease: omit the lease option", "atLeastMs");
   }
   if (atLeastMs > ttlMs) {
-    throw invalid(`can be ttlMs at most, which is ${ttlMs}: set a ttlMs of ${atLeastMs} or more`, "atLeastMs");
+    throw invalid(`must not exceed ttlMs (${ttlMs}): set ttlMs to at least ${atLeastMs}`, "atLeastMs");
   }
   return atLeastMs;
 }
 
 function check({ ttlMs = ttlMsDefault, noticeMs = 0 }: ClaimOptions): void {
   if (noticeMs !== 0 && !(noticeMs > 0 && noticeMs <= ttlMs / 2)) {
-    throw invalid(`must be 0 to ${ttlMs / 2}, half of ttlMs`, "noticeMs");
+    throw invalid(`must be between 0 and ${ttlMs / 2} (half of ttlMs)`, "noticeMs");
   }
 }
 
@@ -340,7 +340,7 @@ class Place {
       } catch (failure) {
         this.#options.signal?.throwIfAborted();
         if (leased?.aborted) {
-          throw this.#lease?.lost ?? lostLease("the lease was given back, and nothing can be held with it");
+          throw this.#lease?.lost ?? lostLease("the lease has already been released");
         }
         if (this.#once) {
           throw failure;

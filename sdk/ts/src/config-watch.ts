@@ -227,7 +227,7 @@ export class WatchedConfig<T> extends Holding {
     const { fallback, store, onError } = this.#options;
     if (version === undefined) {
       if (fallback === undefined) {
-        throw FlotillaError.of(`there is no configuration document ${JSON.stringify(this.#name)}`, { reason: "CONFIG_NOT_FOUND" });
+        throw FlotillaError.of(`configuration document ${JSON.stringify(this.#name)} not found`, { reason: "CONFIG_NOT_FOUND" });
       }
       return { value: fallback, version: 0n, stale: false };
     }
@@ -251,10 +251,10 @@ export class WatchedConfig<T> extends Holding {
       }
       const saved: unknown = JSON.parse(text);
       if (typeof saved !== "object" || saved === null || !("name" in saved && "version" in saved && "means" in saved)) {
-        throw new TypeError("what was saved is no configuration document");
+        throw new TypeError("the saved data is not a configuration document");
       }
       if (saved.name !== name) {
-        throw new TypeError(`what was saved is of the document ${JSON.stringify(saved.name)}`);
+        throw new TypeError(`the saved data belongs to another document, ${JSON.stringify(saved.name)}`);
       }
       const version = BigInt(String(saved.version));
       return { value: await checked(name, version, saved.means, this.#schema), version, stale: true };
@@ -276,5 +276,5 @@ function ended(signal: AbortSignal): Promise<void> {
 }
 
 function checked<T>(name: string, version: bigint, value: unknown, schema: Schema<T>): Promise<T> {
-  return validated(schema, value, `version ${version} of ${JSON.stringify(name)} breaks its schema`);
+  return validated(schema, value, `version ${version} of ${JSON.stringify(name)} does not match the schema`);
 }

@@ -57,7 +57,7 @@ export function connect(options: ClientOptions): Connection {
 function anyOf(transports: Transport[]): Transport {
   const [first] = transports;
   if (first === undefined) {
-    throw new TypeError("url is an empty list, and takes an address of the API");
+    throw new TypeError("url is an empty list: expected at least one API address");
   }
   let at = Math.floor(Math.random() * transports.length);
   const carry = async <T>(call: (transport: Transport) => Promise<T>): Promise<T> => {
@@ -83,11 +83,11 @@ function baseUrl(text: string): string {
     url = new URL(text);
   } catch {
     throw new TypeError(
-      `url is ${text === undefined ? "missing" : JSON.stringify(text)}, and takes the address of the API, such as http://127.0.0.1:7700`,
+      `url is ${text === undefined ? "missing" : JSON.stringify(text)}: expected the API address, such as http://127.0.0.1:7700`,
     );
   }
   if (url.protocol !== "http:" && url.protocol !== "https:") {
-    throw new TypeError(`url is ${JSON.stringify(text)}, and begins with http:// or https://`);
+    throw new TypeError(`url is ${JSON.stringify(text)}: it must start with http:// or https://`);
   }
   return url.href.replace(/\/+$/, "");
 }

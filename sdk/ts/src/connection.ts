@@ -163,7 +163,7 @@ export class Connection {
     const result = await this.operate({ case: "call", value }, value.value.length, options, changes);
     const answer = result.case === "call" ? anyUnpack(result.value, method.output) : undefined;
     if (answer === undefined) {
-      throw new Error(`the server answered ${method.name} with something else`);
+      throw new Error(`the server returned an unexpected response to ${method.name}`);
     }
     return answer;
   }

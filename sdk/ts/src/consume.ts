@@ -175,7 +175,7 @@ class Consumer {
     const grace = after(() => {
       this.#over.abort();
       for (const held of this.#held) {
-        held.lose.abort(new DOMException("the consumer ends, and its time for that is over", "AbortError"));
+        held.lose.abort(new DOMException("the consumer is stopping and its grace period has expired", "AbortError"));
       }
     }, graceMs);
     try {
@@ -261,7 +261,7 @@ class Consumer {
           return;
         } catch (failure) {
           if (signal.aborted) {
-            const message = "the server could not be told of the message's end before the consumer's: it may come again";
+            const message = "the consumer stopped before the server confirmed the ack or nack: the message may be redelivered";
             throw FlotillaError.of(message, { reason: "UNREACHABLE", outcomeUnknown: true });
           }
           await lasting.outlast(failure, signal);

@@ -47,7 +47,7 @@ export function authorized({ apiKey, token, tokenProvider }: Credential): Interc
       request.header.set("Authorization", `Bearer ${checked(apiKey === undefined ? "token" : "apiKey", apiKey ?? token, true)}`);
       return watched(next, request, () => {
         if (token !== undefined && (endOf(token) ?? Number.POSITIVE_INFINITY) <= Date.now()) {
-          throw FlotillaError.of("the token has ended: a tokenProvider gets the next one in time", {
+          throw FlotillaError.of("the token has expired: use a tokenProvider to refresh tokens automatically", {
             reason: "UNAUTHENTICATED",
             final: true,
           });
@@ -63,7 +63,7 @@ export function authorized({ apiKey, token, tokenProvider }: Credential): Interc
       const refuse = () => {
         tokens.forget(held);
         if (request.stream && (!held.replaces || held.endsAt <= performance.now())) {
-          throw FlotillaError.of("the token has ended or is not valid, and another one is asked for", { reason: "UNREACHABLE" });
+          throw FlotillaError.of("the token is expired or invalid: requesting a new token", { reason: "UNREACHABLE" });
         }
       };
       return watched(next, request, refuse, () => tokens.works(held));
@@ -190,9 +190,9 @@ async function provided(provider: () => Provided | Promise<Provided>): Promise<O
     got = await provider();
   } catch (cause) {
     const why = cause instanceof Error ? cause.message : cause;
-    throw FlotillaError.of(`tokenProvider has failed, and is asked again: ${why}`, { reason: "UNREACHABLE", cause });
+    throw FlotillaError.of(`tokenProvider failed and will be retried: ${why}`, { reason: "UNREACHABLE", cause });
   }
-  const text = checked("what tokenProvider returns", typeof got === "object" ? got?.token : got, false);
+  const text = checked("the token from tokenProvider", typeof got === "object" ? got?.token : got, false);
   const now = performance.now();
   const leftMs = timeLeft(text, typeof got === "object" ? got.expires : undefined);
   return { text, renewAt: now + leftMs * 0.8, endsAt: now + leftMs };
@@ -233,8 +233,8 @@ function claim(token: string, name: "exp" | "iat"): number | undefined {
 function checked(name: string, credential: string | undefined, final: boolean): string {
   const text = typeof credential === "string" ? credential.trim() : "";
   if (!/^[!-~]+$/.test(text)) {
-    const wrong = text === "" ? "is empty" : "has characters that no credential has";
-    const message = `${name} ${wrong}: createClient takes an apiKey, a token or a tokenProvider`;
+    const wrong = text === "" ? "is empty" : "contains invalid characters";
+    const message = `${name} ${wrong}: createClient requires an apiKey, a token or a tokenProvider`;
     throw FlotillaError.of(message, { reason: "UNAUTHENTICATED", final });
   }
   return text;

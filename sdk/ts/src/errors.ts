@@ -208,7 +208,7 @@ export function invalid(message: string, field?: string, cause?: unknown): Floti
 
 /** @internal */
 export function timeout(cause?: unknown, outcomeUnknown = true): FlotillaError {
-  return make("the call's time was over before its answer came", { reason: "TIMEOUT", outcomeUnknown, cause });
+  return make("the call timed out before the server responded", { reason: "TIMEOUT", outcomeUnknown, cause });
 }
 
 /** @internal Returns the error with `outcomeUnknown` set. It makes a copy, because other calls may share the error. */
@@ -234,7 +234,7 @@ export function closed(): FlotillaError {
 /** Node error codes that guarantee that the request was not sent. */
 const neverConnected = /\b(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH)\b/;
 
-const elsewhere = "the URL leads to something that is not Flotilla's API: give the address of the API alone, such as http://127.0.0.1:7700";
+const elsewhere = "the URL does not point to the Flotilla API: use the base address, such as http://127.0.0.1:7700";
 
 /** Returns advice if the error is caused by a misconfiguration, which retrying cannot fix. */
 function mistakeOf(error: ConnectError): string | undefined {
@@ -244,17 +244,17 @@ function mistakeOf(error: ConnectError): string | undefined {
       return elsewhere;
     case Code.Unauthenticated:
     case Code.PermissionDenied:
-      return "something before the server refuses the call, such as a proxy";
+      return "a proxy or another intermediary rejected the call";
   }
   const text = textOf(error);
   if (/unsupported content type|HTTP 4(05|15)/.test(text)) {
     return elsewhere;
   }
   if (/wrong version number|EPROTO|packet length too long/i.test(text)) {
-    return "the server speaks no TLS there: say http:// in place of https://";
+    return "the server does not use TLS on this port: use http:// instead of https://";
   }
   if (/CERT|SELF_SIGNED|UNABLE_TO_VERIFY|certificate/i.test(text)) {
-    return "this machine does not trust the server's certificate: add its authority, in Node by NODE_EXTRA_CA_CERTS";
+    return "the server's certificate is not trusted: add its certificate authority (in Node, set NODE_EXTRA_CA_CERTS)";
   }
   return undefined;
 }

@@ -26,7 +26,7 @@ export abstract class Holding {
   end(lost?: FlotillaError): void {
     if (!this.#ended.signal.aborted) {
       this.#lost = lost;
-      this.#ended.abort(lost ?? new DOMException("it was given back", "AbortError"));
+      this.#ended.abort(lost ?? new DOMException("the resource was released", "AbortError"));
     }
   }
 

@@ -39,7 +39,7 @@ export async function newJob<Input, Args>(
   options: MessageOptions = {},
 ): Promise<NewMessage> {
   const body = json(args);
-  await validated(schema, JSON.parse(body), `a job of the kind ${JSON.stringify(kind)} cannot be sent`);
+  await validated(schema, JSON.parse(body), `cannot send a job of kind ${JSON.stringify(kind)}`);
   return { ...options, body, attributes: { ...options.attributes, [kindAttribute]: kind } };
 }
 
@@ -67,7 +67,7 @@ export class Jobs {
   /** Registers the handler for a kind of job, replacing any previous handler. */
   handleJob<Input, Args>({ kind, schema }: JobKind<Input, Args>, act: (job: Job<Args>, signal: AbortSignal) => unknown): this {
     this.#handlers.set(kind, async (message, signal) => {
-      const wrong = `the arguments of a job of the kind ${JSON.stringify(kind)} are not good`;
+      const wrong = `invalid arguments for a job of kind ${JSON.stringify(kind)}`;
       const args = await read(schema, message, wrong).catch((error: unknown) => {
         throw permanent(error);
       });
@@ -85,7 +85,7 @@ export class Jobs {
     const handler = this.#handlers.get(kind);
     if (handler === undefined) {
       const known = [...this.#handlers.keys()].sort().join(", ");
-      throw FlotillaError.of(`nobody handles jobs of the kind ${JSON.stringify(kind)}, but only ${known}`, { reason: "UNIMPLEMENTED" });
+      throw FlotillaError.of(`no handler for job kind ${JSON.stringify(kind)} (registered kinds: ${known})`, { reason: "UNIMPLEMENTED" });
     }
     await handler(message, signal);
   };

@@ -234,8 +234,8 @@ export class KV {
         return;
       }
       if (page.nextKey.length === 0) {
-        const advice = "only the order of keys can be continued: set a limit, or order by key";
-        throw FlotillaError.of(`the range has more keys than one answer holds, and ${advice}`, { reason: "TOO_LARGE" });
+        const advice = "only ranges ordered by key can be paginated: set a limit, or order by key";
+        throw FlotillaError.of(`the range does not fit in one response, and ${advice}`, { reason: "TOO_LARGE" });
       }
       revision = page.readRevision;
       request.keys = { ...request.keys, [options.descending ? "end" : "start"]: page.nextKey };

@@ -159,8 +159,8 @@ export class Live extends Holding {
 
   #check(bytes: number): void {
     if (bytes > this.#bytesMax) {
-      const advice = "hold fewer keys, or allow more with bytesMax";
-      throw FlotillaError.of(`the entries take more than ${this.#bytesMax} bytes: ${advice}`, { reason: "TOO_LARGE" });
+      const advice = "select fewer keys, or increase bytesMax";
+      throw FlotillaError.of(`the entries exceed ${this.#bytesMax} bytes: ${advice}`, { reason: "TOO_LARGE" });
     }
   }
 }

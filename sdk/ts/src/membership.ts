@@ -123,7 +123,7 @@ export class Membership {
     );
     for await (const assignment of assignments) {
       if (assignment.replaced) {
-        throw FlotillaError.of("another process has joined under the worker's name", { reason: "NAME_TAKEN" });
+        throw FlotillaError.of("another process has joined with the same worker name", { reason: "NAME_TAKEN" });
       }
       this.#apply(assignment);
     }
@@ -135,12 +135,12 @@ export class Membership {
       const running = this.#running.get(token) ?? this.#start(number, token, release);
       if (release) {
         running.asked = true;
-        running.stop.abort(new DOMException("another worker is to have the partition", "AbortError"));
+        running.stop.abort(new DOMException("the partition is being reassigned", "AbortError"));
       }
     }
     for (const [token, running] of this.#running) {
       if (!still.has(token)) {
-        running.stop.abort(new DOMException("another worker has the partition", "AbortError"));
+        running.stop.abort(new DOMException("the partition was reassigned", "AbortError"));
         this.#running.delete(token);
       }
     }
@@ -268,7 +268,7 @@ export class Membership {
         return; // the settings changed, or the worker stopped
       }
       if (performance.now() - last > (within * 3) / 4) {
-        this.#over.abort(FlotillaError.of("a partition reported no progress in time", { reason: "FENCING_TOKEN_STALE" }));
+        this.#over.abort(FlotillaError.of("a partition did not report progress in time", { reason: "FENCING_TOKEN_STALE" }));
       } else {
         this.#report(last, within / 8);
       }
@@ -292,5 +292,5 @@ export class Membership {
 
 /** The default `onError`. Failed handlers are retried, so their errors would otherwise go unnoticed. */
 function logged(error: unknown, { group, number }: Partition): void {
-  console.error(`the function of partition ${number} of ${group} has failed, and is called again:`, error);
+  console.error(`the handler for partition ${number} of ${group} failed and will be retried:`, error);
 }

@@ -104,7 +104,7 @@ class Pipeline {
     this.#tell(false);
     this.#end();
     // The calls are retried, which reveals the actual error.
-    const cut = FlotillaError.of("the connection was cut", {
+    const cut = FlotillaError.of("the connection was lost", {
       reason: "UNREACHABLE",
       outcomeUnknown: cause === undefined || fromCall(cause).outcomeUnknown,
       cause,

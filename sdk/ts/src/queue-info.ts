@@ -102,17 +102,17 @@ function checkLimits(settings: QueueSettings): void {
   const check = (name: keyof QueueSettings, fits: (value: number) => boolean, range: string) => {
     const value = Number(settings[name] ?? 0);
     if (!(value >= 0 && fits(value))) {
-      throw invalid(`is ${settings[name]}, and must be ${range}`, name);
+      throw invalid(`must be ${range} (got ${settings[name]})`, name);
     }
   };
   const whole = (bits: number) => (value: number) => Number.isInteger(value) && value <= 2 ** bits - 1;
   check("deliveriesMax", whole(32), "a whole number from 1 to 1000, or 0 for no limit");
-  check("messagesMax", whole(64), "a whole number from 1 up, or 0 for the tenant's limit");
+  check("messagesMax", whole(64), "a positive whole number, or 0 for the tenant's limit");
   for (const name of ["inFlightMax", "groupInFlightMax"] as const) {
     check(name, whole(32), "a whole number from 1 to 1000000, or 0 for no limit");
   }
   for (const name of ["deliveriesPerSecond", "groupDeliveriesPerSecond"] as const) {
-    check(name, Number.isFinite, "from 0.0000116 (one a day) to 100000, or 0 for no limit");
+    check(name, Number.isFinite, "from 0.0000116 (one per day) to 100000, or 0 for no limit");
   }
 }
 

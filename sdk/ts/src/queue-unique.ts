@@ -24,7 +24,7 @@ export function unique({ uniqueKey, uniqueUntil }: UniqueOptions): { uniqueKey?:
     return {};
   }
   if (!uniqueKey) {
-    throw invalid("is missing or empty: give the message a key, or leave out both uniqueKey and uniqueUntil", "uniqueKey");
+    throw invalid("is missing or empty: set a key, or omit both uniqueKey and uniqueUntil", "uniqueKey");
   }
   if (uniqueUntil !== "begun" && uniqueUntil !== "done") {
     throw invalid(

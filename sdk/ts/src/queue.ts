@@ -104,7 +104,7 @@ export class Queue {
   async send(body: Data, options: SendOptions = {}): Promise<SendResult> {
     const [outcome] = await this.#send([{ ...newMessage(body, options), ...unique(options) }], options);
     if (outcome === undefined || outcome.error !== undefined) {
-      throw outcome?.error ?? new Error("the server did not answer for the message");
+      throw outcome?.error ?? new Error("the server returned no result for the message");
     }
     return outcome;
   }

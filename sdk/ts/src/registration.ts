@@ -283,7 +283,7 @@ export class Registration extends Holding {
         if (await this.#connection.lasting(true).persist(signal, () => this.#connection.keeper.lives(lease))) {
           this.end(
             replaced
-              ? FlotillaError.of("another process has taken the instance's id", { reason: "NAME_TAKEN" })
+              ? FlotillaError.of("another process has registered with the same instance ID", { reason: "NAME_TAKEN" })
               : FlotillaError.of("the instance was deregistered", { reason: "INSTANCE_NOT_FOUND" }),
           );
           await this.#letGo(lease);

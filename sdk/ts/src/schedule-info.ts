@@ -148,7 +148,7 @@ function whenMessage(when: When): NonNullable<MessageInitShape<typeof ScheduleSc
 
 export function scheduleInfo({ schedule, next, skipping }: GetScheduleResponse): ScheduleInfo {
   if (schedule === undefined) {
-    throw new Error("the server told of a schedule without saying which");
+    throw new Error("the server's response is missing the schedule");
   }
   const { name, queue, body, attributes, priority, group, zone, catchUp = 1, jitter, endsAt, paused, when } = schedule;
   let due: When;

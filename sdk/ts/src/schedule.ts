@@ -36,7 +36,7 @@ export class Schedules {
     const request = { namespace: this.#namespace, name, next: options.next ?? 1 };
     const found = await this.#connection.unary(ScheduleService.method.getSchedule, request, options);
     if (found.schedule === undefined) {
-      throw FlotillaError.of(`there is no schedule ${JSON.stringify(name)}`, { reason: "SCHEDULE_NOT_FOUND" });
+      throw FlotillaError.of(`schedule ${JSON.stringify(name)} not found`, { reason: "SCHEDULE_NOT_FOUND" });
     }
     return scheduleInfo(found);
   }

@@ -177,7 +177,7 @@ export function operationOf(step: Step, namespace: string, inner: (transaction: 
 /** Rejects a message or lock from another namespace, because its name could match a different object in this namespace. */
 function ofNamespace(of: string, namespace: string): void {
   if (of !== namespace) {
-    const message = `the transaction runs in the namespace ${JSON.stringify(namespace)}, and has a message or a lock of ${JSON.stringify(of)}`;
+    const message = `the transaction runs in namespace ${JSON.stringify(namespace)}, but uses a message or lock from ${JSON.stringify(of)}`;
     throw FlotillaError.of(message, { reason: "INVALID_FIELD" });
   }
 }

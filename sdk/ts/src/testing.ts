@@ -97,7 +97,7 @@ function ready(child: ChildProcess, program: string): Promise<void> {
   return new Promise((resolve, reject) => {
     let printed = "";
     const fail = (why: string) => reject(new Error(`${program} dev ${why}${printed && `:\n${printed}`}`));
-    const late = setTimeout(() => fail("does not get ready"), startMs);
+    const late = setTimeout(() => fail("did not become ready in time"), startMs);
     const hear = (chunk: Buffer) => {
       printed = (printed + chunk.toString()).slice(-10_000);
       if (printed.includes("flotilla is ready")) {
@@ -109,11 +109,11 @@ function ready(child: ChildProcess, program: string): Promise<void> {
     child.stderr?.on("data", hear);
     child.once("error", (error) => {
       clearTimeout(late);
-      fail(`does not start (${error.message}): install flotilla, or name it as program or FLOTILLA_PROGRAM`);
+      fail(`failed to start (${error.message}): install flotilla, or set the program option or FLOTILLA_PROGRAM`);
     });
     child.once("exit", (code) => {
       clearTimeout(late);
-      fail(`ended with ${code}`);
+      fail(`exited with code ${code}`);
     });
   });
 }

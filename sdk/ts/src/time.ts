@@ -5,7 +5,7 @@ import { invalid } from "./errors.js";
 
 export function durationOf(ms: number): Duration {
   if (!Number.isFinite(ms)) {
-    throw invalid(`a time is ${ms}, and takes a number of milliseconds`);
+    throw invalid(`invalid duration ${ms}: expected a finite number of milliseconds`);
   }
   const whole = Math.floor(ms / 1000);
   return create(DurationSchema, { seconds: BigInt(whole), nanos: Math.round((ms - whole * 1000) * 1e6) });

@@ -43,7 +43,7 @@ export class Waiting {
   answer(answered: OperationResult | undefined): void {
     const result = answered?.result;
     if (result?.case === undefined) {
-      this.fail(new Error("the server left an operation without an answer"));
+      this.fail(new Error("the server returned no result for an operation"));
     } else if (result.case === "error") {
       this.fail(fromMessage(result.value));
     } else {

@@ -97,7 +97,7 @@ class Stream {
   /** Runs the stream until it ends, and returns whether the server ever responded. */
   async run(transport: Transport, closed: AbortSignal): Promise<boolean> {
     const silent = new AbortController();
-    const heldBack = background(() => silent.abort(new Error("the server has not answered")), heldBackMs);
+    const heldBack = background(() => silent.abort(new Error("the server did not respond")), heldBackMs);
     const end = either(closed, silent.signal);
     let answered = false;
     let cause: unknown;

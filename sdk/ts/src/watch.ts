@@ -176,7 +176,7 @@ class Watching implements Position {
   /** Returns the batch that a response completes, or undefined if more fragments follow. */
   take(answer: WatchResponse): ChangeBatch | undefined {
     if (answer.canceled) {
-      throw new Error("the watch was ended");
+      throw new Error("the server canceled the watch");
     }
     if (answer.created) {
       this.#parts = []; // discard fragments from the previous stream
@@ -200,7 +200,7 @@ class Watching implements Position {
 
 function changeOf(event: Event): Change {
   if (event.kv === undefined) {
-    throw new Error("the server told of a change without its key");
+    throw new Error("the server sent a change without a key");
   }
   const entry = new Entry(event.kv);
   const previous = event.prevKv && new Entry(event.prevKv);

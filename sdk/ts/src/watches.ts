@@ -517,7 +517,7 @@ class Stream {
           this.#take(watch);
         }
       }
-      return new Error("the watch ended without a word");
+      return new Error("the watch stream ended unexpectedly");
     } catch (error) {
       return error;
     } finally {
@@ -575,7 +575,7 @@ async function* once<T>(message: T): AsyncGenerator<T> {
 async function* heard<T>(messages: AsyncIterable<T>, end: AbortController): AsyncGenerator<T> {
   const next = messages[Symbol.asyncIterator]();
   for (;;) {
-    const late = setTimeout(() => end.abort(new Error("the server has been silent for too long")), silenceMs);
+    const late = setTimeout(() => end.abort(new Error("the watch stream timed out waiting for the server")), silenceMs);
     let result: IteratorResult<T>;
     try {
       result = await next.next();

@@ -132,7 +132,7 @@ export class WorkGroups {
   async run(group: string, work: Work, options: WorkOptions = {}): Promise<void> {
     const { ttlMs = ttlMsDefault, noticeMs = 0 } = options;
     if (noticeMs < 0 || noticeMs > ttlMs / 2) {
-      const message = `noticeMs: must be 0 to ${ttlMs / 2}, half of ttlMs`;
+      const message = `noticeMs: must be between 0 and ${ttlMs / 2} (half of ttlMs)`;
       throw FlotillaError.of(message, { reason: "INVALID_FIELD", metadata: { field: "noticeMs" } });
     }
     const lasting = this.#connection.lasting();

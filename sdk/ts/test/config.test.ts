@@ -155,7 +155,7 @@ describe("a watched value", () => {
       controller.abort(new Error("enough"));
     };
     await assert.rejects(away.configs.watch("w/other", max, { store, onError, signal: controller.signal }), /enough/);
-    assert.match(String(told[0]), /of the document "w\/limits"/);
+    assert.match(String(told[0]), /belongs to another document, "w\/limits"/);
     away.close();
 
     const third = await client.configs.watch("w/limits", max, { store, startWaitMs: 60_000 });
@@ -198,7 +198,7 @@ describe("a watched value", () => {
       onError: (error) => errors.push(error),
     });
     assert.deepEqual([watched.value, watched.version, watched.stale], [2, good, false]);
-    assert.match(String(watched.error), new RegExp(`version ${bad} of "w/bad" breaks its schema`));
+    assert.match(String(watched.error), new RegExp(`version ${bad} of "w/bad" does not match the schema`));
     assert.deepEqual(errors, [watched.error]);
     await using alone = await client.configs.watch("w/bad", max);
     assert.equal(alone.value, 2, "it needs no fallback for that");
@@ -215,7 +215,7 @@ describe("a watched value", () => {
     const store: ConfigStore = { load: () => json({ name: "w/none", version: "9", means: { max: 8 } }), save: () => {} };
     await using saved = await client.configs.watch("w/none", max, { startWaitMs: patienceMs, fallback: 5, store });
     assert.equal(saved.value, 8);
-    await assert.rejects(client.configs.watch("w/none", max), /breaks its schema/);
+    await assert.rejects(client.configs.watch("w/none", max), /does not match the schema/);
   });
 
   it("begins with the fallback while the server is away, and takes the document once it is there", async () => {

@@ -185,8 +185,8 @@ describe("a lock", () => {
     const lease = await client.leases.hold(60_000);
     for (const [message, options] of [
       [/cannot be negative/, { atLeastMs: -1 }],
-      [/which is 15000: set a ttlMs of 60000 or more/, { atLeastMs: 60_000 }],
-      [/leave lease out/, { atLeastMs: 1, lease }],
+      [/\(15000\): set ttlMs to at least 60000/, { atLeastMs: 60_000 }],
+      [/omit the lease option/, { atLeastMs: 1, lease }],
     ] as const) {
       await refused(client.locks.acquire("wrong", options), "INVALID_FIELD");
       await assert.rejects(client.locks.tryAcquire("wrong", options), message);

@@ -37,7 +37,7 @@ describe("jobs", () => {
 
   it("with wrong arguments are not sent", async () => {
     await refused(client.queue("wrong").sendJob(resize, { width: "7" as unknown as number }), "INVALID_FIELD");
-    await assert.rejects(newJob(resize, { width: Number.NaN }), /a job of the kind "resize" cannot be sent: width: /);
+    await assert.rejects(newJob(resize, { width: Number.NaN }), /cannot send a job of kind "resize": width: /);
     assert.equal((await client.queue("wrong").get()).counts.sent, 0n);
   });
 
@@ -62,7 +62,7 @@ describe("jobs", () => {
       assert.deepEqual(
         letters.map(({ reason, deadFrom, deadDeliveries }) => [reason.split(":")[0], deadFrom, deadDeliveries]),
         [
-          ['the arguments of a job of the kind "resize" are not good', "given-up", 1],
+          ['invalid arguments for a job of kind "resize"', "given-up", 1],
           ["a width is greater than 0", "given-up", 1],
         ],
       );
@@ -103,6 +103,6 @@ describe("jobs", () => {
     await jobs.do(resize, { width: 7 });
     assert.deepEqual(widths, [7]);
     await assert.rejects(jobs.do(resize, { width: -1 }), RangeError);
-    await assert.rejects(jobs.do(welcome, { address: "ada", at: "" }), /nobody handles jobs of the kind "welcome", but only resize/);
+    await assert.rejects(jobs.do(welcome, { address: "ada", at: "" }), /no handler for job kind "welcome" \(registered kinds: resize\)/);
   });
 });

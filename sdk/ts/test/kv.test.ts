@@ -84,10 +84,10 @@ describe("calls", () => {
     const wrong = createClient({ url: node.url, apiKey: "flk_nobody_x" });
     await assert.rejects(wrong.kv.get("a"), (error) => error instanceof AccessError && error.reason === "UNAUTHENTICATED");
     const elsewhere = createClient({ url: `${node.url}/elsewhere`, apiKey: node.apiKey });
-    await assert.rejects(elsewhere.kv.get("a"), /address of the API/);
+    await assert.rejects(elsewhere.kv.get("a"), /use the base address/);
     const encrypted = createClient({ url: node.url.replace("http:", "https:"), apiKey: node.apiKey });
-    await assert.rejects(encrypted.kv.get("a"), /say http:/);
-    assert.throws(() => createClient({ url: "127.0.0.1:7700", apiKey: "" }), /takes the address|begins with http/);
+    await assert.rejects(encrypted.kv.get("a"), /use http:/);
+    assert.throws(() => createClient({ url: "127.0.0.1:7700", apiKey: "" }), /expected the API address|must start with http/);
     await assert.rejects(
       client.kv.put("a", new Uint8Array(2 << 20)),
       (error) => error instanceof FlotillaError && error.reason === "TOO_LARGE",

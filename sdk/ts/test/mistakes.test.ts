@@ -33,10 +33,10 @@ describe("a mistake", () => {
       await refused(wrong.kv.get("a"), "UNAUTHENTICATED");
       await assert.rejects(wrong.locks.get("a"), message);
     };
-    await fails({}, /token is empty: createClient takes an apiKey/);
+    await fails({}, /token is empty: createClient requires an apiKey/);
     await fails({ apiKey: "" }, /apiKey is empty/);
-    await fails({ apiKey: "flk_a\nb" }, /^AccessError: apiKey has characters that no credential has: [^\n]*$/);
-    await fails({ tokenProvider: () => undefined }, /tokenProvider returns is empty/);
+    await fails({ apiKey: "flk_a\nb" }, /^AccessError: apiKey contains invalid characters: [^\n]*$/);
+    await fails({ tokenProvider: () => undefined }, /token from tokenProvider is empty/);
   });
 
   it("of a token's provider is told, and outlasted", async () => {
@@ -47,11 +47,11 @@ describe("a mistake", () => {
     for await (const _ of page.kv.watchBatches("a", { interrupted: (error) => told.push(error.message) })) {
       break;
     }
-    assert.deepEqual(told, ["tokenProvider has failed, and is asked again: log in"]);
+    assert.deepEqual(told, ["tokenProvider failed and will be retried: log in"]);
   });
 
   it("in the URL is told", () => {
-    assert.throws(() => createClient({ url: of(undefined), apiKey: "a" }), /url is missing, and takes the address/);
+    assert.throws(() => createClient({ url: of(undefined), apiKey: "a" }), /url is missing: expected the API address/);
   });
 });
 

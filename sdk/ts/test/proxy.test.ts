@@ -149,7 +149,7 @@ describe("a client of several nodes", () => {
     const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     const client = createClient({ url: await listen(server), apiKey: "x", traceparent: () => traceparent });
     clients.push(client);
-    await assert.rejects(client.leases.grant(1000), /not Flotilla/);
+    await assert.rejects(client.leases.grant(1000), /not point to the Flotilla API/);
     assert.equal(heard.at(-1), traceparent);
     server.close();
   });

@@ -18,8 +18,8 @@ describe("a unique key", () => {
   for (const [what, options, field, advice] of [
     ["without a scope", { uniqueKey: "a" }, "uniqueUntil", /"begun".*"done"/],
     ["with an unknown scope", { uniqueKey: "a", uniqueUntil: "started" }, "uniqueUntil", /"begun".*"done"/],
-    ["that is missing", { uniqueUntil: "done" }, "uniqueKey", /give the message a key/],
-    ["that is empty", { uniqueKey: "", uniqueUntil: "done" }, "uniqueKey", /give the message a key/],
+    ["that is missing", { uniqueUntil: "done" }, "uniqueKey", /set a key/],
+    ["that is empty", { uniqueKey: "", uniqueUntil: "done" }, "uniqueKey", /set a key/],
   ] as const) {
     it(`${what} is refused, and nothing is sent`, async () => {
       using memory = createMemoryClient();
@@ -40,7 +40,7 @@ describe("a limit of a queue", () => {
     ["inFlightMax", [-1, 1.5, Number.POSITIVE_INFINITY, 2 ** 32], /1 to 1000000, or 0/],
     ["groupInFlightMax", [-1, Number.NaN], /1 to 1000000, or 0/],
     ["deliveriesMax", [-1], /1 to 1000, or 0/],
-    ["messagesMax", [-1n], /from 1 up, or 0/],
+    ["messagesMax", [-1n], /positive whole number, or 0/],
     ["deliveriesPerSecond", [-1, Number.NaN], /to 100000, or 0/],
     ["groupDeliveriesPerSecond", [-0.5], /to 100000, or 0/],
   ] as const) {

@@ -86,7 +86,7 @@ describe("a configuration document", () => {
     assert.equal(watched.value.max, 1);
     await client.configs.publish("limits", json({ max: "many" }));
     await failed;
-    assert.match(String(errors[0]), /version 2 of "limits" breaks its schema: max: expected a number/);
+    assert.match(String(errors[0]), /version 2 of "limits" does not match the schema: max: expected a number/);
     assert.equal(watched.value.max, 1);
     const changed = new Promise<number>((resolve) => watched.onChange(({ max }) => resolve(max)));
     await client.configs.publish("limits", json({ max: 3 }), { comment: "more", ifVersion: 2n });

@@ -47,7 +47,7 @@ describe("a token whose end is told", () => {
       try {
         while (ends.size < 5) {
           passed += 60;
-          await assert.rejects(client.kv.get("a"), /not Flotilla/);
+          await assert.rejects(client.kv.get("a"), /not point to the Flotilla API/);
         }
         assert.equal(late, 0);
       } finally {

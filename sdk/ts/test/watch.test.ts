@@ -72,7 +72,7 @@ describe("a watch", () => {
     const reasons: string[] = [];
     const interrupted = (error: Error) => {
       reasons.push(error.message);
-      if (error.message.includes("not Flotilla")) {
+      if (error.message.includes("not point to the Flotilla API")) {
         relay.lead(node.url);
         relay.cut();
       }
@@ -85,14 +85,14 @@ describe("a watch", () => {
       },
     });
     const next = changes.next();
-    await eventually(() => reasons.some((reason) => reason.includes("not Flotilla")));
+    await eventually(() => reasons.some((reason) => reason.includes("not point to the Flotilla API")));
     const direct = node.client();
     await direct.kv.put("a", "1");
     assert.equal((await next).value?.entry?.text(), "1");
     await changes.return();
     relay.lead(elsewhere);
     relay.cut();
-    await assert.rejects(client.kv.watch("a").next(), /not Flotilla/);
+    await assert.rejects(client.kv.watch("a").next(), /not point to the Flotilla API/);
     for (const one of [client, direct]) {
       one.close();
     }

@@ -180,7 +180,7 @@ def run(work: Coroutine[Any, Any, Any]) -> Any:
         if sys.is_finalizing():
             raise ClosedError("the interpreter is shutting down, and has stopped the client's thread", "CLOSED")
         if _on_loop():
-            raise RuntimeError("a blocking call on the client's own thread would never return")
+            raise RuntimeError("a blocking call on the client's own thread would deadlock")
         loop = _loop()
     except BaseException:
         work.close()
@@ -272,7 +272,7 @@ class _Threads:
                 outcome[0] = function(*map(wrap, args))
                 if inspect.iscoroutine(outcome[0]):
                     outcome[0].close()
-                    raise TypeError(f"{function!r} has returned a coroutine: use flotilla.AsyncClient")
+                    raise TypeError(f"{function!r} returned a coroutine: use flotilla.AsyncClient")
             except BaseException as error:
                 outcome[1] = error
             loop.call_soon_threadsafe(fire, done)
@@ -293,7 +293,7 @@ class _Threads:
         if isinstance(error, Exception):
             raise error
         if error is not None:
-            raise RuntimeError(f"the function has raised {error!r}") from error
+            raise RuntimeError(f"the callback raised {error!r}") from error
         return result
 
 

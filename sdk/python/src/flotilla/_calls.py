@@ -160,7 +160,7 @@ class Shared:
         if link.tasks.forked:
             _inherited.append(link)
         elif not link.tasks.loop.is_closed():
-            raise RuntimeError("the client is in use on another event loop: make one for each loop")
+            raise RuntimeError("the client is in use on another event loop: create a separate client for each loop")
         self._link = None
         return None
 
@@ -206,7 +206,7 @@ class Lasting:
             self.refused = True
             self._link.troubled(self, error)
         self._failures += 1
-        log.debug("trying again after: %s", error)
+        log.debug("retrying after error: %s", error)
         await self._link.tasks.sleep((error.retry_after or 0) + backoff(self._failures, 1 if outage else 10))
 
     async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:

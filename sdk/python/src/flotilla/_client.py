@@ -176,7 +176,7 @@ def _urls(given: str | Sequence[str]) -> list[str]:
             good = False
         # The message omits the URL, which may contain a password.
         if not good or not url.isprintable() or any(character in url for character in " @?#"):
-            raise invalid("url", "must be like http://127.0.0.1:7700, without a user, a query or a fragment")
+            raise invalid("url", "must be a URL such as http://127.0.0.1:7700, without a user, query or fragment")
     return urls
 
 

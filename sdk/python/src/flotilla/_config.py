@@ -194,7 +194,7 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
     async def _value_of(self, document: Document | None) -> _Value[T]:
         if document is None:
             if self._options.default is None:
-                raise NotFoundError(f"there is no configuration document {self._name!r}", "CONFIG_NOT_FOUND")
+                raise NotFoundError(f"configuration document {self._name!r} not found", "CONFIG_NOT_FOUND")
             return _Value(self._options.default, 0, False)
         structured = document._json or "json" in document.content_type
         data = document.json() if structured else document.text
@@ -213,7 +213,7 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
         try:
             saved = json.loads(await asyncio.to_thread(cache.read_bytes))
             if saved["name"] != self._name:
-                raise ValueError(f"it has the document {saved['name']!r}")
+                raise ValueError(f"the file contains another document, {saved['name']!r}")
             return _Value(await invoke(self._options.parse, saved["data"]), int(saved["version"]), True)
         except FileNotFoundError:
             return None
@@ -301,7 +301,7 @@ class AsyncConfigs:
         }
         response = await self._caller.write("ConfigService/PublishConfig", request)
         for warning in response.get("warnings", ()):
-            log.warning("the configuration %r is published with a warning: %s", name, warning)
+            log.warning("the configuration %r was published with a warning: %s", name, warning)
         return int_of(response, "version")
 
     async def rollback(self, name: str, version: int, *, comment: str = "") -> int:

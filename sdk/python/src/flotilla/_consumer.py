@@ -174,7 +174,7 @@ class AsyncConsumer(AsyncRunning):
             delay = await invoke(self._options.backoff or rest, deliveries)
             return min(to_seconds(delay, "backoff"), _DELAY_SECONDS_MAX)
         except Exception:
-            log.exception("the backoff function of %r has failed", self)
+            log.exception("the backoff function of %r failed", self)
             return rest(deliveries)
 
     async def _settle(self, message: AsyncMessage, method: str, request: Json) -> None:
@@ -186,13 +186,13 @@ class AsyncConsumer(AsyncRunning):
         await first(settling, self._grace_over)
         await first(settling, timeout=_SETTLE_SECONDS)
         if settling.cancel():
-            text = "the consumer stopped before the server heard what became of the message: it may come again"
+            text = "the consumer stopped before the server confirmed the ack or nack: the message may be redelivered"
             raise UnavailableError(text, "UNREACHABLE", outcome_unknown=True)
         settling.result()
 
     async def _report(self, error: Exception, message: AsyncMessage) -> None:
         if self._options.on_error is None:
-            log.error("%r has failed", message, exc_info=error)
+            log.error("failed to process %r", message, exc_info=error)
         else:
             await notify(self._options.on_error, error, message)
 

@@ -114,7 +114,7 @@ def closed() -> ClosedError:
 
 
 def timed_out(*, sent: bool) -> UnavailableError:
-    return UnavailableError("the server did not answer in time", "TIMEOUT", outcome_unknown=sent)
+    return UnavailableError("the server did not respond in time", "TIMEOUT", outcome_unknown=sent)
 
 
 def copy_of(error: FlotillaError) -> FlotillaError:

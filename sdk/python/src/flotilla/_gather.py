@@ -116,7 +116,7 @@ class Gatherer:
             body = '{"operations":[' + ",".join(map(_operation, calls)) + "]}"
             results = (await self._http.call("KVService/Batch", body, timeout)).get("results", ())
             if len(results) != len(calls):
-                raise wrong_server("the answer does not match the request")
+                raise wrong_server("the response does not match the request")
         except Exception as error:
             for call in calls:
                 if len(calls) > 1 and isinstance(error, InvalidError):

@@ -61,7 +61,7 @@ def opens(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Opening[T]
 
 
 def inherited() -> ClosedError:
-    return ClosedError("this was begun before the process was forked: begin it again in this process", "CLOSED")
+    return ClosedError("this object was created before the process forked: create it again in this process", "CLOSED")
 
 
 def limit_of(timeout: Duration | None) -> float | None:
@@ -104,7 +104,7 @@ class AsyncHeld:
         if (lost := self.lost) is not None:
             raise copy_of(lost)
         if self._released:
-            raise LostError("it has been released", "LEASE_NOT_FOUND")
+            raise LostError("the resource has been released", "LEASE_NOT_FOUND")
 
     async def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Wait until the resource is lost or released. Return False if the timeout expires first."""
@@ -134,7 +134,7 @@ class AsyncHeld:
         try:
             await self.release()
         except FlotillaError as failure:
-            log.warning("%r could not be released, and ends with its lease: %s", self, failure)
+            log.warning("%r could not be released, and will expire with its lease: %s", self, failure)
         if error is None and (lost := self.lost) is not None:
             raise copy_of(lost)
 
@@ -199,7 +199,7 @@ class AsyncRunning:
         if isinstance(error, Exception):
             self._error = error
             if not isinstance(error, ClosedError):
-                log.error("%r has ended: %s", self, error)
+                log.error("%r stopped with an error: %s", self, error)
         fire(self._ended)
 
 

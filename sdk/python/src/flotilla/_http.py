@@ -73,7 +73,7 @@ class Http:
             if response.status_code != 200:
                 raise error_of_call(response.status_code, answer)
             if answer is None:
-                raise wrong_server("the answer is not JSON")
+                raise wrong_server("the response is not JSON")
             return answer
 
     async def stream(self, rpc: str, body: str, timeout: float) -> AsyncGenerator[Json, None]:
@@ -92,7 +92,7 @@ class Http:
                 if response.status_code != 200:
                     raise error_of_call(response.status_code, _parse(response.content))
                 if not response.headers.get("content-type", "").startswith("application/connect+json"):
-                    raise wrong_server("the answer is not a stream")
+                    raise wrong_server("the response is not a stream")
                 buffer = bytearray()
                 while chunk := await connection.run(connection.receive(), _SILENCE_SECONDS):
                     buffer += chunk
@@ -144,7 +144,7 @@ class Http:
         try:
             return checked_credential(self._settings.credential())
         except Exception as error:  # it may recover, so long-running operations must be able to retry
-            raise AccessError(f"the function passed as api_key has failed: {error}", "UNAUTHENTICATED") from error
+            raise AccessError(f"the function passed as api_key failed: {error}", "UNAUTHENTICATED") from error
 
 
 def checked_credential(credential: str) -> str:
@@ -234,7 +234,7 @@ def _messages(buffer: bytearray) -> Iterator[Json]:
         message = _parse(buffer[_ENVELOPE.size:end])
         del buffer[:end]
         if message is None:
-            raise wrong_server("a message of the stream is not JSON")
+            raise wrong_server("a stream message is not JSON")
         if flags & _END_OF_STREAM:
             raise error_of_call(200, message["error"]) if "error" in message else _ended()
         yield message
@@ -249,19 +249,19 @@ def _parse(content: bytes | bytearray) -> Json | None:
 
 
 def _ended() -> FlotillaError:
-    return UnavailableError("the server has ended the stream", "UNREACHABLE")
+    return UnavailableError("the server closed the stream", "UNREACHABLE")
 
 
 def _too_large() -> FlotillaError:
-    return FlotillaError(f"the answer is larger than {_ANSWER_BYTES_MAX >> 20} MiB", "TOO_LARGE", outcome_unknown=True)
+    return FlotillaError(f"the response is larger than {_ANSWER_BYTES_MAX >> 20} MiB", "TOO_LARGE", outcome_unknown=True)
 
 
 def _failure(error: Exception) -> FlotillaError:
     text = str(error) or type(error).__name__
     if "CERTIFICATE_VERIFY_FAILED" in text:
-        message = f"the server's certificate is not trusted: pass a context with its authority as tls ({text})"
+        message = f"the server's certificate is not trusted: set tls to an SSLContext that trusts its CA ({text})"
         return FlotillaError(message, "WRONG_SERVER")
     if "WRONG_VERSION_NUMBER" in text or "RECORD_LAYER_FAILURE" in text:
-        return FlotillaError("the server does not speak TLS: write http:// instead of https://", "WRONG_SERVER")
+        return FlotillaError("the server does not use TLS: use http:// instead of https://", "WRONG_SERVER")
     sent = not isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout))
     return UnavailableError(f"the server cannot be reached: {text}", "UNREACHABLE", outcome_unknown=sent)

@@ -263,7 +263,7 @@ class _Watch:
                 if "error" in answer:
                     raise error_of_result(answer["error"])
                 if answer.get("canceled"):
-                    raise UnavailableError("the server has ended the watch", "UNREACHABLE")
+                    raise UnavailableError("the server canceled the watch", "UNREACHABLE")
                 link.attempted()
                 if answer.get("created"):
                     lasting.begins()

@@ -169,7 +169,7 @@ async def hold(caller: Caller, ttl: Duration, notice: Duration = 0, *, waiting: 
             await lease._lives()
             lease.check()
     except BaseException:
-        lease._end(LostError("the lease was given up", "LEASE_NOT_FOUND"))
+        lease._end(LostError("the lease was abandoned", "LEASE_NOT_FOUND"))
         raise
     return lease
 

@@ -130,7 +130,7 @@ async def _take(
     """Join the wait queue, and return once the claim is held."""
     if lease is not None:
         if ttl is not None or notice is not None:
-            raise invalid("lease", "has a TTL of its own: leave out ttl and notice")
+            raise invalid("lease", "cannot be combined with ttl or notice")
         if lease._caller.namespace != caller.namespace:
             raise invalid("lease", "belongs to another namespace")
         lease.check()
@@ -157,7 +157,7 @@ async def _take(
                 except Interrupted:
                     on.check()
                     if await place.still_waits():
-                        raise LockHeldError(f"somebody else still holds {place.name!r}", "LOCK_HELD") from None
+                        raise LockHeldError(f"another client still holds {place.name!r}", "LOCK_HELD") from None
             while place.own and on.held and not on._stop_waiting():
                 await step(on._lives)
             on.check()

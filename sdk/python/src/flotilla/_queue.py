@@ -111,7 +111,7 @@ class AsyncQueue:
     ) -> list[Sent]:
         """Send up to 1,000 messages. A rejected message has an `error` in its result, and does not affect others."""
         if isinstance(messages, (str, bytes)):
-            raise TypeError("send_all takes several messages: call send for one")
+            raise TypeError("send_all expects an iterable of messages: use send for a single message")
         if not (encoded := [new_message(message) for message in messages]):
             return []
         answer = await self._write("SendMessages", {"messages": encoded, "fence": fence}, request_id)

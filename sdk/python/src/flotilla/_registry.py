@@ -127,7 +127,7 @@ class AsyncRegistration(AsyncHeld):
             return
         if await lasting.persist(lease._lives):
             if answer.get("replaced"):
-                raise LostError("another process has taken the id of the instance", "NAME_TAKEN")
+                raise LostError("another process has registered with the same instance ID", "NAME_TAKEN")
             raise LostError("the instance was deregistered", "INSTANCE_NOT_FOUND")
 
     async def _register_again(self, lasting: Lasting) -> bool:

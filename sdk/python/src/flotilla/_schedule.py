@@ -89,7 +89,7 @@ class AsyncSchedules:
         :param catch_up: how many missed runs to send after an outage or a pause. Defaults to 1.
         """
         if sum(when is not None for when in (cron, every, at)) != 1:
-            raise invalid("schedule", "needs exactly one of cron, every and at")
+            raise invalid("schedule", "requires exactly one of cron, every or at")
         schedule = {
             "name": name,
             "queue": queue,

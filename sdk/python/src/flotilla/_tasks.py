@@ -69,7 +69,7 @@ async def notify(function: Callable[..., Any], *args: Any) -> None:
     try:
         await invoke(function, *args)
     except Exception:
-        log.exception("a callback has failed")
+        log.exception("a callback failed")
 
 
 def backoff(failures: int, most: float = 1) -> float:

@@ -166,15 +166,15 @@ def error_of_call(status: int, body: object) -> FlotillaError:
     if code == "resource_exhausted" or status == 413:
         return _refusal(message, "TOO_LARGE")
     if status in (401, 403):
-        return _refusal(f"something in front of the server refuses the call: {message}", "PERMISSION_DENIED")
+        return _refusal(f"a proxy or another intermediary rejected the call: {message}", "PERMISSION_DENIED")
     if status < 500 and status not in (408, 429, 499) and code is None or status == 501:
         return wrong_server(message)
     return UnavailableError(f"the server cannot be reached: {message}", "UNREACHABLE", outcome_unknown=True)
 
 
 def wrong_server(what: str) -> FlotillaError:
-    advice = "give the address of the API alone, such as http://127.0.0.1:7700"
-    return FlotillaError(f"the URL does not lead to Flotilla's API ({what}): {advice}", "WRONG_SERVER")
+    advice = "use the base address, such as http://127.0.0.1:7700"
+    return FlotillaError(f"the URL does not point to the Flotilla API ({what}): {advice}", "WRONG_SERVER")
 
 
 def _refusal(

@@ -155,7 +155,7 @@ class _Membership:
                     self._failure = error
                     fire(self._over)
                     return
-                log.error("the work on %r has failed, and starts again", partition, exc_info=error)
+                log.error("the handler for %r failed and will be retried", partition, exc_info=error)
                 failures = 1 if time.monotonic() - begun > _WORKED_WELL_SECONDS else failures + 1
                 await first(partition._cancelled, timeout=rest(failures))
         finally:
@@ -184,7 +184,7 @@ class _Membership:
                     for partition in counted:
                         partition._progressed = False
             await asyncio.sleep(within / 8)
-        log.warning("%r has reported no progress in time, and joins again", self._worker)
+        log.warning("%r did not report progress in time, and will rejoin", self._worker)
         fire(self._over)
 
     async def _leave(self) -> None:

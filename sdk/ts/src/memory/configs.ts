@@ -22,7 +22,7 @@ export class Configs {
     const { method } = ConfigService;
     space.serve(method.publishConfig, ({ name, body, contentType, comment, expectedVersion, schema, rollout, replacesRollout }) => {
       if (schema || rollout || replacesRollout) {
-        throw missing("schemas and rollouts of configuration");
+        throw missing("configuration schemas and rollouts");
       }
       checkName("name", name, 256);
       checkSize("config_body_bytes_max", body.length, 1 << 20);

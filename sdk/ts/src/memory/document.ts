@@ -24,7 +24,7 @@ export function typeOf(said: string): string {
 /** meaningOf is what a document means, as JSON; empty if that is the body itself, or it has no such meaning. */
 export function meaningOf(contentType: string, body: Uint8Array): Uint8Array {
   if (/\byaml\b/.test(contentType)) {
-    throw missing("documents in YAML");
+    throw missing("YAML documents");
   }
   if (/\btoml\b/.test(contentType)) {
     return encode(JSON.stringify(tableOf(decode(body).replace(/^\uFEFF/, ""))));

@@ -46,7 +46,7 @@ export function checkMessage(message: NewMessage, settings: QueueSettings | unde
     throw invalid(priority > 0 ? "priority" : "delay", "is not for single messages of a queue that is first in, first out");
   }
   if (afterLease !== 0n) {
-    throw missing("messages that wait for the end of a lease");
+    throw missing("messages with afterLease");
   }
   return momentOf({ delay: delay ?? settings?.delay, at }, now);
 }

@@ -34,7 +34,7 @@ export function invalid(field: string, message: string): Refused {
 
 /** Rejects a feature that only a real server supports. */
 export function missing(what: string): Refused {
-  return new Refused("UNIMPLEMENTED", `a client in memory does not do this (${what}): start a DevNode for it`);
+  return new Refused("UNIMPLEMENTED", `the in-memory client does not support ${what}: start a DevNode instead`);
 }
 
 /** Rejects a size above a limit. */

@@ -85,7 +85,7 @@ export class Server implements Awaiting {
     this.clock.catchUp();
     const found = this.#namespaces.get(name || "default");
     if (found === undefined) {
-      throw new Refused("NAMESPACE_NOT_FOUND", "the namespace does not exist: make it with tenant.createNamespaces");
+      throw new Refused("NAMESPACE_NOT_FOUND", "the namespace does not exist: create it with tenant.createNamespaces");
     }
     return found;
   }

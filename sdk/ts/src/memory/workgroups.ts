@@ -76,7 +76,7 @@ export class WorkGroups {
     this.#space.serve(method.setWorkGroup, ({ name, settings = create(WorkGroupSettingsSchema) }) => {
       checkName("name", name, 256);
       if (settings.progressWithin) {
-        throw missing("work groups that ask for progress");
+        throw missing("progress reports in work groups");
       }
       const group = this.#groups.has(name) ? this.#open(name) : this.#make(settings);
       group.settings = settings;

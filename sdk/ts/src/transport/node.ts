@@ -46,7 +46,7 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], aside
     stream: (method, ...call) =>
       inTurn(async (transport) => {
         if (transport === old && method.methodKind === "bidi_streaming") {
-          throw new ConnectError("HTTP/1.1 has no streams that go both ways", Code.Unimplemented);
+          throw new ConnectError("HTTP/1.1 does not support bidirectional streams", Code.Unimplemented);
         }
         return transport.stream(method, ...call);
       }),

@@ -75,5 +75,5 @@ function notTried(failure: unknown): unknown {
     return failure; // such as a refused connection or a certificate that is not trusted, which holds for this request too
   }
   const why = failure === undefined ? "" : `: ${ConnectError.from(failure).rawMessage}`;
-  return notSent(`not tried, as a connection failed a moment ago${why}`);
+  return notSent(`backing off after a recent connection failure${why}`);
 }
