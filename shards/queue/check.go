@@ -30,22 +30,13 @@ const (
 	peekMax           = 100
 	peekSkipMax       = 10_000
 	listMax           = 100
-	deliveriesMax     = 1000
-	inFlightMax       = 1_000_000
 	// answerBytesMax is about how much one answer has: one message more may follow.
 	answerBytesMax = 1 << 20
 
 	visibilityMax  = 12 * time.Hour
 	delayMax       = 365 * 24 * time.Hour
-	retentionMin   = time.Minute
-	retentionMax   = 365 * 24 * time.Hour
-	dedupWindowMax = 24 * time.Hour
 	receiveWaitMax = time.Minute
 	awaitMax       = time.Hour
-
-	// The bounds of rates, for each second.
-	rateMin = 1. / (24 * 3600)
-	rateMax = 100_000
 )
 
 func checkNamed[R named](req R) error { return checkName("queue", req.GetQueue()) }
@@ -180,49 +171,6 @@ func checkReasons(req *flotillav1.NackMessagesRequest) error {
 
 func checkExtend(req *flotillav1.ExtendMessagesRequest) error {
 	return cmp.Or(checkReceipts(req), procedure.CheckDuration("visibility", req.GetVisibility(), 0, visibilityMax))
-}
-
-func checkSet(req *flotillav1.SetQueueRequest) error {
-	settings := req.GetSettings()
-	letters, most := settings.GetDeadLetterQueue(), settings.GetDeliveriesMax()
-	return cmp.Or(
-		checkNamed(req),
-		procedure.CheckDuration("settings.visibility", settings.GetVisibility(), 0, visibilityMax),
-		procedure.CheckDuration("settings.retention", settings.GetRetention(), retentionMin, retentionMax),
-		procedure.CheckDuration("settings.delay", settings.GetDelay(), 0, delayMax),
-		procedure.CheckDuration("settings.dedup_window", settings.GetDedupWindow(), time.Second, dedupWindowMax),
-		procedure.Require(most <= deliveriesMax, "settings.deliveries_max", "must be 1 to %d, or 0 for no end", deliveriesMax),
-		procedure.Require(most == 0 || letters != "",
-			"settings.dead_letter_queue", "must be set with deliveries_max: it gets the messages that nobody could deal with"),
-		procedure.Require(letters != req.GetQueue(), "settings.dead_letter_queue", "must be another queue: a dead letter would be delivered again for ever"),
-		procedure.Require(!settings.GetStops() || settings.GetFifo(), "settings.stops", "is for queues that are first in, first out: set fifo too"),
-		procedure.Require(!settings.GetStops() || most > 0, "settings.stops", "takes deliveries_max: a group stops at a message that has had them all"),
-		checkNameLength(letters),
-	)
-}
-
-// checkLimits is checkSet for what came with levelLimits.
-func checkLimits(s *flotillav1.QueueSettings) error {
-	within := func(field string, most uint32) error {
-		return procedure.Require(most <= inFlightMax, field, "must be 1 to %d, or 0 for any number", inFlightMax)
-	}
-	rate := func(field string, perSecond float64) error {
-		return procedure.Require(perSecond == 0 || perSecond >= rateMin && perSecond <= rateMax, field,
-			"must be from one a day (0.0000116) to %d, or 0 for any number", rateMax)
-	}
-	all, each := s.GetInFlightMax(), s.GetGroupInFlightMax()
-	rateOfAll, rateOfEach := s.GetDeliveriesPerSecond(), s.GetGroupDeliveriesPerSecond()
-	return cmp.Or(
-		within("settings.in_flight_max", all),
-		within("settings.group_in_flight_max", each),
-		rate("settings.deliveries_per_second", rateOfAll),
-		rate("settings.group_deliveries_per_second", rateOfEach),
-		procedure.Require(each == 0 || !s.GetFifo(), "settings.group_in_flight_max",
-			"is not for a queue that is first in, first out: each group has one message under way there"),
-		procedure.Require(all == 0 || each <= all, "settings.group_in_flight_max", "must not be above in_flight_max, which holds for all groups together: lower it, or leave it out"),
-		procedure.Require(rateOfAll == 0 || rateOfEach <= rateOfAll, "settings.group_deliveries_per_second",
-			"must not be above deliveries_per_second, which holds for all groups together: lower it, or leave it out"),
-	)
 }
 
 // checkNotes is checkSet for what came with levelVersions.

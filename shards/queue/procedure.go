@@ -29,6 +29,8 @@ func Procedure() *procedure.Procedure {
 			visit(m.GetAttributes())
 		}
 	}
+	setting := accessed(declare(6, manages, checkSet), setAccess)
+	setting.LevelOf = setLevel
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
@@ -39,7 +41,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest]).FreeingSpace(), ack),
 			procedure.Write(newer(declare(4, receives, checkNack), explaining).FreeingSpace(), nack),
 			procedure.Write(declare(5, receives, checkExtend).FreeingSpace(), extend),
-			procedure.Write(newer(accessed(declare(6, manages, checkSet), setting), setsAnew), set),
+			procedure.Write(setting, set),
 			procedure.Write(declare(7, manages, checkNamed[*flotillav1.PurgeQueueRequest]).FreeingSpace(), purge),
 			procedure.Write(newer(accessed(declare(8, receives, checkRedrive), redriving), (*flotillav1.RedriveMessagesRequest).GetExisting), redrive),
 			procedure.Write(declare(9, manages, checkResume), resume),
@@ -113,12 +115,6 @@ func peeksAnew(req *flotillav1.PeekMessagesRequest) bool {
 	return req.GetSkip() > 0 || req.GetBodyBytesMax() > 0
 }
 
-func setsAnew(req *flotillav1.SetQueueRequest) bool {
-	s := req.GetSettings()
-	return req.IfVersion != nil || req.GetNotes() != nil ||
-		s.GetInFlightMax() > 0 || s.GetGroupInFlightMax() > 0 || s.GetDeliveriesPerSecond() > 0 || s.GetGroupDeliveriesPerSecond() > 0
-}
-
 func explaining(req *flotillav1.NackMessagesRequest) bool {
 	return req.GetReason() != "" || req.GetDeadLetter()
 }
@@ -134,14 +130,6 @@ func accessed[R proto.Message](d procedure.Declaration[R], more func(R) []proced
 	first := d.Access
 	d.Access = func(req R) []procedure.Access { return append(first(req), more(req)...) }
 	return d
-}
-
-// setting: a queue sends to that of its dead letters.
-func setting(req *flotillav1.SetQueueRequest) []procedure.Access {
-	if letters := req.GetSettings().GetDeadLetterQueue(); letters != "" {
-		return []procedure.Access{procedure.On(sends, letters)}
-	}
-	return nil
 }
 
 // leaving: what hangs on leases is touched by who may receive.

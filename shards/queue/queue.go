@@ -1,9 +1,6 @@
 package queue
 
 import (
-	"cmp"
-	"time"
-
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -110,32 +107,6 @@ func (q *queue) change() {
 	if q.GetCounts() == nil {
 		q.Counts = &flotillav1.QueueCounts{}
 	}
-}
-
-const (
-	visibilityDefault  = 30 * time.Second
-	dedupWindowDefault = 5 * time.Minute
-)
-
-// visibilityMS is the queue's visibility, unless another one is asked for.
-func (q *queue) visibilityMS(asked *durationpb.Duration) uint64 {
-	if asked != nil {
-		return ms(asked)
-	}
-	return cmp.Or(ms(q.GetSettings().GetVisibility()), uint64(visibilityDefault.Milliseconds()))
-}
-
-func (q *queue) dedupWindowMS() uint64 {
-	return cmp.Or(ms(q.GetSettings().GetDedupWindow()), uint64(dedupWindowDefault.Milliseconds()))
-}
-
-// orderedDelayMS is the delay of a queue that is first in, first out: whatever comes to it waits for so
-// long, so that nothing overtakes.
-func (q *queue) orderedDelayMS() uint64 {
-	if !q.GetSettings().GetFifo() {
-		return 0
-	}
-	return ms(q.GetSettings().GetDelay())
 }
 
 // ms is a time in milliseconds, 0 if it is absent.

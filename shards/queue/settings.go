@@ -1,0 +1,137 @@
+package queue
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/procedure"
+)
+
+// The defaults and bounds of queue settings. Rates are per second.
+const (
+	visibilityDefault  = 30 * time.Second
+	dedupWindowDefault = 5 * time.Minute
+	dedupWindowMax     = 24 * time.Hour
+	retentionMin       = time.Minute
+	retentionMax       = 365 * 24 * time.Hour
+	deliveriesMax      = 1000
+	inFlightMax        = 1_000_000
+	rateMin            = 1. / (24 * 3600)
+	rateMax            = 100_000
+)
+
+// setLevel returns the feature level that the request's fields require, or 0 if they are as old as queues.
+func setLevel(req *flotillav1.SetQueueRequest) uint32 {
+	switch s := req.GetSettings(); { // highest level first
+	case req.IfVersion != nil, req.GetNotes() != nil:
+		return levelVersions
+	case s.GetInFlightMax() > 0, s.GetGroupInFlightMax() > 0, s.GetDeliveriesPerSecond() > 0, s.GetGroupDeliveriesPerSecond() > 0:
+		return levelLimits
+	}
+	return 0
+}
+
+// setAccess requires permission to send to the dead-letter queue.
+func setAccess(req *flotillav1.SetQueueRequest) []procedure.Access {
+	if letters := req.GetSettings().GetDeadLetterQueue(); letters != "" {
+		return []procedure.Access{procedure.On(sends, letters)}
+	}
+	return nil
+}
+
+// checkSet validates the settings that exist at every feature level.
+func checkSet(req *flotillav1.SetQueueRequest) error {
+	settings := req.GetSettings()
+	letters, most := settings.GetDeadLetterQueue(), settings.GetDeliveriesMax()
+	return cmp.Or(
+		checkNamed(req),
+		procedure.CheckDuration("settings.visibility", settings.GetVisibility(), 0, visibilityMax),
+		procedure.CheckDuration("settings.retention", settings.GetRetention(), retentionMin, retentionMax),
+		procedure.CheckDuration("settings.delay", settings.GetDelay(), 0, delayMax),
+		procedure.CheckDuration("settings.dedup_window", settings.GetDedupWindow(), time.Second, dedupWindowMax),
+		procedure.Require(most <= deliveriesMax, "settings.deliveries_max", "must be 1 to %d, or 0 for no end", deliveriesMax),
+		procedure.Require(most == 0 || letters != "",
+			"settings.dead_letter_queue", "must be set with deliveries_max: it gets the messages that nobody could deal with"),
+		procedure.Require(letters != req.GetQueue(), "settings.dead_letter_queue", "must be another queue: a dead letter would be delivered again for ever"),
+		procedure.Require(!settings.GetStops() || settings.GetFifo(), "settings.stops", "is for queues that are first in, first out: set fifo too"),
+		procedure.Require(!settings.GetStops() || most > 0, "settings.stops", "takes deliveries_max: a group stops at a message that has had them all"),
+		checkNameLength(letters),
+	)
+}
+
+// checkLimits validates the settings that were added in levelLimits.
+func checkLimits(s *flotillav1.QueueSettings) error {
+	within := func(field string, most uint32) error {
+		return procedure.Require(most <= inFlightMax, field, "must be 1 to %d, or 0 for any number", inFlightMax)
+	}
+	rate := func(field string, perSecond float64) error {
+		return procedure.Require(perSecond == 0 || perSecond >= rateMin && perSecond <= rateMax, field,
+			"must be from one a day (0.0000116) to %d, or 0 for any number", rateMax)
+	}
+	all, each := s.GetInFlightMax(), s.GetGroupInFlightMax()
+	rateOfAll, rateOfEach := s.GetDeliveriesPerSecond(), s.GetGroupDeliveriesPerSecond()
+	return cmp.Or(
+		within("settings.in_flight_max", all),
+		within("settings.group_in_flight_max", each),
+		rate("settings.deliveries_per_second", rateOfAll),
+		rate("settings.group_deliveries_per_second", rateOfEach),
+		procedure.Require(each == 0 || !s.GetFifo(), "settings.group_in_flight_max",
+			"is not for a queue that is first in, first out: each group has one message under way there"),
+		procedure.Require(all == 0 || each <= all, "settings.group_in_flight_max", "must not be above in_flight_max, which holds for all groups together: lower it, or leave it out"),
+		procedure.Require(rateOfAll == 0 || rateOfEach <= rateOfAll, "settings.group_deliveries_per_second",
+			"must not be above deliveries_per_second, which holds for all groups together: lower it, or leave it out"),
+	)
+}
+
+func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueueResponse, error) {
+	s := &session{tx: tx}
+	q := s.open(req.GetQueue())
+	versioned := tx.Level() >= levelVersions
+	if versioned && req.IfVersion != nil && req.GetIfVersion() != q.version() {
+		return nil, q.otherVersion()
+	}
+	before, wanted := q.GetSettings(), req.GetSettings()
+	if q.messages() > 0 && (before.GetFifo() != wanted.GetFifo() || wanted.GetFifo() && ms(before.GetDelay()) != ms(wanted.GetDelay())) {
+		return nil, ErrNotEmpty
+	}
+	if tx.Level() >= levelLimits {
+		if err := checkLimits(wanted); err != nil {
+			return nil, err
+		}
+	}
+	if versioned {
+		if err := q.nextVersion(req.GetNotes()); err != nil {
+			return nil, err
+		}
+	}
+	q.change()
+	limits := q.groupBounds()
+	if q.Settings = req.GetSettings(); q.groupBounds() != limits && q.GetReady() > 0 {
+		q.relist()
+	}
+	s.save()
+	return &flotillav1.SetQueueResponse{}, nil
+}
+
+// visibilityMS returns the requested visibility timeout, or the queue's default.
+func (q *queue) visibilityMS(requested *durationpb.Duration) uint64 {
+	if requested != nil {
+		return ms(requested)
+	}
+	return cmp.Or(ms(q.GetSettings().GetVisibility()), uint64(visibilityDefault.Milliseconds()))
+}
+
+func (q *queue) dedupWindowMS() uint64 {
+	return cmp.Or(ms(q.GetSettings().GetDedupWindow()), uint64(dedupWindowDefault.Milliseconds()))
+}
+
+// orderedDelayMS returns the delay of a FIFO queue. It applies to every incoming message, which preserves their order.
+func (q *queue) orderedDelayMS() uint64 {
+	if !q.GetSettings().GetFifo() {
+		return 0
+	}
+	return ms(q.GetSettings().GetDelay())
+}
