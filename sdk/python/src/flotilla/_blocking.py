@@ -25,9 +25,9 @@ from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
+from ._txn_types import Condition, Operation, Result
 from ._wire import Data, Duration, Fence
 from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
-from .txn import Condition, Operation, Result
 
 T = TypeVar("T")
 Item = TypeVar("Item")

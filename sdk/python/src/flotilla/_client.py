@@ -20,9 +20,9 @@ from ._lock import AsyncElections, AsyncLocks
 from ._queue import AsyncQueue, QueueInfo, queue_info
 from ._registry import AsyncRegistry
 from ._schedule import AsyncSchedules
+from ._txn_types import Condition, Operation, Result
 from ._wire import Duration, Fence, int_of, to_seconds
 from ._workgroup import AsyncWorkGroups
-from .txn import Condition, Operation, Result
 
 T = TypeVar("T")
 

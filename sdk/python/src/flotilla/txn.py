@@ -9,12 +9,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from ._kv import entry_in, entry_of, key_range, named_range
 from ._message import NewMessage, new_message, sent_of
+from ._txn_types import Condition, Operation, Result
 from ._wire import Data, Json, int_of, to_bytes
 
 if TYPE_CHECKING:
@@ -40,16 +39,6 @@ __all__ = [
 ]
 
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class Condition:
-    """A condition that the server evaluates. Use `Key` to create conditions."""
-
-    _compare: Json
-
-    def __bool__(self) -> bool:
-        raise TypeError("a condition has no truth value: pass several in a list instead of using `and` or `not`")
 
 
 class Field(Generic[T]):
@@ -94,28 +83,6 @@ class Key:
     @property
     def absent(self) -> Condition:
         return self.version == 0
-
-
-@dataclass(frozen=True, slots=True)
-class Operation:
-    """An operation in a transaction. Use the functions in `flotilla.txn` to create operations."""
-
-    _kind: str
-    _request: Json
-    _result: Callable[[Json], Any]
-
-
-@dataclass(frozen=True, slots=True)
-class Result:
-    """The result of a transaction. It is truthy if all conditions were true."""
-
-    succeeded: bool
-    revision: int
-    results: list[Any]
-    """The results of the executed operations, in order."""
-
-    def __bool__(self) -> bool:
-        return self.succeeded
 
 
 def get(key: Data) -> Operation:
