@@ -1,5 +1,5 @@
 import { timestampDate } from "@bufbuild/protobuf/wkt";
-import type { CallOptions } from "./connection.js";
+import type { CallOptions } from "./call.js";
 import type { APIKey } from "./gen/flotilla/v1/tenant_pb.js";
 import { type Permission, permissionOf } from "./permission.js";
 

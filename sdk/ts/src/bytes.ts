@@ -27,7 +27,9 @@ export function encode(data: Data): Uint8Array<ArrayBuffer> {
     return encoder.encode(data);
   }
   if (!ArrayBuffer.isView(data)) {
-    throw invalid(`keys and values must be strings or Uint8Arrays, not ${data === null ? "null" : typeof data}: use json(value) to encode JSON`);
+    throw invalid(
+      `keys and values must be strings or Uint8Arrays, not ${data === null ? "null" : typeof data}: use json(value) to encode JSON`,
+    );
   }
   // Protobuf requires a buffer that is not shared with another thread.
   return data as Uint8Array<ArrayBuffer>;

@@ -1,6 +1,7 @@
+import type { CallOptions } from "./call.js";
 import { Configs } from "./config.js";
 import { type ClientOptions, connect } from "./connect.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
 import { Elections } from "./election.js";
 import type { ClientState } from "./health.js";
 import { KV } from "./kv.js";
@@ -10,8 +11,9 @@ import { Queue } from "./queue.js";
 import { listQueues, type QueueInfo } from "./queue-info.js";
 import { Registry } from "./registry.js";
 import { Schedules } from "./schedule.js";
+import type { Transaction } from "./step.js";
 import { Tenant } from "./tenant.js";
-import { type Transaction, type TransactionResult, transact } from "./transaction.js";
+import { type TransactionResult, transact } from "./transaction.js";
 import { WorkGroups } from "./workgroup.js";
 
 /** The maximum number of namespace handles that a client caches. */

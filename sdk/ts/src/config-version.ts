@@ -2,6 +2,17 @@ import { timestampDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode, parse } from "./bytes.js";
 import type { ConfigDocument, GetConfigResponse, Rollout as RolloutMessage } from "./gen/flotilla/v1/config_pb.js";
 
+/** Identifies a client for rollouts. */
+export interface Subject {
+  /**
+   * An identity, such as a user ID. The same subject always gets the same version. Without a subject, only 100%
+   * rollouts apply.
+   */
+  readonly subject?: string;
+  /** Labels to match against a rollout's labels. */
+  readonly labels?: Readonly<Record<string, string>>;
+}
+
 /** Selects the clients that receive a version first. */
 export interface Rollout {
   /** The percentage of subjects with matching labels that receive the version. Default: 100. */

@@ -1,5 +1,5 @@
-import type { Configs, Subject } from "./config.js";
-import type { ConfigVersion } from "./config-version.js";
+import type { CallOptions } from "./call.js";
+import type { ConfigVersion, PublishedVersion, Subject } from "./config-version.js";
 import { either, whenEnded } from "./ending.js";
 import { FlotillaError, report } from "./errors.js";
 import { Holding } from "./holding.js";
@@ -45,6 +45,17 @@ export type WatchConfigOptions<T = unknown> = Subject & {
   readonly onError?: (error: unknown) => void;
 };
 
+/** The part of `Configs` that a watch reads from. */
+interface ConfigSource {
+  get(name: string, options: CallOptions & { readonly version: bigint }): Promise<ConfigVersion | undefined>;
+  history(name: string, options: CallOptions): AsyncIterable<PublishedVersion>;
+  observeFrom(
+    names: readonly string[],
+    options: Subject & { readonly signal?: AbortSignal },
+    worked: boolean,
+  ): AsyncIterable<ReadonlyMap<string, ConfigVersion>>;
+}
+
 /** A value and the document version that it came from. */
 interface State<T> {
   readonly value: T;
@@ -58,7 +69,7 @@ const triedMax = 20;
 
 /** The value of a configuration document, which updates automatically. */
 export class WatchedConfig<T> extends Holding {
-  readonly #configs: Configs;
+  readonly #configs: ConfigSource;
   readonly #name: string;
   readonly #schema: Schema<T>;
   readonly #options: WatchConfigOptions<T>;
@@ -68,7 +79,7 @@ export class WatchedConfig<T> extends Holding {
   #state: State<T> | undefined;
   #error: unknown;
 
-  private constructor(configs: Configs, name: string, schema: Schema<T>, options: WatchConfigOptions<T>) {
+  private constructor(configs: ConfigSource, name: string, schema: Schema<T>, options: WatchConfigOptions<T>) {
     super();
     this.#configs = configs;
     this.#name = name;
@@ -77,7 +88,7 @@ export class WatchedConfig<T> extends Holding {
   }
 
   /** @internal */
-  static async begin<T>(configs: Configs, name: string, schema: Schema<T>, options: WatchConfigOptions<T>): Promise<WatchedConfig<T>> {
+  static async begin<T>(configs: ConfigSource, name: string, schema: Schema<T>, options: WatchConfigOptions<T>): Promise<WatchedConfig<T>> {
     const watched = new WatchedConfig(configs, name, schema, options);
     try {
       await watched.#start();

@@ -1,5 +1,6 @@
 import type { Duration } from "@bufbuild/protobuf/wkt";
 import type { Data } from "./bytes.js";
+import type { CallOptions } from "./call.js";
 import {
   type ConfigDetails,
   type ConfigInfo,
@@ -12,25 +13,15 @@ import {
   type Rollout,
   rolloutInfo,
   rolloutMessage,
+  type Subject,
 } from "./config-version.js";
 import { type WatchConfigOptions, WatchedConfig } from "./config-watch.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
 import { FlotillaError } from "./errors.js";
 import { follow } from "./follow.js";
 import { type ConfigDocument, ConfigService, type GetConfigResponse } from "./gen/flotilla/v1/config_pb.js";
 import type { Fence } from "./kv-options.js";
 import type { Schema } from "./schema.js";
-
-/** Identifies a client for rollouts. */
-export interface Subject {
-  /**
-   * An identity, such as a user ID. The same subject always gets the same version. Without a subject, only 100%
-   * rollouts apply.
-   */
-  readonly subject?: string;
-  /** Labels to match against a rollout's labels. */
-  readonly labels?: Readonly<Record<string, string>>;
-}
 
 /** Options for all changes to a document. */
 export interface ConfigChangeOptions extends CallOptions {

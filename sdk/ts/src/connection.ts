@@ -3,6 +3,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { anyPack, anyUnpack, type MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
 import { shared } from "#transport";
+import type { Caller, CallOptions } from "./call.js";
 import { either } from "./ending.js";
 import { closed, type FlotillaError, fromCall, invalid } from "./errors.js";
 import { Gathering, type OpenStreams } from "./gathering.js";
@@ -10,21 +11,10 @@ import { BatchRequestSchema, KVService, type Operation, type OperationResult, Op
 import { type ClientState, Health } from "./health.js";
 import { Keeper } from "./keeper.js";
 import { Lasting } from "./lasting.js";
-import type { Awaiting } from "./loss.js";
 import { randomHex } from "./random.js";
 import { type Attempt, Retries } from "./retry.js";
+import type { Awaiting } from "./waits.js";
 import { Watches } from "./watches.js";
-
-/** Options for every call. */
-export interface CallOptions {
-  /** Cancels the call, which then rejects with the signal's reason. A write may still have been applied. */
-  readonly signal?: AbortSignal;
-  /**
-   * The timeout in milliseconds, including retries. Default: the client's timeout. A write with an unknown outcome
-   * is retried for at most nine minutes, because the server remembers request IDs for ten.
-   */
-  readonly timeoutMs?: number;
-}
 
 /** @internal Optional features of a connection. */
 export interface Extras {
@@ -42,7 +32,7 @@ const probeMs = 5000;
 const noSideEffects = 1 satisfies MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
 
 /** @internal Sends, batches, retries and cancels calls. All handles of a client share one connection. */
-export class Connection {
+export class Connection implements Caller {
   readonly transport: Transport;
   /** The default timeout of a call. */
   readonly timeoutMs: number;

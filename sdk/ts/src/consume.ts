@@ -1,10 +1,10 @@
-import type { CallOptions } from "./connection.js";
+import type { CallOptions } from "./call.js";
 import { either, whenEnded } from "./ending.js";
 import { FlotillaError, fromCall, invalid, report } from "./errors.js";
 import { failureOf, type Lasting } from "./lasting.js";
-import type { Message } from "./message.js";
+import type { Message, SourceQueue } from "./message.js";
 import { isPermanent } from "./permanent.js";
-import type { Queue } from "./queue.js";
+import type { QueueInfo } from "./queue-info.js";
 import { after, restMs } from "./time.js";
 
 export interface ConsumeOptions {
@@ -44,6 +44,15 @@ const settleMs = 10_000;
 /** How long the server can be relied on to remember a request ID and repeat its response. */
 const knownMs = 9 * 60_000;
 
+/** The part of a `Queue` that a consumer uses. */
+interface ConsumedQueue extends SourceQueue {
+  get(): Promise<QueueInfo>;
+  receiveOnce(options: { readonly max: number; readonly visibilityMs: number }, requestId: string): Promise<Message[]>;
+  ready(waitMs: number, options: CallOptions): Promise<boolean>;
+  lasting(worked: boolean): Lasting;
+  requestId(): string;
+}
+
 /** A message that is being handled, acknowledged or nacked. */
 interface Held {
   readonly message: Message;
@@ -53,7 +62,7 @@ interface Held {
 }
 
 export async function consume(
-  queue: Queue,
+  queue: ConsumedQueue,
   closed: AbortSignal,
   handler: (message: Message, signal: AbortSignal) => unknown,
   options: ConsumeOptions,
@@ -69,7 +78,7 @@ export async function consume(
 }
 
 class Consumer {
-  readonly #queue: Queue;
+  readonly #queue: ConsumedQueue;
   readonly #handler: (message: Message, signal: AbortSignal) => unknown;
   readonly #options: ConsumeOptions;
   readonly #concurrency: number;
@@ -87,7 +96,7 @@ class Consumer {
   /** Wakes the receive loop while it waits for capacity. */
   #wake = () => {};
 
-  constructor(queue: Queue, handler: (message: Message, signal: AbortSignal) => unknown, options: ConsumeOptions) {
+  constructor(queue: ConsumedQueue, handler: (message: Message, signal: AbortSignal) => unknown, options: ConsumeOptions) {
     this.#queue = queue;
     this.#handler = handler;
     this.#options = options;

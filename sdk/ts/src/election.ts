@@ -1,8 +1,9 @@
 import { create } from "@bufbuild/protobuf";
 import { anyPack, timestampDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode } from "./bytes.js";
+import type { CallOptions } from "./call.js";
 import { Claim, type ClaimOptions, type Held, type Line, take } from "./claim.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
 import { either } from "./ending.js";
 import { follow } from "./follow.js";
 import { AwaitLeadershipRequestSchema, ElectionService, type LeaderResponse } from "./gen/flotilla/v1/election_pb.js";

@@ -1,5 +1,6 @@
 import type { Duration } from "@bufbuild/protobuf/wkt";
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { either } from "./ending.js";
 import { durationOf } from "./time.js";
 

@@ -1,4 +1,4 @@
-import type { CallOptions } from "./connection.js";
+import type { CallOptions } from "./call.js";
 import type { FlotillaError } from "./errors.js";
 
 /**

@@ -6,16 +6,12 @@
 
 export type { ApiKeyInfo, ApiKeyOptions, RotateOptions } from "./apikey.js";
 export { type Data, json, type Keys } from "./bytes.js";
+export type { CallOptions } from "./call.js";
+export type { Change, ChangeBatch } from "./change.js";
 export type { Claim, ClaimOptions } from "./claim.js";
 export { Client, createClient, Namespace } from "./client.js";
-export {
-  type ConfigChangeOptions,
-  Configs,
-  type PublishOptions,
-  type RollbackOptions,
-  type RolloutOptions,
-  type Subject,
-} from "./config.js";
+export { type ConfigChangeOptions, Configs, type PublishOptions, type RollbackOptions, type RolloutOptions } from "./config.js";
+export type { Subject } from "./config-version.js";
 export {
   type ConfigDetails,
   type ConfigInfo,
@@ -27,10 +23,10 @@ export {
 } from "./config-version.js";
 export { type ConfigStore, type WatchConfigOptions, WatchedConfig } from "./config-watch.js";
 export type { ClientOptions } from "./connect.js";
-export type { CallOptions } from "./connection.js";
 export type { ConsumeOptions } from "./consume.js";
 export type { Credential, Token } from "./credential.js";
 export { Elections, type Leader, Leadership } from "./election.js";
+export { Entry } from "./entry.js";
 export * from "./errors.js";
 export type { Reason } from "./gen/flotilla/v1/error_pb.js";
 export type { Limits, Usage } from "./gen/flotilla/v1/tenant_pb.js";
@@ -38,7 +34,7 @@ export type { ClientState } from "./health.js";
 export { type HealthState, type Instance, type InstanceOptions, pick } from "./instance.js";
 export type { IssuerInfo, IssuerOptions, IssuerRule } from "./issuer.js";
 export { type Job, type JobKind, Jobs, jobKind, newJob } from "./jobs.js";
-export { Entry, KV } from "./kv.js";
+export { KV } from "./kv.js";
 export type {
   AddOptions,
   ChangeOptions,
@@ -54,6 +50,7 @@ export { type GrantOptions, Lease, type LeaseInfo, Leases } from "./lease.js";
 export { Live, type LiveOptions } from "./live.js";
 export { type Lock, type LockClaim, type LockInfo, type LockOptions, Locks } from "./lock.js";
 export { type Delivery, Message, type MessageOptions, type NackOptions, type NewMessage, StoredMessage } from "./message.js";
+export type { Partition, Work, WorkOptions } from "./partition.js";
 export { permanent } from "./permanent.js";
 export type { ActionName, Permission } from "./permission.js";
 export {
@@ -74,18 +71,15 @@ export { Schedules } from "./schedule.js";
 export type { Run, ScheduleInfo, ScheduleMessage, ScheduleOptions, When } from "./schedule-info.js";
 export type { Schema, SchemaResult } from "./schema.js";
 export { ServiceCache, type ServiceCacheOptions } from "./service-cache.js";
-export type { Step } from "./step.js";
+export type { If, Step, Transaction } from "./step.js";
 export { type NamespaceInfo, Tenant, type TokenOptions, type UsageHour } from "./tenant.js";
-export type { If, StepResult, Transaction, TransactionResult } from "./transaction.js";
-export type { Change, ChangeBatch, WatchOptions } from "./watch.js";
+export type { StepResult, TransactionResult } from "./transaction.js";
+export type { WatchOptions } from "./watch.js";
 export {
-  type Partition,
   type PartitionInfo,
-  type Work,
   type WorkerInfo,
   type WorkGroupDetails,
   type WorkGroupInfo,
   type WorkGroupSettings,
   WorkGroups,
-  type WorkOptions,
 } from "./workgroup.js";

@@ -2,9 +2,8 @@ import { create } from "@bufbuild/protobuf";
 import { json } from "./bytes.js";
 import { FlotillaError } from "./errors.js";
 import { MessageSchema } from "./gen/flotilla/v1/queue_pb.js";
-import { Message, type MessageOptions, type NewMessage, testReceipt } from "./message.js";
+import { Message, type MessageOptions, type NewMessage, type SourceQueue, testReceipt } from "./message.js";
 import { permanent } from "./permanent.js";
-import type { Queue } from "./queue.js";
 import { type Schema, validated } from "./schema.js";
 
 /** The message attribute that holds the job's kind. Producers in other languages use it too. */
@@ -111,10 +110,10 @@ async function read<Args>(schema: Schema<Args>, message: Message, wrong: string)
 }
 
 /** The stub queue for messages created by `Jobs.do`. */
-const nowhere = {
+const nowhere: SourceQueue = {
   name: "test",
   namespace: "default",
   ack: async () => {},
   nack: async () => {},
   extendAll: async () => [undefined],
-} as unknown as Queue;
+};

@@ -1,15 +1,25 @@
-import type { Connection } from "./connection.js";
+import type { Caller } from "./call.js";
 import { FlotillaError, fromCall } from "./errors.js";
 import { LeaseService } from "./gen/flotilla/v1/lease_pb.js";
-import type { Lease } from "./lease.js";
 import { background, backoff, msOf } from "./time.js";
 
 /** The maximum number of leases to renew in one request. */
 const renewedMax = 10_000;
 
+/** The part of a `Lease` that renewal uses. */
+export interface RenewableLease {
+  readonly namespace: string;
+  readonly id: bigint;
+  readonly ttlMs: number;
+  readonly noticeMs: number;
+  readonly lost: FlotillaError | undefined;
+  lostAt: number;
+  end(lost?: FlotillaError): void;
+}
+
 /** The renewal state of a lease. Times are on the `performance.now` clock. */
 interface Kept {
-  readonly lease: Lease;
+  readonly lease: RenewableLease;
   /** When the next renewal is due. */
   renewAt: number;
   /** Whether the lease only backs a waiting claim. It owns nothing yet, so it is lost only when the server says so. */
@@ -28,11 +38,11 @@ interface Kept {
  * Each lease is renewed after a third of its TTL, so two attempts can fail.
  */
 export class Keeper {
-  readonly #connection: Connection;
-  readonly #kept = new Map<Lease, Kept>();
+  readonly #connection: Caller;
+  readonly #kept = new Map<RenewableLease, Kept>();
   #timer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(connection: Connection) {
+  constructor(connection: Caller) {
     this.#connection = connection;
     connection.closed.addEventListener("abort", () => {
       for (const lease of [...this.#kept.keys()]) {
@@ -43,7 +53,7 @@ export class Keeper {
   }
 
   /** Starts renewing a lease. `requestedAt` is when the request that granted it was sent. */
-  add(lease: Lease, asked: number, waiting = false): void {
+  add(lease: RenewableLease, asked: number, waiting = false): void {
     lease.lostAt = asked + lease.ttlMs - lease.noticeMs;
     this.#kept.set(lease, {
       lease,
@@ -57,7 +67,7 @@ export class Keeper {
   }
 
   /** Starts enforcing the lease's local deadline. Returns false, and does nothing, if too little time remains. */
-  hold(lease: Lease): boolean {
+  hold(lease: RenewableLease): boolean {
     const kept = this.#kept.get(lease);
     if (kept === undefined || lease.lostAt - performance.now() < (lease.ttlMs - lease.noticeMs) / 4) {
       return false;
@@ -67,13 +77,13 @@ export class Keeper {
     return true;
   }
 
-  drop(lease: Lease): void {
+  drop(lease: RenewableLease): void {
     this.#kept.delete(lease);
     this.#plan();
   }
 
   /** Renews a lease immediately. */
-  async renew(lease: Lease): Promise<void> {
+  async renew(lease: RenewableLease): Promise<void> {
     const kept = this.#kept.get(lease);
     if (kept !== undefined) {
       await this.#renew(lease.namespace, [kept]);
@@ -81,7 +91,7 @@ export class Keeper {
   }
 
   /** Asks the server whether a lease is alive, and marks it as lost if it is not. */
-  async lives(lease: Lease): Promise<boolean> {
+  async lives(lease: RenewableLease): Promise<boolean> {
     const kept = this.#kept.get(lease);
     await this.renew(lease);
     if (kept?.failures) {

@@ -13,8 +13,9 @@ export function createKeys(options: ClientOptions): KV {
 }
 
 export { type Data, json, type Keys } from "./bytes.js";
+export type { Change } from "./change.js";
 export type { ClientOptions } from "./connect.js";
+export { Entry } from "./entry.js";
 export { AccessError, CompactedError, ConflictError, FlotillaError, QuotaError, UnavailableError } from "./errors.js";
-export { Entry, KV } from "./kv.js";
+export { KV } from "./kv.js";
 export { Live, type LiveOptions } from "./live.js";
-export type { Change } from "./watch.js";

@@ -1,6 +1,6 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { type Keys, keyRange } from "./bytes.js";
-import type { CallOptions } from "./connection.js";
+import type { CallOptions } from "./call.js";
 import { type PreconditionSchema, type RangeRequestSchema, SortTarget } from "./gen/flotilla/v1/kv_pb.js";
 
 /** A precondition for a write. Set at most one field. */

@@ -1,13 +1,15 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { type Data, decode, encode, type Keys, keyRange, parse } from "./bytes.js";
-import type { CallOptions, Connection } from "./connection.js";
+import { type Data, encode, type Keys, keyRange } from "./bytes.js";
+import type { CallOptions } from "./call.js";
+import type { Change, ChangeBatch } from "./change.js";
+import type { Connection } from "./connection.js";
+import { Entry } from "./entry.js";
 import { FlotillaError } from "./errors.js";
 import {
   AddRequestSchema,
   DeleteRequestSchema,
   type DeleteResponse,
   GetRequestSchema,
-  type KeyValue,
   KVService,
   PutRequestSchema,
   RangeRequestSchema,
@@ -27,48 +29,7 @@ import {
 import { Leases } from "./lease.js";
 import { Live, type LiveOptions } from "./live.js";
 import { sha256 } from "./sha256.js";
-import { type Change, type ChangeBatch, type WatchOptions, watch, watchBatches } from "./watch.js";
-
-/** One version of a key. */
-export class Entry {
-  /** The key as bytes. */
-  readonly keyBytes: Uint8Array;
-  /** The value as bytes. */
-  readonly value: Uint8Array;
-  /** The revision at which the key was created. */
-  readonly createRevision: bigint;
-  /** The revision of this version. */
-  readonly revision: bigint;
-  /** The number of writes since the key was created, starting at 1. */
-  readonly version: bigint;
-  /** The lease that the key is attached to, if any. */
-  readonly lease: bigint | undefined;
-
-  /** @internal */
-  constructor(kv: KeyValue) {
-    this.keyBytes = kv.key;
-    this.value = kv.value;
-    this.createRevision = kv.createRevision;
-    this.revision = kv.modRevision;
-    this.version = kv.version;
-    this.lease = kv.lease === 0n ? undefined : kv.lease;
-  }
-
-  /** The key as text. */
-  get key(): string {
-    return decode(this.keyBytes);
-  }
-
-  /** The value as text. */
-  text(): string {
-    return decode(this.value);
-  }
-
-  /** Parses the value as JSON. */
-  json(): unknown {
-    return parse(this.value);
-  }
-}
+import { type WatchOptions, watch, watchBatches } from "./watch.js";
 
 /** The key-value store of a namespace. Keys are ordered byte strings with a version history. */
 export class KV {

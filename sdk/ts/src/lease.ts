@@ -1,5 +1,6 @@
 import { decode } from "./bytes.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { LeaseService } from "./gen/flotilla/v1/lease_pb.js";
 import { Holding } from "./holding.js";
 import { lostLease } from "./keeper.js";

@@ -1,9 +1,11 @@
 import type { Keys } from "./bytes.js";
+import type { ChangeBatch } from "./change.js";
 import type { Connection } from "./connection.js";
 import { either } from "./ending.js";
+import type { Entry } from "./entry.js";
 import { FlotillaError, fromCall, report } from "./errors.js";
 import { Holding } from "./holding.js";
-import type { Entry, KV } from "./kv.js";
+import type { RangeOptions } from "./kv-options.js";
 import type { Lasting } from "./lasting.js";
 import type { FurtherOptions } from "./watch.js";
 
@@ -14,6 +16,12 @@ export interface LiveOptions {
   readonly bytesMax?: number;
   /** Called when an `onChange` listener throws. The entries continue to update. */
   readonly onError?: (error: unknown) => void;
+}
+
+/** The part of `KV` that a live copy reads from. */
+interface KeySource {
+  range(keys: Keys, options: RangeOptions): AsyncIterable<Entry>;
+  watchBatches(keys: Keys, options: FurtherOptions): AsyncIterable<ChangeBatch>;
 }
 
 const bytesMaxDefault = 64 << 20;
@@ -37,7 +45,7 @@ export class Live extends Holding {
   }
 
   /** @internal */
-  static begin(connection: Connection, kv: KV, keys: Keys, options: LiveOptions): Promise<Live> {
+  static begin(connection: Connection, kv: KeySource, keys: Keys, options: LiveOptions): Promise<Live> {
     const live = new Live(options);
     const end = either(connection.closed, live.#left.signal, options.signal);
     return new Promise((begun, failed) => {
@@ -100,7 +108,7 @@ export class Live extends Holding {
 
   /** Loads all entries, and then applies each change until the signal aborts. */
   async #follow(
-    kv: KV,
+    kv: KeySource,
     keys: Keys,
     options: FurtherOptions & { readonly signal: AbortSignal },
     lasting: Lasting,
@@ -136,7 +144,7 @@ export class Live extends Holding {
     }
   }
 
-  async #read(kv: KV, keys: Keys, revision: bigint, signal: AbortSignal): Promise<Entry[]> {
+  async #read(kv: KeySource, keys: Keys, revision: bigint, signal: AbortSignal): Promise<Entry[]> {
     const entries: Entry[] = [];
     let bytes = 0;
     for await (const entry of kv.range(keys, { revision, signal })) {

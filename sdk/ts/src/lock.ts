@@ -1,7 +1,8 @@
 import { create } from "@bufbuild/protobuf";
 import { anyPack, timestampDate } from "@bufbuild/protobuf/wkt";
+import type { CallOptions } from "./call.js";
 import { Claim, type ClaimOptions, keptFor, type Line, take } from "./claim.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
 import { either } from "./ending.js";
 import {
   AwaitLockRequestSchema,

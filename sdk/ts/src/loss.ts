@@ -9,17 +9,6 @@ const firstMs = 100;
 /** The maximum delay before monitoring resumes after a rejection, or if the server is too old to support it. */
 const pauseMaxMs = 60_000;
 
-/** Waits for responses that may take a long time, without keeping the process alive. */
-export interface Awaiting {
-  /**
-   * Resolves to true when the response arrives, or to false if the channel is unavailable. Throws if the request is
-   * rejected.
-   */
-  wait(question: Any, signal: AbortSignal): Promise<boolean>;
-  /** How much longer the channel is unavailable. */
-  readonly closedForMs?: number;
-}
-
 /**
  * Waits until a claim is lost independently of its lease, for example through a forced release, and returns the
  * cause. Returns `undefined` if the signal aborts first.

@@ -5,9 +5,9 @@ import { follow } from "./follow.js";
 import { type AwaitAssignmentResponse, WorkGroupService } from "./gen/flotilla/v1/workgroup_pb.js";
 import type { Lasting } from "./lasting.js";
 import { type Lease, Leases } from "./lease.js";
+import type { Partition, Work, WorkOptions } from "./partition.js";
 import { isPermanent } from "./permanent.js";
 import { durationOf, msOf, pause, restMs } from "./time.js";
-import type { Partition, Work, WorkOptions } from "./workgroup.js";
 
 /** How long a crashed worker keeps its partitions. */
 export const ttlMsDefault = 15_000;

@@ -1,9 +1,9 @@
 import { Client } from "./client.js";
 import { Connection } from "./connection.js";
 import type { Keeper } from "./keeper.js";
-import type { Awaiting } from "./loss.js";
 import { Link } from "./memory/link.js";
 import { Server } from "./memory/server.js";
+import type { Awaiting } from "./waits.js";
 import { Watches } from "./watches.js";
 
 /** A client with an in-memory server and a clock that tests can control. */

@@ -1,9 +1,9 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode, parse } from "./bytes.js";
-import type { CallOptions } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { FlotillaError } from "./errors.js";
 import type { Message as MessageMessage, NewMessageSchema } from "./gen/flotilla/v1/queue_pb.js";
-import type { Queue } from "./queue.js";
 import { durationOf } from "./time.js";
 
 /** Options for one message. */
@@ -133,11 +133,20 @@ export interface Delivery {
   extend(visibilityMs?: number, options?: CallOptions): Promise<void>;
 }
 
+/** The part of a `Queue` that settles and extends its deliveries. */
+export interface SourceQueue {
+  readonly name: string;
+  readonly namespace: string;
+  ack(receipt: string, options: CallOptions): Promise<void>;
+  nack(receipt: string, options: NackOptions): Promise<void>;
+  extendAll(receipts: string[], visibilityMs: number | undefined, options: CallOptions): Promise<(FlotillaError | undefined)[]>;
+}
+
 /** The receipt of messages created by `Jobs.do`. They are not in any queue, so transactions skip their acknowledgements. */
 export const testReceipt = "(test)";
 
 /** Returns the delivery for a receipt. */
-export function deliveryOf(queue: Queue, receipt: string): Delivery {
+export function deliveryOf(queue: SourceQueue, receipt: string): Delivery {
   return {
     receipt,
     queue: queue.name,
@@ -166,7 +175,7 @@ export class Message extends StoredMessage implements Delivery {
   readonly #delivery: Delivery;
 
   /** @internal */
-  constructor(queue: Queue, message: MessageMessage) {
+  constructor(queue: SourceQueue, message: MessageMessage) {
     super(message);
     this.receipt = message.receipt;
     this.queue = queue.name;

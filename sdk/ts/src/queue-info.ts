@@ -1,6 +1,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { invalid } from "./errors.js";
 import {
   type Queue as QueueMessage,

@@ -1,6 +1,7 @@
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode } from "./bytes.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { type ConsumeOptions, consume } from "./consume.js";
 import { type FlotillaError, fromMessage } from "./errors.js";
 import type { Error as ErrorMessage } from "./gen/flotilla/v1/error_pb.js";

@@ -9,8 +9,9 @@ import type { Keys } from "./bytes.js";
 import type { Configs } from "./config.js";
 import type { WatchConfigOptions } from "./config-watch.js";
 import { either, whenEnded } from "./ending.js";
+import type { Entry } from "./entry.js";
 import { FlotillaError, report } from "./errors.js";
-import type { Entry, KV } from "./kv.js";
+import type { KV } from "./kv.js";
 import type { Schema } from "./schema.js";
 import { background, pause } from "./time.js";
 

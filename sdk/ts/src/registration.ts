@@ -1,4 +1,5 @@
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { either } from "./ending.js";
 import { FlotillaError, fromCall, withOutcome } from "./errors.js";
 import { follow } from "./follow.js";

@@ -1,4 +1,5 @@
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { follow } from "./follow.js";
 import { RegistryService } from "./gen/flotilla/v1/registry_pb.js";
 import { type HealthState, healths, type Instance, type InstanceOptions, instanceOf } from "./instance.js";

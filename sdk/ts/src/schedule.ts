@@ -1,5 +1,6 @@
 import { timestampDate } from "@bufbuild/protobuf/wkt";
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { FlotillaError } from "./errors.js";
 import { ScheduleService } from "./gen/flotilla/v1/schedule_pb.js";
 import { type Run, runOf, type ScheduleInfo, type ScheduleOptions, scheduleInfo, scheduleMessage } from "./schedule-info.js";

@@ -1,7 +1,6 @@
-import type { CallOptions } from "./connection.js";
+import type { CallOptions } from "./call.js";
 import { closed } from "./errors.js";
 import { type Instance, pick } from "./instance.js";
-import type { Registry } from "./registry.js";
 
 /** The maximum number of cached services. The least recently used service is evicted first. */
 const servicesMax = 1000;
@@ -22,6 +21,12 @@ export interface ServiceCacheOptions {
   readonly zone?: string;
 }
 
+/** The part of `Registry` that a cache reads from. */
+interface Resolver {
+  resolve(service: string, options: CallOptions): Promise<Instance[]>;
+  watch(service: string, options: { readonly signal: AbortSignal }): AsyncIterable<Instance[]>;
+}
+
 /** A cached service. */
 interface Known {
   readonly left: AbortController;
@@ -38,14 +43,14 @@ interface Known {
  * ```
  */
 export class ServiceCache {
-  readonly #registry: Registry;
+  readonly #registry: Resolver;
   readonly #zone: string | undefined;
   /** Ordered from least to most recently used. */
   readonly #services = new Map<string, Known>();
   #closed = false;
 
   /** @internal */
-  constructor(registry: Registry, options: ServiceCacheOptions) {
+  constructor(registry: Resolver, options: ServiceCacheOptions) {
     this.#registry = registry;
     this.#zone = options.zone;
   }

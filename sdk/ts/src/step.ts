@@ -7,10 +7,65 @@ import type { TxnOperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type InstanceOptions, instanceMessage } from "./instance.js";
 import { type Condition, conditions, type Fence, type RangeQuery, rangeRequest } from "./kv-options.js";
 import { type Delivery, type MessageOptions, newMessage } from "./message.js";
+import type { Partition } from "./partition.js";
 import { type UniqueOptions, unique } from "./queue-unique.js";
 import { type ScheduleOptions, scheduleMessage } from "./schedule-info.js";
-import type { Transaction } from "./transaction.js";
-import type { Partition } from "./workgroup.js";
+
+/** A condition on a key, or on every key in a range. */
+export type If = {
+  /** The comparison operator. Default: `=`. */
+  readonly is?: "=" | "!=" | "<" | ">";
+} & (
+  | {
+      /** The key to compare. */
+      readonly key: Data;
+      readonly keys?: never;
+    }
+  | {
+      /** The keys to compare. The condition must be true for all of them. */
+      readonly keys: Keys;
+      readonly key?: never;
+    }
+) &
+  (
+    | {
+        /** Whether the key exists. */
+        readonly exists: boolean;
+      }
+    | {
+        /** The value, compared in byte order. The condition is false if the key does not exist. */
+        readonly value: Data;
+      }
+    | {
+        /** The revision of the last write, or 0 if the key does not exist. */
+        readonly revision: bigint;
+      }
+    | {
+        /** The number of writes to the key, or 0 if it does not exist. */
+        readonly version: bigint;
+      }
+    | {
+        /** The revision at which the key was created, or 0 if it does not exist. */
+        readonly createRevision: bigint;
+      }
+    | {
+        /** The ID of the key's lease, or 0 for none. */
+        readonly lease: bigint;
+      }
+  );
+
+export interface Transaction {
+  /** The conditions that choose between `do` and `else`. */
+  readonly if?: readonly If[];
+  /** The steps to run if all conditions are true. */
+  readonly do?: readonly Step[];
+  /** The steps to run if any condition is false. */
+  readonly else?: readonly Step[];
+  /** Rejects the request unless this lock is still held. */
+  readonly fence?: Fence;
+  /** An idempotency key. If your application retries with the same ID, the request is applied only once. */
+  readonly requestId?: string;
+}
 
 /** @inline */
 interface Previous {

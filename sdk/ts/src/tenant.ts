@@ -1,6 +1,7 @@
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type ApiKeyInfo, type ApiKeyOptions, apiKeyInfo, type RotateOptions } from "./apikey.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { AuthService } from "./gen/flotilla/v1/auth_pb.js";
 import { type Limits, TenantService, type Usage } from "./gen/flotilla/v1/tenant_pb.js";
 import { type IssuerInfo, type IssuerOptions, issuerInfo, issuerMessage } from "./issuer.js";

@@ -1,8 +1,10 @@
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
-import { type Data, encode, type Keys, keyRange } from "./bytes.js";
+import { encode, keyRange } from "./bytes.js";
+import type { CallOptions } from "./call.js";
 import type { Claim } from "./claim.js";
-import type { CallOptions, Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
+import { Entry } from "./entry.js";
 import {
   Compare_Relation,
   type CompareSchema,
@@ -12,67 +14,9 @@ import {
   TxnRequestSchema,
   type TxnResponse,
 } from "./gen/flotilla/v1/kv_pb.js";
-import { Entry } from "./kv.js";
-import type { Fence } from "./kv-options.js";
 import { Message, testReceipt } from "./message.js";
 import { type SendResult, sendResult } from "./queue.js";
-import { operationOf, type Step } from "./step.js";
-
-/** A condition on a key, or on every key in a range. */
-export type If = {
-  /** The comparison operator. Default: `=`. */
-  readonly is?: "=" | "!=" | "<" | ">";
-} & (
-  | {
-      /** The key to compare. */
-      readonly key: Data;
-      readonly keys?: never;
-    }
-  | {
-      /** The keys to compare. The condition must be true for all of them. */
-      readonly keys: Keys;
-      readonly key?: never;
-    }
-) &
-  (
-    | {
-        /** Whether the key exists. */
-        readonly exists: boolean;
-      }
-    | {
-        /** The value, compared in byte order. The condition is false if the key does not exist. */
-        readonly value: Data;
-      }
-    | {
-        /** The revision of the last write, or 0 if the key does not exist. */
-        readonly revision: bigint;
-      }
-    | {
-        /** The number of writes to the key, or 0 if it does not exist. */
-        readonly version: bigint;
-      }
-    | {
-        /** The revision at which the key was created, or 0 if it does not exist. */
-        readonly createRevision: bigint;
-      }
-    | {
-        /** The ID of the key's lease, or 0 for none. */
-        readonly lease: bigint;
-      }
-  );
-
-export interface Transaction {
-  /** The conditions that choose between `do` and `else`. */
-  readonly if?: readonly If[];
-  /** The steps to run if all conditions are true. */
-  readonly do?: readonly Step[];
-  /** The steps to run if any condition is false. */
-  readonly else?: readonly Step[];
-  /** Rejects the request unless this lock is still held. */
-  readonly fence?: Fence;
-  /** An idempotency key. If your application retries with the same ID, the request is applied only once. */
-  readonly requestId?: string;
-}
+import { type If, operationOf, type Step, type Transaction } from "./step.js";
 
 /** The result of one step. The fields that are set depend on the kind of step. */
 export interface StepResult {

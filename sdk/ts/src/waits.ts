@@ -4,7 +4,6 @@ import type { Transport } from "@connectrpc/connect";
 import { either } from "./ending.js";
 import { FlotillaError, fromCall, fromMessage } from "./errors.js";
 import { type AwaitRequest, AwaitRequestSchema, type WaitResult, WaitSchema, WaitService } from "./gen/flotilla/v1/wait_pb.js";
-import type { Awaiting } from "./loss.js";
 import { background } from "./time.js";
 
 /** If there is no response within this time, a proxy may be buffering the stream. */
@@ -14,6 +13,17 @@ const avoidedFirstMs = 1000;
 const avoidedMaxMs = 600_000;
 /** The maximum number of new waits in one message. */
 const messageMax = 1000;
+
+/** Waits for responses that may take a long time, without keeping the process alive. */
+export interface Awaiting {
+  /**
+   * Resolves to true when the response arrives, or to false if the channel is unavailable. Throws if the request is
+   * rejected.
+   */
+  wait(question: Any, signal: AbortSignal): Promise<boolean>;
+  /** How much longer the channel is unavailable. */
+  readonly closedForMs?: number;
+}
 
 /** Multiplexes a client's waits over one stream, which stays open while any wait is pending. */
 export class Waits implements Awaiting {

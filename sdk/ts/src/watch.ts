@@ -1,46 +1,13 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Keys, keyRange } from "./bytes.js";
+import type { Change, ChangeBatch } from "./change.js";
 import { type Connection, encoded } from "./connection.js";
 import { either, whenEnded } from "./ending.js";
+import { Entry } from "./entry.js";
 import { type FlotillaError, fromCall } from "./errors.js";
 import { type Event, Event_Type, type WatchCreate, WatchCreateSchema, type WatchResponse } from "./gen/flotilla/v1/watch_pb.js";
-import { Entry } from "./kv.js";
 import type { Lasting } from "./lasting.js";
 import type { Position } from "./watches.js";
-
-/** A change to a key. */
-export type Change =
-  | {
-      /** The type of change. */
-      readonly type: "put";
-      /** The key as text. */
-      readonly key: string;
-      /** The new entry. */
-      readonly entry: Entry;
-      /** The previous entry, if the `previous` option was set. */
-      readonly previous: Entry | undefined;
-      /** The revision of the change. */
-      readonly revision: bigint;
-    }
-  | {
-      /** The type of change. */
-      readonly type: "delete";
-      /** The key as text. */
-      readonly key: string;
-      readonly entry?: never;
-      /** The previous entry, if the `previous` option was set. */
-      readonly previous: Entry | undefined;
-      /** The revision of the change. */
-      readonly revision: bigint;
-    };
-
-/** The changes of zero or more complete revisions. */
-export interface ChangeBatch {
-  /** All changes up to this revision have been delivered. Resume from the next revision to avoid gaps and duplicates. */
-  readonly revision: bigint;
-  /** The changes. A progress notification has none. */
-  readonly changes: readonly Change[];
-}
 
 export interface WatchOptions {
   /** Stops the watch. The loop then ends without an error. */

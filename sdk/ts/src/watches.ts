@@ -1,6 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { Connection } from "./connection.js";
+import type { Caller } from "./call.js";
+import type { ChangeBatch } from "./change.js";
 import { either } from "./ending.js";
 import { fromCall, fromMessage } from "./errors.js";
 import {
@@ -11,7 +12,6 @@ import {
   WatchService,
 } from "./gen/flotilla/v1/watch_pb.js";
 import { background } from "./time.js";
-import type { ChangeBatch } from "./watch.js";
 
 /** A stream is closed after this long without a message. The server sends one every 10 to 15 s. */
 const silenceMs = 45_000;
@@ -70,7 +70,7 @@ export interface Position {
  * waste quota are closed, and their watches restart before the new watches.
  */
 export class Watches {
-  readonly #connection: Connection;
+  readonly #connection: Caller;
   /** Whether the server is known not to support shared streams. */
   readonly #never: boolean;
   /** Whether each watch uses its own stream. It is reset after a disconnect, because the next server may differ. */
@@ -87,7 +87,7 @@ export class Watches {
   /** When streams were last closed to free quota. */
   #madeRoomAt = Number.NEGATIVE_INFINITY;
 
-  constructor(connection: Connection, apart = false) {
+  constructor(connection: Caller, apart = false) {
     this.#connection = connection;
     this.#never = apart;
     this.#apart = apart;
@@ -506,7 +506,7 @@ class Stream {
   }
 
   /** Runs the stream, and returns the error that ended it. */
-  async run({ transport, closed }: Connection): Promise<unknown> {
+  async run({ transport, closed }: Caller): Promise<unknown> {
     const ending = either(closed, this.#end.signal);
     try {
       const response = this.shared

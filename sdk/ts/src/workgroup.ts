@@ -1,5 +1,6 @@
 import { timestampDate } from "@bufbuild/protobuf/wkt";
-import type { CallOptions, Connection } from "./connection.js";
+import type { CallOptions } from "./call.js";
+import type { Connection } from "./connection.js";
 import { FlotillaError } from "./errors.js";
 import {
   type GetWorkGroupResponse,
@@ -7,35 +8,10 @@ import {
   WorkGroupService,
   type WorkGroupSettings as WorkGroupSettingsMessage,
 } from "./gen/flotilla/v1/workgroup_pb.js";
-import type { Fence } from "./kv-options.js";
 import { Membership, ttlMsDefault } from "./membership.js";
+import type { Work, WorkOptions } from "./partition.js";
 import { randomHex } from "./random.js";
 import { durationOf, msOf } from "./time.js";
-
-export interface WorkOptions {
-  /** Stops the worker. `run` returns once all handlers have returned. */
-  readonly signal?: AbortSignal;
-  /** The number of partitions. If set, the group is created when it does not exist. Default: the group's current number. */
-  readonly partitions?: number;
-  /**
-   * The worker's name. A worker that rejoins with the same name within the group's grace period gets its partitions
-   * back.
-   */
-  readonly worker?: string;
-  /** How long after the last heartbeat the worker's partitions are reassigned. Default: 15 s. */
-  readonly ttlMs?: number;
-  /** How long before the TTL expires the handlers are aborted. At most half of `ttlMs`. Default: a third of `ttlMs`. */
-  readonly noticeMs?: number;
-  /** Leaves the group permanently when the signal aborts, so that partitions are reassigned without a grace period. */
-  readonly forGood?: boolean;
-  /**
-   * The delay before a failed partition is retried, given its consecutive failures. Default: about one second,
-   * doubling up to 5 minutes.
-   */
-  readonly backoffMs?: (failures: number) => number;
-  /** Called each time a partition's handler throws. Default: `console.error`. */
-  readonly onError?: (error: unknown, partition: Partition) => void;
-}
 
 export interface WorkGroupSettings {
   /** The number of partitions, from 1 to 4,096. They are numbered from 0. */
@@ -48,22 +24,6 @@ export interface WorkGroupSettings {
    */
   readonly progressWithinMs?: number;
 }
-
-/** A partition that this worker owns. */
-export interface Partition {
-  /** The partition number, starting at 0. */
-  readonly number: number;
-  /** Pass this to writes. The server rejects them once another worker owns the partition. */
-  readonly fence: Fence;
-  /** The name of the work group. */
-  readonly group: string;
-  /** The token of this worker's membership in the group. */
-  readonly worker: bigint;
-  /** Reports progress. Required if the group has `progressWithinMs`. */
-  progress(): void;
-}
-
-export type Work = (partition: Partition, signal: AbortSignal) => unknown;
 
 /** An assigned partition. */
 export interface PartitionInfo {

@@ -1,7 +1,6 @@
-import type { Connection } from "../connection.js";
+import type { Caller } from "../call.js";
 import { fromCall } from "../errors.js";
-import { Keeper, lostLease } from "../keeper.js";
-import type { Lease } from "../lease.js";
+import { Keeper, lostLease, type RenewableLease } from "../keeper.js";
 import type { Leases } from "./leases.js";
 
 /**
@@ -11,9 +10,9 @@ import type { Leases } from "./leases.js";
 export class Link extends Keeper {
   readonly #leasesOf: (namespace: string) => Leases;
   /** The held leases, each with the lease table of its namespace. */
-  readonly #held = new Map<Lease, Leases>();
+  readonly #held = new Map<RenewableLease, Leases>();
 
-  constructor(connection: Connection, leasesOf: (namespace: string) => Leases) {
+  constructor(connection: Caller, leasesOf: (namespace: string) => Leases) {
     super(connection);
     this.#leasesOf = leasesOf;
     connection.closed.addEventListener("abort", () => {
@@ -24,7 +23,7 @@ export class Link extends Keeper {
     });
   }
 
-  override add(lease: Lease): void {
+  override add(lease: RenewableLease): void {
     const leases = this.#leasesOf(lease.namespace);
     this.#held.set(lease, leases);
     leases.hold(lease.id, () => {
@@ -33,11 +32,11 @@ export class Link extends Keeper {
     });
   }
 
-  override hold(lease: Lease): boolean {
+  override hold(lease: RenewableLease): boolean {
     return lease.lost === undefined;
   }
 
-  override drop(lease: Lease): void {
+  override drop(lease: RenewableLease): void {
     this.#held.get(lease)?.leave(lease.id);
     this.#held.delete(lease);
   }

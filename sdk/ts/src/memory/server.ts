@@ -13,7 +13,7 @@ import { ScheduleService } from "../gen/flotilla/v1/schedule_pb.js";
 import { TenantService } from "../gen/flotilla/v1/tenant_pb.js";
 import { WatchService } from "../gen/flotilla/v1/watch_pb.js";
 import { WorkGroupService } from "../gen/flotilla/v1/workgroup_pb.js";
-import type { Awaiting } from "../loss.js";
+import type { Awaiting } from "../waits.js";
 import { durationOf } from "../time.js";
 import { Clock } from "./clock.js";
 import { Configs } from "./configs.js";

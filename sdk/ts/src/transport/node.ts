@@ -6,8 +6,8 @@ import { connect as connectTls } from "node:tls";
 import { Code, ConnectError, type Interceptor, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import type { OpenStreams } from "../gathering.js";
-import type { Awaiting } from "../loss.js";
 import { Pipelines } from "../pipeline.js";
+import type { Awaiting } from "../waits.js";
 import { Waits } from "../waits.js";
 import { Sessions } from "./sessions.js";
 

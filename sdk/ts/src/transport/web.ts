@@ -1,7 +1,7 @@
 import type { Interceptor, Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
 import type { OpenStreams } from "../gathering.js";
-import type { Awaiting } from "../loss.js";
+import type { Awaiting } from "../waits.js";
 
 /** Does nothing, because only Node limits listeners. */
 export function shared(_signal: AbortSignal): void {}

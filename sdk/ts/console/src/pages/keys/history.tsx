@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
+import type { Entry } from "#sdk/entry.js";
 import { CompactedError } from "#sdk/errors.js";
-import type { Entry, KV } from "#sdk/kv.js";
+import type { KV } from "#sdk/kv.js";
 import { count } from "../../format.js";
 import { usePoll } from "../../poll.js";
 import { go, here, param } from "../../route.js";

@@ -1,5 +1,6 @@
 import { useEffect, useRef } from "preact/hooks";
-import { type Entry, KV } from "#sdk/kv.js";
+import type { Entry } from "#sdk/entry.js";
+import { KV } from "#sdk/kv.js";
 import { namespace } from "../../access.js";
 import { count } from "../../format.js";
 import { pauseFor, usePoll } from "../../poll.js";
