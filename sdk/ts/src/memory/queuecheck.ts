@@ -1,6 +1,8 @@
+import { toBinary } from "@bufbuild/protobuf";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { type Duration, type Timestamp, timestampMs } from "@bufbuild/protobuf/wkt";
 import { encode } from "../bytes.js";
-import { type NewMessage, type QueueSettings, UniqueUntil } from "../gen/flotilla/v1/queue_pb.js";
+import { type NewMessage, type QueueSettings, QueueSettingsSchema, UniqueUntil } from "../gen/flotilla/v1/queue_pb.js";
 import { msOf } from "../time.js";
 import { checkSize, invalid, missing } from "./refused.js";
 
@@ -66,7 +68,23 @@ export function momentOf({ delay, at }: { delay?: Duration | undefined; at?: Tim
   return Math.max(now, timestampMs(at));
 }
 
+/** The highest field number of `QueueSettings` that this server implements. */
+const lastImplementedSetting = 13;
+
+/** Rejects newer settings, which would otherwise be stored and silently ignored. Only fields that are set are encoded. */
+function checkImplemented(settings: QueueSettings): void {
+  const reader = new BinaryReader(toBinary(QueueSettingsSchema, settings));
+  while (reader.pos < reader.len) {
+    const [number, wireType] = reader.tag();
+    if (number > lastImplementedSetting) {
+      throw missing(`queue setting ${QueueSettingsSchema.fields.find((field) => field.number === number)?.name ?? number}`);
+    }
+    reader.skip(wireType, number);
+  }
+}
+
 export function checkSettings(queue: string, settings: QueueSettings): void {
+  checkImplemented(settings);
   checkTime("settings.visibility", settings.visibility, 0, dayMs / 2);
   checkTime("settings.retention", settings.retention, 60_000, 365 * dayMs);
   checkTime("settings.delay", settings.delay, 0, 365 * dayMs);

@@ -1,7 +1,6 @@
-import { create, type DescMethodUnary, type DescService, type Message } from "@bufbuild/protobuf";
+import { create, type DescMethod, type DescMethodUnary, type DescService, type Message } from "@bufbuild/protobuf";
 import { type Any, anyPack, anyUnpack, timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type ConnectRouter, createRouterTransport, type Transport } from "@connectrpc/connect";
-import { AuthService } from "../gen/flotilla/v1/auth_pb.js";
+import { Code, ConnectError, type ConnectRouter, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { ConfigService } from "../gen/flotilla/v1/config_pb.js";
 import { ElectionService } from "../gen/flotilla/v1/election_pb.js";
 import { KVService, type Operation, type OperationResult, OperationResultSchema } from "../gen/flotilla/v1/kv_pb.js";
@@ -13,8 +12,8 @@ import { ScheduleService } from "../gen/flotilla/v1/schedule_pb.js";
 import { TenantService } from "../gen/flotilla/v1/tenant_pb.js";
 import { WatchService } from "../gen/flotilla/v1/watch_pb.js";
 import { WorkGroupService } from "../gen/flotilla/v1/workgroup_pb.js";
-import type { Awaiting } from "../waits.js";
 import { durationOf } from "../time.js";
+import type { Awaiting } from "../waits.js";
 import { Clock } from "./clock.js";
 import { Configs } from "./configs.js";
 import { Keys } from "./keys.js";
@@ -65,8 +64,8 @@ export class Server implements Awaiting {
   transport(): Transport {
     const { unary, stream } = createRouterTransport((router) => this.#route(router));
     return {
-      unary: (method, signal, _timeoutMs, ...rest) => unary(method, signal, undefined, ...rest),
-      stream: (method, signal, _timeoutMs, ...rest) => stream(method, signal, undefined, ...rest),
+      unary: (method, signal, _timeoutMs, ...rest) => unary(method, signal, undefined, ...rest).catch(explainUnrouted(method)),
+      stream: (method, signal, _timeoutMs, ...rest) => stream(method, signal, undefined, ...rest).catch(explainUnrouted(method)),
     };
   }
 
@@ -123,13 +122,6 @@ export class Server implements Awaiting {
   }
 
   #routeTenant(router: ConnectRouter): void {
-    for (const method of [...TenantService.methods, ...AuthService.methods] as DescMethodUnary[]) {
-      router.rpc(method, () =>
-        told(() => {
-          throw missing(method.name);
-        }),
-      );
-    }
     const { createNamespaces, listNamespaces, deleteNamespaces } = TenantService.method;
     router.rpc(createNamespaces, ({ names }) => told(() => this.#create(names)));
     router.rpc(listNamespaces, ({ pageSize, pageToken }) => {
@@ -193,6 +185,13 @@ export class Server implements Awaiting {
   #answer(request: Message & { namespace?: string }): Message {
     return this.namespace(request.namespace ?? "").space.answer(request);
   }
+}
+
+/** Converts the router's error for a method without a route, which the client would mistake for a wrong URL. */
+function explainUnrouted(method: DescMethod): (error: unknown) => never {
+  return (error) => {
+    throw error instanceof ConnectError && error.code === Code.Unimplemented ? missing(method.name).toCall() : error;
+  };
 }
 
 function describe(name: string, { madeAt }: Namespace) {
