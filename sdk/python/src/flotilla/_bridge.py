@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from . import _host
 from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
-from ._tasks import Slots, disregard, fire, first, signal
+from ._tasks import Slots, fire, first, ignore_exception, signal
 
 T = TypeVar("T")
 
@@ -99,7 +99,7 @@ class _Loop(asyncio.SelectorEventLoop):
         task = self.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(disregard)
+        task.add_done_callback(ignore_exception)
         return task
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
@@ -111,7 +111,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
     async def _in_thread(self, function: Callable[[], T]) -> T:
         outcome: asyncio.Future[T] = self.create_future()
-        outcome.add_done_callback(disregard)
+        outcome.add_done_callback(ignore_exception)
 
         def call() -> None:
             try:
@@ -259,7 +259,7 @@ class _Threads:
             self._pid = os.getpid()
             self._threads = _host.application_threads()
             self._idle: list[_Worker] = []
-            weakref.finalize(self, _dismiss, self._threads, self._idle, self._pid)
+            weakref.finalize(self, _stop_workers, self._threads, self._idle, self._pid)
 
     async def __call__(self, *args: Any) -> Any:
         loop = asyncio.get_running_loop()
@@ -317,7 +317,7 @@ class _Worker:
             del call
 
 
-def _dismiss(threads: _host.Threads, idle: list[_Worker], pid: int) -> None:
+def _stop_workers(threads: _host.Threads, idle: list[_Worker], pid: int) -> None:
     if pid == os.getpid():
         while idle:
             idle.pop().give(None)

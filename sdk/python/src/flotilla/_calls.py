@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, TypeVar
 
+from ._batcher import Batcher
 from ._errors import FlotillaError, UnavailableError, closed
-from ._gather import Gatherer
 from ._http import Http, Settings
 from ._tasks import Tasks, backoff, fire, log
 from ._wire import Json, encode, to_duration
@@ -25,16 +25,16 @@ _ATTEMPT_SECONDS_MIN = 0.05
 _POLL_SECONDS = 15
 _POLLS_MAX = 32
 _KNOWN_OUTAGE_SECONDS = 1
-_MEND_SECONDS = 5 * 60
+_FIX_SECONDS = 5 * 60
 _QUIET_SECONDS = 1  # shorter outages, such as restarts and leader changes, are not reported
 # The budget allows one retry per ten calls, plus ten per second. Further retries are delayed.
 _BUDGET_MAX, _BUDGET_PER_SECOND, _RETRY_COST, _SPREAD_SECONDS = 20_000, 100, 10, 4
 
-_REFUSALS = frozenset({"INTERNAL", "TENANT_SUSPENDED", "QUOTA_EXCEEDED", "DISK_FULL"})
-_MISTAKES = frozenset(
+_REJECTIONS = frozenset({"INTERNAL", "TENANT_SUSPENDED", "QUOTA_EXCEEDED", "DISK_FULL"})
+_MISCONFIGURATIONS = frozenset(
     {"UNAUTHENTICATED", "PERMISSION_DENIED", "TENANT_NOT_FOUND", "NAMESPACE_NOT_FOUND", "WRONG_SERVER"}
 )
-_CUT_OFF = frozenset(
+_DISCONNECTED = frozenset(
     "UNREACHABLE TIMEOUT SHUTTING_DOWN TENANT_SUSPENDED TENANT_NOT_FOUND UNAUTHENTICATED WRONG_SERVER".split()
 )
 
@@ -58,10 +58,10 @@ class Link:
     def __init__(self, settings: Settings) -> None:
         self.tasks = Tasks()
         self.http = Http(settings, self.tasks)
-        self.gatherer = Gatherer(self.http, self.tasks)
+        self.batcher = Batcher(self.http, self.tasks)
         self.polls = 0
         self.renewals: dict[str, list[Any]] = {}  # the leases that are due, by namespace
-        self.troubles: dict[object, tuple[float, FlotillaError]] = {}  # the start time and latest error
+        self.problems: dict[object, tuple[float, FlotillaError]] = {}  # the start time and latest error
         self._request_prefix = secrets.token_urlsafe(15)
         self._requests = itertools.count()
         self._budget: float = _BUDGET_MAX
@@ -71,16 +71,16 @@ class Link:
     def request_id(self) -> str:
         return f"{self._request_prefix}.{next(self._requests):x}"
 
-    def troubled(self, what: object, error: FlotillaError) -> None:
-        self.troubles[what] = (self.troubles.get(what, (time.monotonic(),))[0], error)
+    def record_problem(self, what: object, error: FlotillaError) -> None:
+        self.problems[what] = (self.problems.get(what, (time.monotonic(),))[0], error)
 
     def attempted(self, error: FlotillaError | None = None) -> None:
         if error is None:
             self._budget += 1
-        if error is None or error.reason not in _CUT_OFF:
-            self.troubles.pop(self, None)
+        if error is None or error.reason not in _DISCONNECTED:
+            self.problems.pop(self, None)
             return
-        self.troubled(self, error)
+        self.record_problem(self, error)
         if not self._probing:
             self._probing = True
             self.tasks.spawn(self._probe())
@@ -105,7 +105,7 @@ class Link:
         pause = 0.25
         # Probe just before the problem would be reported, so that the backoff does not prolong a short outage.
         before_report = time.monotonic() + _QUIET_SECONDS * random.uniform(0.8, 0.9)
-        while self in self.troubles and not self.tasks.closing.done():
+        while self in self.problems and not self.tasks.closing.done():
             delay, left = pause * random.uniform(0.5, 1), before_report - time.monotonic()
             try:
                 await self.tasks.sleep(min(delay, left) if left > 0 else delay)
@@ -141,9 +141,9 @@ class Shared:
         if self._closed:
             return State(closed())
         link = self._link
-        if link is None or link.tasks.forked or not (troubles := link.troubles.copy()):
+        if link is None or link.tasks.forked or not (problems := link.problems.copy()):
             return State()
-        since, error = min(troubles.values(), key=lambda trouble: trouble[0])
+        since, error = min(problems.values(), key=lambda problem: problem[0])
         age = time.monotonic() - since
         return State(error, datetime.now(timezone.utc) - timedelta(seconds=age)) if age >= _QUIET_SECONDS else State()
 
@@ -165,7 +165,7 @@ class Shared:
         return None
 
 
-class Lasting:
+class RetryLoop:
     """The retry state of a long-running operation, such as a watch or a consumer.
 
     Outages and temporary rejections never stop it. A misconfiguration, such as an invalid credential, stops it after
@@ -173,54 +173,54 @@ class Lasting:
     """
 
     def __init__(self, link: Link, *, worked: bool = False) -> None:
-        self.refused = False
+        self.rejected = False
         self._link = link
         self._worked = worked
         self._failures = 0
-        self._wrong_since: float | None = None
+        self._misconfigured_at: float | None = None
 
-    def works(self) -> None:
-        self.begins()
+    def succeeded(self) -> None:
+        self.started()
         self._failures = 0
 
-    def begins(self) -> None:
+    def started(self) -> None:
         """Record that a stream has started. Keep the backoff, because the stream may fail again immediately."""
-        self.refused, self._worked, self._wrong_since = False, True, None
-        self.ends()
+        self.rejected, self._worked, self._misconfigured_at = False, True, None
+        self.stop()
 
-    def ends(self) -> None:
-        self._link.troubles.pop(self, None)
+    def stop(self) -> None:
+        self._link.problems.pop(self, None)
 
-    async def outlast(self, error: FlotillaError) -> None:
+    async def back_off(self, error: FlotillaError) -> None:
         """Wait before the next attempt, or raise the error if it is permanent."""
         outage = isinstance(error, UnavailableError)
-        if error.reason in _MISTAKES:
-            self._wrong_since = self._wrong_since or time.monotonic()
-            if not self._worked or time.monotonic() - self._wrong_since >= _MEND_SECONDS:
+        if error.reason in _MISCONFIGURATIONS:
+            self._misconfigured_at = self._misconfigured_at or time.monotonic()
+            if not self._worked or time.monotonic() - self._misconfigured_at >= _FIX_SECONDS:
                 raise error
-        elif outage or error.reason in _REFUSALS:
-            self._wrong_since = None
+        elif outage or error.reason in _REJECTIONS:
+            self._misconfigured_at = None
         else:
             raise error
         if not outage:
-            self.refused = True
-            self._link.troubled(self, error)
+            self.rejected = True
+            self._link.record_problem(self, error)
         self._failures += 1
         log.debug("retrying after error: %s", error)
         await self._link.tasks.sleep((error.retry_after or 0) + backoff(self._failures, 1 if outage else 10))
 
-    async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
         try:
             while True:
                 try:
                     result = await attempt()
                 except FlotillaError as error:
-                    await self.outlast(error)
+                    await self.back_off(error)
                 else:
-                    self.works()
+                    self.succeeded()
                     return result
         finally:
-            self.ends()
+            self.stop()
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,7 +240,7 @@ class Caller:
 
     def after_waiting(self) -> Caller:
         """Return a caller for the final check after a wait, which distinguishes an outage from a timeout."""
-        return self.within(min(self.timeout, _KNOWN_OUTAGE_SECONDS)) if self.link in self.link.troubles else self
+        return self.within(min(self.timeout, _KNOWN_OUTAGE_SECONDS)) if self.link in self.link.problems else self
 
     async def read(self, rpc: str, request: Json) -> Json:
         return await self.call(rpc, {"namespace": self.namespace, **request}, changes=False)
@@ -262,7 +262,7 @@ class Caller:
                 return
 
     async def wait_for(
-        self, rpc: str, request: Json, done: Callable[[Json], object], lasting: Lasting, *, idle: float | None = None
+        self, rpc: str, request: Json, done: Callable[[Json], object], retries: RetryLoop, *, idle: float | None = None
     ) -> Json:
         """Poll, across outages, until `done` accepts the response.
 
@@ -273,7 +273,7 @@ class Caller:
         request = {"namespace": self.namespace, **request}
 
         async def ask() -> Json:
-            if lasting.refused or link.polls >= (_POLLS_MAX if idle is None else _POLLS_MAX // 2):
+            if retries.rejected or link.polls >= (_POLLS_MAX if idle is None else _POLLS_MAX // 2):
                 return await self.call(rpc, request, changes=False)
             link.polls += 1
             try:
@@ -284,9 +284,9 @@ class Caller:
 
         while True:
             asked = time.monotonic()
-            answer = await lasting.persist(ask)
-            if done(answer):
-                return answer
+            response = await retries.retry(ask)
+            if done(response):
+                return response
             await link.tasks.sleep(asked + (idle or 0.5) - time.monotonic())
 
     async def call(self, rpc: str, request: Json, *, changes: bool, waits: float | None = None) -> Json:
@@ -305,11 +305,11 @@ class Caller:
             limit = min(max(deadline - asked, 0.001), (waits or 0) + attempt * (3 if servers > 1 else 10))
             try:
                 if waits is None:
-                    answer = await link.gatherer.call(self.namespace, rpc, body, limit)
+                    response = await link.batcher.call(self.namespace, rpc, body, limit)
                 else:
-                    answer = await link.http.call(rpc, body, limit)
+                    response = await link.http.call(rpc, body, limit)
                 link.attempted()
-                return answer
+                return response
             except FlotillaError as error:
                 link.attempted(error)
                 if changes and (error.outcome_unknown or error.reason == "CLOSED") and not unknown:
@@ -317,14 +317,14 @@ class Caller:
                     deadline = min(deadline, asked + REQUEST_ID_SECONDS)
                 error.outcome_unknown = unknown
                 wrong_servers += error.reason == "WRONG_SERVER"
-                passes = (
+                retryable = (
                     isinstance(error, UnavailableError)
                     or (error.reason == "QUOTA_EXCEEDED" and error.retry_after is not None)
                     or (error.reason == "WRONG_SERVER" and wrong_servers < servers)
                 )
                 least = error.retry_after or 0
                 left = deadline - time.monotonic() - _ATTEMPT_SECONDS_MIN
-                if not passes or left <= least or (unknown and "requestId" not in request):
+                if not retryable or left <= least or (unknown and "requestId" not in request):
                     raise
             pause = least + backoff(attempt) + link.retry_penalty()
             try:

@@ -120,13 +120,13 @@ class AsyncClient:
             "fence": fence,
         }
         if all(operation._kind in ("get", "range") for operation in success + failure):
-            answer = await self._caller.read("KVService/Txn", request)
+            response = await self._caller.read("KVService/Txn", request)
         else:
-            answer = await self._caller.write("KVService/Txn", request, request_id)
-        succeeded = "succeeded" in answer
-        ran = zip(success if succeeded else failure, answer.get("responses", ()))
-        results = [operation._result(response[operation._kind]) for operation, response in ran]
-        return Result(succeeded, int_of(answer, "revision"), results)
+            response = await self._caller.write("KVService/Txn", request, request_id)
+        succeeded = "succeeded" in response
+        ran = zip(success if succeeded else failure, response.get("responses", ()))
+        results = [operation._result(result[operation._kind]) for operation, result in ran]
+        return Result(succeeded, int_of(response, "revision"), results)
 
     def namespace(self, name: str) -> AsyncClient:
         """Return a view of this client for another namespace. Views share connections, and close together."""

@@ -13,7 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
-from ._calls import Caller, Lasting
+from ._calls import Caller, RetryLoop
 from ._errors import FlotillaError, InvalidError, NotFoundError, invalid, timed_out
 from ._handles import AsyncRunning, inherited, opens
 from ._tasks import Interrupted, fire, first, invoke, log, notify, signal, until
@@ -85,7 +85,7 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
         self._options = options
         self._value: _Value[T] | None = None  # replaced as a whole, because other threads read it
         self._rejection: Exception | None = None
-        self._answered = signal()
+        self._loaded = signal()
         self._begun = False
 
     @property
@@ -122,7 +122,7 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
         self._value = await self._load() or (None if default is None else _Value(default, 0, True))
         self._start(self._run())
         try:
-            await first(self._answered, self._ended, timeout=start_wait if self._value else self._caller.timeout)
+            await first(self._loaded, self._ended, timeout=start_wait if self._value else self._caller.timeout)
             if self._value is None or isinstance(self._error, InvalidError):
                 raise self.error or self._caller.shared.state.error or timed_out(sent=False)
         except BaseException:
@@ -137,11 +137,11 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
         """Restart in a forked process. The inherited value is stale until the server has confirmed it."""
         if self._tasks.forked and self._value is not None and not (self._stopping.done() or self._ended.done()):
             self._value = replace(self._value, stale=True)
-            self._answered = signal()
+            self._loaded = signal()
             super().__init__(self._caller)
             self._start(self._run())
         if not self._tasks.forked:
-            await first(self._answered, self._ended, timeout=self._options.start_wait)
+            await first(self._loaded, self._ended, timeout=self._options.start_wait)
 
     async def _run(self) -> None:
         with contextlib.suppress(Interrupted):
@@ -149,16 +149,16 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
 
     async def _follow(self) -> None:
         rpc, request = "ConfigService/FetchConfigs", self._options.request
-        lasting = Lasting(self._link, worked=self._value is not None)  # with a value, wait for a fix
-        answer = await lasting.persist(lambda: self._caller.read(rpc, request))
+        retries = RetryLoop(self._link, worked=self._value is not None)  # with a value, wait for a fix
+        response = await retries.retry(lambda: self._caller.read(rpc, request))
         while True:
-            [served] = answer.get("documents") or [{}]
-            await self._take(_document(served) if "version" in served else None, lasting)
-            fire(self._answered)
-            question = {**request, "knownSerials": [int_of(served, "serial")]}
-            answer = await self._caller.wait_for(rpc, question, lambda news: news.get("documents"), lasting)
+            [served] = response.get("documents") or [{}]
+            await self._take(_document(served) if "version" in served else None, retries)
+            fire(self._loaded)
+            query = {**request, "knownSerials": [int_of(served, "serial")]}
+            response = await self._caller.wait_for(rpc, query, lambda update: update.get("documents"), retries)
 
-    async def _take(self, document: Document | None, lasting: Lasting) -> None:
+    async def _take(self, document: Document | None, retries: RetryLoop) -> None:
         """Set the value from a version or, if that is invalid, from the latest valid version before it."""
         value: _Value[T] | None
         try:
@@ -170,14 +170,14 @@ class AsyncLiveConfig(AsyncRunning, Generic[T]):
             if document is not None:
                 bad = document.version
                 with contextlib.suppress(FlotillaError):
-                    value = await lasting.persist(lambda: self._good_before(bad))
+                    value = await retries.retry(lambda: self._latest_valid_before(bad))
             self._rejection = error
         if value is not None:
             self._value = value
             if self._begun and self._options.on_change is not None:
                 await notify(self._options.on_change, value.value)
 
-    async def _good_before(self, bad: int) -> _Value[T] | None:
+    async def _latest_valid_before(self, bad: int) -> _Value[T] | None:
         configs = AsyncConfigs(self._caller)
         present = 0 if self._value is None or self._value.stale else self._value.version
         tried = 0
@@ -264,8 +264,8 @@ class AsyncConfigs:
 
     async def get(self, name: str, *, version: int | None = None) -> Document | None:
         """Return a version of a document, or None. Defaults to the version served outside a rollout."""
-        answer = await self._caller.read("ConfigService/GetConfig", {"name": name, "version": version})
-        return _document(answer["document"]) if "document" in answer else None
+        response = await self._caller.read("ConfigService/GetConfig", {"name": name, "version": version})
+        return _document(response["document"]) if "document" in response else None
 
     async def publish(
         self,

@@ -8,11 +8,11 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ._calls import REQUEST_ID_SECONDS, Caller, Lasting
+from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
 from ._errors import ClosedError, FlotillaError, LostError, PermanentError, UnavailableError
 from ._handles import AsyncRunning
 from ._message import AsyncMessage, nack_request
-from ._tasks import Interrupted, disregard, fire, first, invoke, log, notify, rest, signal, until
+from ._tasks import Interrupted, fire, first, handler_backoff, ignore_exception, invoke, log, notify, signal, until
 from ._wire import Duration, Json, error_of_result, to_duration, to_seconds
 
 RECEIVED_MAX = 100
@@ -65,7 +65,7 @@ class AsyncConsumer(AsyncRunning):
         self._visibility = to_duration(options.visibility, "visibility")
         self._jobs: dict[_Job, asyncio.Task[None]] = {}  # until their messages are settled
         self._handling = 0
-        self._room = signal()
+        self._capacity_freed = signal()
         self._renew_now = signal()
         self._grace_over = signal()
         self._start(self._run())
@@ -84,7 +84,7 @@ class AsyncConsumer(AsyncRunning):
                 renewing.cancel()
 
     async def _receive(self) -> None:
-        lasting = Lasting(self._link)
+        retries = RetryLoop(self._link)
         # If a response is lost, repeat the same request, so that its messages arrive before their visibility timeout.
         request_id, limit, asked = "", 0, 0.0
         try:
@@ -92,30 +92,30 @@ class AsyncConsumer(AsyncRunning):
                 self._tasks.check()
                 # Receives overlap with pending acknowledgements.
                 concurrency = self._options.concurrency
-                room = min(concurrency - self._handling, 2 * concurrency - len(self._jobs), RECEIVED_MAX)
-                if room <= 0:
-                    self._room = signal()
-                    await first(self._room, self._stopping, self._tasks.closing)
+                capacity = min(concurrency - self._handling, 2 * concurrency - len(self._jobs), RECEIVED_MAX)
+                if capacity <= 0:
+                    self._capacity_freed = signal()
+                    await first(self._capacity_freed, self._stopping, self._tasks.closing)
                     continue
                 if not request_id or time.monotonic() - asked > REQUEST_ID_SECONDS:
-                    request_id, limit, asked = self._link.request_id(), room, time.monotonic()
+                    request_id, limit, asked = self._link.request_id(), capacity, time.monotonic()
                 request = {"queue": self._queue, "limit": limit, "visibility": self._visibility}
                 try:
                     # Stopping does not cancel this call, because any messages in its response must be nacked.
-                    answer = await self._caller.write("QueueService/ReceiveMessages", request, request_id)
+                    response = await self._caller.write("QueueService/ReceiveMessages", request, request_id)
                 except FlotillaError as error:
-                    await until(lasting.outlast(error), self._stopping)
+                    await until(retries.back_off(error), self._stopping)
                     continue
                 request_id = ""
-                lasting.works()
-                for message in answer.get("messages", ()):
+                retries.succeeded()
+                for message in response.get("messages", ()):
                     self._begin(AsyncMessage(self._caller, self._queue, message), asked)
-                if "messages" not in answer and not answer.get("over"):
-                    await until(wait_for_messages(self._caller, self._queue, lasting), self._stopping)
+                if "messages" not in response and not response.get("over"):
+                    await until(wait_for_messages(self._caller, self._queue, retries), self._stopping)
         except Interrupted:
             pass
         finally:
-            lasting.ends()
+            retries.stop()
 
     def _begin(self, message: AsyncMessage, asked: float) -> None:
         job = _Job(message)
@@ -134,7 +134,7 @@ class AsyncConsumer(AsyncRunning):
                 method, request = await self._handle(job)
             finally:
                 self._handling -= 1
-                fire(self._room)
+                fire(self._capacity_freed)
             if not job.message._settled:
                 await self._settle(job.message, method, request)
         except ClosedError:
@@ -144,7 +144,7 @@ class AsyncConsumer(AsyncRunning):
         finally:
             job.forget()
             del self._jobs[job]
-            fire(self._room)
+            fire(self._capacity_freed)
 
     async def _handle(self, job: _Job) -> tuple[str, Json]:
         """Run the handler, and return the call that settles the message."""
@@ -153,7 +153,7 @@ class AsyncConsumer(AsyncRunning):
         if self._stopping.done():
             return untried
         handling = job.handling = self._tasks.spawn(invoke(self._options.handler, message))
-        handling.add_done_callback(disregard)
+        handling.add_done_callback(ignore_exception)
         await first(handling)
         error = InterruptedError("the handler was cancelled") if handling.cancelled() else handling.exception()
         if error is None:
@@ -171,18 +171,18 @@ class AsyncConsumer(AsyncRunning):
 
     async def _delay(self, deliveries: int) -> float:
         try:
-            delay = await invoke(self._options.backoff or rest, deliveries)
+            delay = await invoke(self._options.backoff or handler_backoff, deliveries)
             return min(to_seconds(delay, "backoff"), _DELAY_SECONDS_MAX)
         except Exception:
             log.exception("the backoff function of %r failed", self)
-            return rest(deliveries)
+            return handler_backoff(deliveries)
 
     async def _settle(self, message: AsyncMessage, method: str, request: Json) -> None:
         """Ack or nack a message, retrying across outages."""
         request_id = self._link.request_id()
-        lasting = Lasting(self._link, worked=True)
-        settling = self._tasks.spawn(lasting.persist(lambda: message._settle(method, request, request_id)))
-        settling.add_done_callback(disregard)
+        retries = RetryLoop(self._link, worked=True)
+        settling = self._tasks.spawn(retries.retry(lambda: message._settle(method, request, request_id)))
+        settling.add_done_callback(ignore_exception)
         await first(settling, self._grace_over)
         await first(settling, timeout=_SETTLE_SECONDS)
         if settling.cancel():
@@ -213,8 +213,8 @@ class AsyncConsumer(AsyncRunning):
         asked = time.monotonic()
         receipts = [job.message.receipt for job in jobs]
         request = {"queue": self._queue, "receipts": receipts, "visibility": self._visibility}
-        answer = await self._caller.within(max(timeout, 1)).write("QueueService/ExtendMessages", request)
-        for job, result in zip(jobs, answer["results"]):
+        response = await self._caller.within(max(timeout, 1)).write("QueueService/ExtendMessages", request)
+        for job, result in zip(jobs, response["results"]):
             if job not in self._jobs:
                 continue
             if "error" not in result:
@@ -236,9 +236,9 @@ class AsyncConsumer(AsyncRunning):
         await first(done)
 
 
-async def wait_for_messages(caller: Caller, queue: str, lasting: Lasting) -> None:
+async def wait_for_messages(caller: Caller, queue: str, retries: RetryLoop) -> None:
     """Wait until a message may be available. Unlike a receive, this is safe to cancel."""
-    await caller.wait_for("QueueService/AwaitMessages", {"queue": queue}, lambda answer: answer.get("ready"), lasting)
+    await caller.wait_for("QueueService/AwaitMessages", {"queue": queue}, lambda result: result.get("ready"), retries)
 
 
 def _describe(error: BaseException) -> str:

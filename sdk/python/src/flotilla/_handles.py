@@ -12,7 +12,7 @@ from typing import Any, Generic, ParamSpec, TypeVar
 
 from ._calls import Caller
 from ._errors import ClosedError, FlotillaError, LostError, closed, copy_of, timed_out
-from ._tasks import Signal, Tasks, disregard, fire, first, log, signal
+from ._tasks import Signal, Tasks, fire, first, ignore_exception, log, signal
 from ._wire import Duration, to_seconds
 
 T = TypeVar("T")
@@ -119,11 +119,11 @@ class AsyncHeld:
         held = self.held
         self._released = True
         self._end()
-        giving_back = self._tasks.spawn(self._give_back(held))
-        giving_back.add_done_callback(disregard)
+        releasing = self._tasks.spawn(self._release(held))
+        releasing.add_done_callback(ignore_exception)
         if held:  # otherwise the server is probably unreachable, so do not wait
-            await first(giving_back)
-            giving_back.result()
+            await first(releasing)
+            releasing.result()
 
     async def __aenter__(self: T) -> T:
         return self
@@ -147,7 +147,7 @@ class AsyncHeld:
         """Return a loss that the event loop may not have noticed yet. Any thread may call this."""
         return None
 
-    async def _give_back(self, held: bool) -> None:
+    async def _release(self, held: bool) -> None:
         raise NotImplementedError
 
 
@@ -308,7 +308,7 @@ async def open_stream(caller: Caller, fetch: Callable[[Feed[T]], Coroutine[Any, 
     tasks = caller.link.tasks
     feed: Feed[T] = Feed()
     fetching = tasks.spawn(fetch(feed))
-    fetching.add_done_callback(disregard)
+    fetching.add_done_callback(ignore_exception)
     _cancel_on(tasks.closing, fetching)
     try:
         await first(feed.begun, fetching, timeout=caller.timeout)

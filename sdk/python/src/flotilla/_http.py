@@ -20,7 +20,7 @@ from typing import Any, TypeVar, cast
 import httpx
 
 from ._errors import AccessError, FlotillaError, QuotaError, UnavailableError, invalid, timed_out
-from ._tasks import Tasks, disregard, first
+from ._tasks import Tasks, first, ignore_exception
 from ._wire import Json, error_of_call, wrong_server
 
 T = TypeVar("T")
@@ -29,7 +29,7 @@ _IDLE_MAX = 32
 _IDLE_SECONDS = 10  # HTTP/1.1 has no pings, and a gateway may drop a connection silently while the process is frozen
 _CONNECT_SECONDS = 3
 _SILENCE_SECONDS = 45  # the server writes to a quiet stream every 10 to 15 s
-_ANSWER_BYTES_MAX = 128 << 20
+_RESPONSE_BYTES_MAX = 128 << 20
 _ENVELOPE = struct.Struct(">BI")
 _END_OF_STREAM = 2
 # The reasons that cause a failover to the next server.
@@ -59,7 +59,7 @@ class Http:
         self._tasks.check()
         request = self._request(rpc, body.encode(), "application/json", timeout)
         connection = self._idle.pop() if self._idle else _Connection(self._settings, self._tasks)
-        with self._judging() as server:
+        with self._with_failover() as server:
             try:
                 response = await connection.run(connection.send(request, whole=True), timeout)
             except BaseException:
@@ -69,12 +69,12 @@ class Http:
                 self._idle.append(connection)
             else:
                 connection.discard()
-            answer = _parse(response.content)
+            decoded = _parse(response.content)
             if response.status_code != 200:
-                raise error_of_call(response.status_code, answer)
-            if answer is None:
+                raise error_of_call(response.status_code, decoded)
+            if decoded is None:
                 raise wrong_server("the response is not JSON")
-            return answer
+            return decoded
 
     async def stream(self, rpc: str, body: str, timeout: float) -> AsyncGenerator[Json, None]:
         """Yield the messages of an endless stream. `timeout` applies only to opening it."""
@@ -87,7 +87,7 @@ class Http:
         connection = _Connection(self._settings, self._tasks)
         self._streams += 1
         try:
-            with self._judging():
+            with self._with_failover():
                 response = await connection.run(connection.send(request, whole=False), timeout)
                 if response.status_code != 200:
                     raise error_of_call(response.status_code, _parse(response.content))
@@ -96,8 +96,8 @@ class Http:
                 buffer = bytearray()
                 while chunk := await connection.run(connection.receive(), _SILENCE_SECONDS):
                     buffer += chunk
-                    for answer in _messages(buffer):
-                        yield answer
+                    for decoded in _messages(buffer):
+                        yield decoded
                 raise _ended()
         finally:
             self._streams -= 1
@@ -114,7 +114,7 @@ class Http:
             self._idle.pop().discard()
 
     @contextlib.contextmanager
-    def _judging(self) -> Iterator[int]:
+    def _with_failover(self) -> Iterator[int]:
         server = self.server
         try:
             yield server
@@ -169,7 +169,7 @@ class _Connection:
         """Run a step in a task of its own, where httpx cannot swallow the caller's cancellation."""
         task = asyncio.create_task(step)
         self._step = task
-        task.add_done_callback(disregard)
+        task.add_done_callback(ignore_exception)
         await first(task, self._tasks.closing, timeout=timeout)
         if not task.done():
             self._tasks.check()
@@ -190,7 +190,7 @@ class _Connection:
         content = bytearray()
         while chunk := await self.receive():
             content += chunk
-            if len(content) > _ANSWER_BYTES_MAX:
+            if len(content) > _RESPONSE_BYTES_MAX:
                 raise _too_large()
         self._stream = self._chunks = None
         return httpx.Response(response.status_code, content=bytes(content))
@@ -226,7 +226,7 @@ def _messages(buffer: bytearray) -> Iterator[Json]:
     """Remove and yield the complete messages at the start of the buffer."""
     while len(buffer) >= _ENVELOPE.size:
         flags, size = _ENVELOPE.unpack_from(buffer)
-        if size > _ANSWER_BYTES_MAX:
+        if size > _RESPONSE_BYTES_MAX:
             raise _too_large()
         end = _ENVELOPE.size + size
         if len(buffer) < end:
@@ -253,7 +253,7 @@ def _ended() -> FlotillaError:
 
 
 def _too_large() -> FlotillaError:
-    return FlotillaError(f"the response is larger than {_ANSWER_BYTES_MAX >> 20} MiB", "TOO_LARGE", outcome_unknown=True)
+    return FlotillaError(f"the response exceeds {_RESPONSE_BYTES_MAX >> 20} MiB", "TOO_LARGE", outcome_unknown=True)
 
 
 def _failure(error: Exception) -> FlotillaError:

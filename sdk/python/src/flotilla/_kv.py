@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Any
 
-from ._calls import Caller, Lasting
+from ._calls import Caller, RetryLoop
 from ._errors import FlotillaError, UnavailableError, invalid
 from ._handles import AsyncStream, Feed, open_stream, opens
 from ._lease import AsyncLease, lease_for_key
@@ -125,8 +125,8 @@ class AsyncKV:
         """Atomically add to an integer stored as decimal text. A missing key counts as 0."""
         precondition = _precondition(None, if_exists)
         request = {"key": to_bytes(key, "key"), "delta": delta, "precondition": precondition, "fence": fence}
-        answer = await self._caller.write("KVService/Add", request, request_id)
-        return Sum(int_of(answer, "value"), int_of(answer, "revision"))
+        response = await self._caller.write("KVService/Add", request, request_id)
+        return Sum(int_of(response, "value"), int_of(response, "revision"))
 
     async def delete(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
@@ -231,48 +231,48 @@ class _Watch:
         # Progress notifications keep an idle watch ahead of compaction.
         self._request = {**request, "namespace": caller.namespace, "fragment": True, "progressNotify": True}
         self._next = first  # the next expected revision; 0 until a watch without from_revision has started
-        self._told = 0  # the highest revision that the server has reported
+        self._reported = 0  # the highest revision that the server has reported
 
     async def run(self, feed: Feed[Change]) -> None:
         link = self._caller.link
-        lasting = Lasting(link)
+        retries = RetryLoop(link)
         spare_servers = len(self._caller.shared.settings.urls) - 1
         try:
             while True:
                 try:
-                    await self._read(feed, lasting)
+                    await self._read(feed, retries)
                 except FlotillaError as error:
                     link.attempted(error)
                     feed.failure = error
                     if error.reason == "WRONG_SERVER" and spare_servers:
                         spare_servers -= 1
                     else:
-                        await lasting.outlast(error)
+                        await retries.back_off(error)
         finally:
-            lasting.ends()
+            retries.stop()
 
-    async def _read(self, feed: Feed[Change], lasting: Lasting) -> None:
+    async def _read(self, feed: Feed[Change], retries: RetryLoop) -> None:
         link = self._caller.link
-        resumes = self._told != 0 and self._told + 1 == self._next
+        resumes = self._reported != 0 and self._reported + 1 == self._next
         body = encode({"watch": {**self._request, "startRevision": self._next, "resumes": resumes}})
         changes: list[Change] = []  # from a partially received revision
         timeout = 3 if len(self._caller.shared.settings.urls) > 1 else 10
         async with contextlib.aclosing(link.http.stream("WatchService/WatchOne", body, timeout)) as messages:
             async for message in messages:
-                answer = message.get("watch", {})
-                if "error" in answer:
-                    raise error_of_result(answer["error"])
-                if answer.get("canceled"):
+                response = message.get("watch", {})
+                if "error" in response:
+                    raise error_of_result(response["error"])
+                if response.get("canceled"):
                     raise UnavailableError("the server canceled the watch", "UNREACHABLE")
                 link.attempted()
-                if answer.get("created"):
-                    lasting.begins()
+                if response.get("created"):
+                    retries.started()
                 else:
-                    lasting.works()
-                changes += (new for new in map(_change, answer.get("events", ())) if new.revision >= self._next)
-                if not answer.get("fragment"):
-                    revision = int_of(answer, "revision")
-                    self._told, self._next = max(self._told, revision), max(self._next, revision + 1)
+                    retries.succeeded()
+                changes += (new for new in map(_change, response.get("events", ())) if new.revision >= self._next)
+                if not response.get("fragment"):
+                    revision = int_of(response, "revision")
+                    self._reported, self._next = max(self._reported, revision), max(self._next, revision + 1)
                     await feed.extend(changes)
                     changes = []
 

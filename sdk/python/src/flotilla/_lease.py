@@ -19,7 +19,7 @@ from ._handles import AsyncHeld, opens
 from ._tasks import backoff
 from ._wire import Duration, int_of, key_of, seconds_of, to_duration, to_seconds
 
-_GATHER_SECONDS = 0.02  # leases that come due within this time are renewed together, and stay together
+_BATCH_SECONDS = 0.02  # leases that come due within this time are renewed together, and stay together
 _RENEWED_MAX = 10_000
 
 
@@ -88,12 +88,12 @@ class AsyncLease(AsyncHeld):
         due.append(self)
 
     async def _renew_due(self) -> None:
-        await asyncio.sleep(_GATHER_SECONDS)
+        await asyncio.sleep(_BATCH_SECONDS)
         due = self._link.renewals.pop(self._caller.namespace)
         parts = (due[at:at + _RENEWED_MAX] for at in range(0, len(due), _RENEWED_MAX))
         await asyncio.gather(*map(_renew, parts), return_exceptions=True)  # each lease records its own failure
 
-    async def _lives(self) -> bool:
+    async def _is_alive(self) -> bool:
         """Ask the server whether the lease is alive."""
         if self.held:
             await _renew([self])
@@ -123,7 +123,7 @@ class AsyncLease(AsyncHeld):
             if timer is not None:
                 timer.cancel()
 
-    async def _give_back(self, held: bool) -> None:
+    async def _release(self, held: bool) -> None:
         try:
             await self._caller.write("LeaseService/RevokeLease", {"id": self.id})
         except LostError as error:
@@ -142,12 +142,12 @@ async def _renew(leases: list[AsyncLease]) -> None:
     caller = leases[0]._caller.within(min(max(min(lease._ttl for lease in leases) / 3, 1), 10))
     request = {"namespace": caller.namespace, "ids": [lease.id for lease in leases]}
     try:
-        answer = await caller.call("LeaseService/KeepAlive", request, changes=False, waits=0)
+        response = await caller.call("LeaseService/KeepAlive", request, changes=False, waits=0)
     except FlotillaError as error:
         for lease in leases:
             lease._failed(error)
         raise
-    for lease, kept in zip(leases, answer.get("leases", ())):
+    for lease, kept in zip(leases, response.get("leases", ())):
         if not lease.held:
             lease._end()
         elif seconds_of(kept, "ttl"):
@@ -166,7 +166,7 @@ async def hold(caller: Caller, ttl: Duration, notice: Duration = 0, *, waiting: 
     lease = AsyncLease(caller, int_of(granted, "id"), seconds_of(granted, "ttl"), asked, early, True)
     try:
         while not waiting and not lease._stop_waiting():
-            await lease._lives()
+            await lease._is_alive()
             lease.check()
     except BaseException:
         lease._end(LostError("the lease was abandoned", "LEASE_NOT_FOUND"))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TypeVar
 
-from ._calls import Caller, Lasting
+from ._calls import Caller, RetryLoop
 from ._errors import FlotillaError, LockHeldError, LostError, invalid
 from ._handles import AsyncHeld, AsyncStream, Feed, open_stream, opens
 from ._lease import AsyncLease, hold
@@ -70,7 +70,7 @@ _LOCK = _Calls("LockService/AcquireLock", "LockService/AwaitLock", "LockService/
 _ELECTION = _Calls("ElectionService/Campaign", "ElectionService/AwaitLeadership", "ElectionService/Resign")
 
 
-class _Place:
+class _Claim:
     """One position in a wait queue."""
 
     def __init__(self, caller: Caller, calls: _Calls, request: Json, lease: AsyncLease, own: bool) -> None:
@@ -83,26 +83,26 @@ class _Place:
         self._request = {**request, "lease": lease.id}
         self._join_id = caller.link.request_id()
         self._leave_id = caller.link.request_id()
-        self._may_stand = False
+        self._maybe_joined = False
 
     async def join(self) -> bool:
         """Join the wait queue. Return whether the claim has to wait."""
-        stood, self._may_stand = self._may_stand, True
+        was_joined, self._maybe_joined = self._maybe_joined, True
         try:
-            answer = await self.caller.write(self.calls.join, self._request, self._join_id)
+            response = await self.caller.write(self.calls.join, self._request, self._join_id)
         except FlotillaError as error:
-            self._may_stand = stood or error.outcome_unknown
+            self._maybe_joined = was_joined or error.outcome_unknown
             raise
-        self.token = int_of(answer, "token")
-        return bool(answer.get("waiting"))
+        self.token = int_of(response, "token")
+        return bool(response.get("waiting"))
 
-    async def wait(self, lasting: Lasting) -> None:
-        question = {"name": self.name, "token": self.token}
-        await self.caller.wait_for(self.calls.wait, question, lambda answer: not answer.get("waiting"), lasting)
+    async def wait(self, retries: RetryLoop) -> None:
+        query = {"name": self.name, "token": self.token}
+        await self.caller.wait_for(self.calls.wait, query, lambda response: not response.get("waiting"), retries)
 
     async def still_waits(self) -> bool:
-        question = {"name": self.name, "token": self.token}
-        return bool((await self.caller.after_waiting().read(self.calls.wait, question)).get("waiting"))
+        query = {"name": self.name, "token": self.token}
+        return bool((await self.caller.after_waiting().read(self.calls.wait, query)).get("waiting"))
 
     async def leave(self) -> None:
         if not self.token:
@@ -113,9 +113,9 @@ class _Place:
         """Leave the wait queue. On the caller's lease, keep retrying, because an abandoned claim blocks the lock."""
         if self.own:
             await self.lease._drop()
-        elif self._may_stand:
+        elif self._maybe_joined:
             with contextlib.suppress(FlotillaError, Interrupted):
-                await until(Lasting(self.caller.link, worked=True).persist(self.leave), self.lease._ended)
+                await until(RetryLoop(self.caller.link, worked=True).retry(self.leave), self.lease._ended)
 
 
 async def _take(
@@ -126,7 +126,7 @@ async def _take(
     ttl: Duration | None,
     notice: Duration | None,
     lease: AsyncLease | None,
-) -> _Place:
+) -> _Claim:
     """Join the wait queue, and return once the claim is held."""
     if lease is not None:
         if ttl is not None or notice is not None:
@@ -138,39 +138,39 @@ async def _take(
     deadline = None if seconds is None else time.monotonic() + seconds
     request = {**request, "lineUp": seconds != 0}
     tasks = caller.link.tasks
-    lasting = Lasting(caller.link)
+    retries = RetryLoop(caller.link)
 
     async def step(attempt: Callable[[], Awaitable[T]]) -> T:
-        return await (lasting.persist(attempt) if deadline is None else attempt())
+        return await (retries.retry(attempt) if deadline is None else attempt())
 
     async def grant() -> AsyncLease:
         return await hold(caller, 15 if ttl is None else ttl, notice or 0, waiting=True)
 
-    for places in itertools.count(1):
+    for attempts in itertools.count(1):
         on = await step(grant) if lease is None else lease
-        place = _Place(caller, calls, request, on, own=lease is None)
+        place = _Claim(caller, calls, request, on, own=lease is None)
         try:
             if await step(place.join):
                 left = None if deadline is None else deadline - time.monotonic()
                 try:
-                    await until(place.wait(lasting), on._ended, timeout=left)
+                    await until(place.wait(retries), on._ended, timeout=left)
                 except Interrupted:
                     on.check()
                     if await place.still_waits():
                         raise LockHeldError(f"another client still holds {place.name!r}", "LOCK_HELD") from None
             while place.own and on.held and not on._stop_waiting():
-                await step(on._lives)
+                await step(on._is_alive)
             on.check()
             return place
         except BaseException as error:
             try:
                 # Rejoin if the dedicated lease expired, but not if an administrator removed the claim.
-                again = place.own and isinstance(error, LostError) and not await step(on._lives)
+                again = place.own and isinstance(error, LostError) and not await step(on._is_alive)
             finally:
                 await first(tasks.spawn(place.give_up()), timeout=_LEAVE_SECONDS)
             if not again or (deadline is not None and time.monotonic() >= deadline):
                 raise
-        await tasks.sleep(backoff(places))
+        await tasks.sleep(backoff(attempts))
     raise AssertionError("unreachable")
 
 
@@ -181,11 +181,11 @@ class AsyncLock(AsyncHeld):
     token: int
     """The fencing token, which is greater than the token of every previous holder."""
 
-    def __init__(self, place: _Place) -> None:
+    def __init__(self, place: _Claim) -> None:
         super().__init__(place.caller)
         self.name = place.name
         self.token = place.token
-        self._place = place
+        self._claim = place
         self._tasks.spawn(self._watch())
 
     @property
@@ -197,21 +197,21 @@ class AsyncLock(AsyncHeld):
         return f"<Lock {self.name!r}, token {self.token}>"
 
     def _find_loss(self) -> FlotillaError | None:
-        lease = self._place.lease
+        lease = self._claim.lease
         if lease.held:
             return None
         return lease.lost or LostError(f"the lease of {self.name!r} was released", "LEASE_NOT_FOUND")
 
     async def _watch(self) -> None:
         """Mark the lock as lost when its lease ends or an administrator force-releases it."""
-        lease = self._place.lease
+        lease = self._claim.lease
         ends = (self._ended, lease._ended, self._tasks.closing)
         await first(*ends, timeout=_SHORT_SECONDS)
-        question = {"name": self.name, "token": self.token, "untilLost": True}
-        rpc, lasting = self._place.calls.wait, Lasting(self._link, worked=True)
+        query = {"name": self.name, "token": self.token, "untilLost": True}
+        rpc, retries = self._claim.calls.wait, RetryLoop(self._link, worked=True)
         while self.held:
             try:
-                await until(self._caller.wait_for(rpc, question, lambda _: False, lasting, idle=lease._ttl / 3), *ends)
+                await until(self._caller.wait_for(rpc, query, lambda _: False, retries, idle=lease._ttl / 3), *ends)
             except LostError as error:
                 loss = LostError(f"the lease {lease.id} no longer holds {self.name!r}", "LEASE_NOT_FOUND")
                 loss.__cause__ = error
@@ -219,11 +219,11 @@ class AsyncLock(AsyncHeld):
             except (Interrupted, FlotillaError):  # the lease still detects all losses except a forced release
                 await first(*ends, timeout=60)
         self._end()
-        if self._place.own and not self._released:
+        if self._claim.own and not self._released:
             lease._end(self._lost)  # let it expire, so that the holder keeps its notice period
 
-    async def _give_back(self, held: bool) -> None:
-        place = self._place
+    async def _release(self, held: bool) -> None:
+        place = self._claim
         try:
             if held:
                 await place.leave()
@@ -278,13 +278,13 @@ class AsyncLocks:
 
     async def get(self, name: str) -> LockInfo | None:
         """Return the holders and waiters of a lock, or None if it is free."""
-        answer = await self._caller.read("LockService/GetLock", {"name": name})
-        return _lock_info(answer["lock"]) if "lock" in answer else None
+        response = await self._caller.read("LockService/GetLock", {"name": name})
+        return _lock_info(response["lock"]) if "lock" in response else None
 
     async def force_release(self, name: str) -> list[Holder]:
         """Remove all holders of a lock and return them. This requires the `admin` permission."""
-        answer = await self._caller.write("LockService/ForceReleaseLock", {"name": name})
-        return [_holder(claim) for claim in answer.get("released", ())]
+        response = await self._caller.write("LockService/ForceReleaseLock", {"name": name})
+        return [_holder(claim) for claim in response.get("released", ())]
 
     async def scan(self, prefix: str = "") -> AsyncIterator[LockInfo]:
         """Iterate over the held locks. Each result includes only the first holder."""
@@ -327,13 +327,13 @@ async def follow(caller: Caller, rpc: str, request: Json, decode: Callable[[Json
     """Stream the states of a versioned object by long polling."""
 
     async def fetch(feed: Feed[T]) -> None:
-        answer = await caller.read(rpc, request)
-        lasting = Lasting(caller.link, worked=True)
+        response = await caller.read(rpc, request)
+        retries = RetryLoop(caller.link, worked=True)
         while True:
-            feed.replace(decode(answer))
-            known = int_of(answer, "version")
-            question = {**request, "knownVersion": known}
-            answer = await caller.wait_for(rpc, question, lambda news: int_of(news, "version") != known, lasting)
+            feed.replace(decode(response))
+            known = int_of(response, "version")
+            query = {**request, "knownVersion": known}
+            response = await caller.wait_for(rpc, query, lambda update: int_of(update, "version") != known, retries)
 
     return await open_stream(caller, fetch)
 
@@ -353,7 +353,7 @@ def _lock_info(lock: Json) -> LockInfo:
     )
 
 
-def _leader(answer: Json) -> Leader | None:
-    if (leader := answer.get("leader")) is None:
+def _leader(response: Json) -> Leader | None:
+    if (leader := response.get("leader")) is None:
         return None
     return Leader(bytes_of(leader, "value"), int_of(leader, "token"), datetime_of(leader["since"]))

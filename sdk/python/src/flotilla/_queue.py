@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields
 from datetime import datetime
 from typing import Any, Literal
 
-from ._calls import Caller, Lasting
+from ._calls import Caller, RetryLoop
 from ._consumer import AsyncConsumer, ConsumerOptions, wait_for_messages
 from ._errors import invalid
 from ._handles import opens
@@ -114,8 +114,8 @@ class AsyncQueue:
             raise TypeError("send_all expects an iterable of messages: use send for a single message")
         if not (encoded := [new_message(message) for message in messages]):
             return []
-        answer = await self._write("SendMessages", {"messages": encoded, "fence": fence}, request_id)
-        return [sent_of(result) for result in answer["results"]]
+        response = await self._write("SendMessages", {"messages": encoded, "fence": fence}, request_id)
+        return [sent_of(result) for result in response["results"]]
 
     async def receive(
         self, limit: int = 1, *, wait: Duration = 0, visibility: Duration | None = None
@@ -128,14 +128,14 @@ class AsyncQueue:
             raise invalid("limit", "must be at least 1")
         deadline = time.monotonic() + to_seconds(wait, "wait")
         request = {"limit": limit, "visibility": to_duration(visibility, "visibility")}
-        question = {"queue": self.name}
+        query = {"queue": self.name}
         while not (messages := (await self._write("ReceiveMessages", request)).get("messages", ())):
             if (left := deadline - time.monotonic()) <= 0:
                 break
             try:
-                await until(wait_for_messages(self._caller, self.name, Lasting(self._caller.link)), timeout=left)
+                await until(wait_for_messages(self._caller, self.name, RetryLoop(self._caller.link)), timeout=left)
             except Interrupted:
-                if not (await self._caller.after_waiting().read("QueueService/AwaitMessages", question)).get("ready"):
+                if not (await self._caller.after_waiting().read("QueueService/AwaitMessages", query)).get("ready"):
                     break
         return [AsyncMessage(self._caller, self.name, message) for message in messages]
 
@@ -183,8 +183,8 @@ class AsyncQueue:
 
     async def peek(self, limit: int = 10, *, skip: int = 0) -> list[MessageInfo]:
         """Return up to 100 messages that are ready, without receiving them."""
-        answer = await self._read("PeekMessages", {"limit": limit, "skip": skip})
-        return [message_info(message, "ready") for message in answer.get("messages", ())]
+        response = await self._read("PeekMessages", {"limit": limit, "skip": skip})
+        return [message_info(message, "ready") for message in response.get("messages", ())]
 
     async def purge(self) -> int:
         """Delete all messages and return their number."""
@@ -194,9 +194,9 @@ class AsyncQueue:
         """Move this queue's dead letters to their source queues, or to the queue `to`. Return the number moved."""
         moved = 0
         while True:
-            answer = await self._write("RedriveMessages", {"to": to})
-            moved += int_of(answer, "moved")
-            if not answer.get("more") or not answer.get("moved"):
+            response = await self._write("RedriveMessages", {"to": to})
+            moved += int_of(response, "moved")
+            if not response.get("more") or not response.get("moved"):
                 return moved
 
     async def resume_group(self, group: str, *, skip: bool = False) -> bool:
@@ -208,10 +208,11 @@ class AsyncQueue:
 
     async def message(self, id: int) -> MessageInfo | None:
         """Look up a message by ID without receiving it. Return None if it is not in the queue."""
-        answer = await self._read("GetMessage", {"id": id})
-        if "message" not in answer:
+        response = await self._read("GetMessage", {"id": id})
+        if "message" not in response:
             return None
-        return message_info(answer["message"], answer["state"].removeprefix("MESSAGE_STATE_").replace("_", " ").lower())
+        state = response["state"].removeprefix("MESSAGE_STATE_").replace("_", " ").lower()
+        return message_info(response["message"], state)
 
     async def cancel(self, id: int) -> None:
         """Delete a message that is not in flight."""
@@ -237,12 +238,12 @@ class AsyncQueue:
 
 
 def queue_info(queue: Json) -> QueueInfo:
-    told = queue.get("settings", {})
+    raw = queue.get("settings", {})
     settings: dict[str, Any] = {}
     for field in fields(QueueSettings):
-        if (name := _camel(field.name)) in told:
-            settings[field.name] = timedelta_of(told, name) if field.name in _DURATIONS else told[name]
-    settings["messages_max"] = int_of(told, "messagesMax")
+        if (name := _camel(field.name)) in raw:
+            settings[field.name] = timedelta_of(raw, name) if field.name in _DURATIONS else raw[name]
+    settings["messages_max"] = int_of(raw, "messagesMax")
     return QueueInfo(
         name=queue["name"],
         settings=QueueSettings(**settings),

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
-from ._calls import Caller, Lasting
+from ._calls import Caller, RetryLoop
 from ._errors import FlotillaError, LostError, NotFoundError
 from ._handles import AsyncHeld, AsyncStream, opens
 from ._lease import AsyncLease, hold
@@ -63,18 +63,18 @@ class AsyncRegistration(AsyncHeld):
         self._lease = lease
         self._token = 0
         self._token_lease = lease  # differs from the newest lease until the instance has registered again
-        self._turn = asyncio.Lock()  # serializes requests, so that the last update wins
+        self._mutex = asyncio.Lock()  # serializes requests, so that the last update wins
 
     async def set_health(self, health: Health, note: str = "") -> None:
         """Set the instance's health. The value is kept if the instance has to register again."""
         request = {**self._name, "health": _health(health), "note": note}
-        async with self._turn:
+        async with self._mutex:
             self.check()
             before, self.instance = self.instance, dataclasses.replace(self.instance, health=health, health_note=note)
             try:
                 await self._caller.write("RegistryService/SetHealth", {**request, "token": self._token})
             except FlotillaError as error:
-                if isinstance(error, NotFoundError) and not await self._token_lease._lives():
+                if isinstance(error, NotFoundError) and not await self._token_lease._is_alive():
                     return
                 if not error.outcome_unknown:
                     self.instance = before
@@ -87,12 +87,12 @@ class AsyncRegistration(AsyncHeld):
     def _name(self) -> Json:
         return {"service": self.instance.service, "id": self.instance.id}
 
-    async def _register(self, said: Instance, request_id: str) -> None:
+    async def _register(self, details: Instance, request_id: str) -> None:
         rpc, lease = "RegistryService/RegisterInstance", self._lease.id
-        async with self._turn:
-            request = {"instance": _encode(said), "lease": lease, "formerToken": self._token}
+        async with self._mutex:
+            request = {"instance": _encode(details), "lease": lease, "formerToken": self._token}
             token = int_of(await self._caller.write(rpc, request, request_id), "token")
-            if self.instance is not said:
+            if self.instance is not details:
                 await self._caller.write(rpc, {"instance": _encode(self.instance), "lease": lease, "token": token})
             self._token, self._token_lease = token, self._lease
 
@@ -106,36 +106,36 @@ class AsyncRegistration(AsyncHeld):
             await self._lease._drop()
 
     async def _stay_registered(self) -> None:
-        lasting = Lasting(self._link, worked=True)
+        retries = RetryLoop(self._link, worked=True)
         while True:
-            await self._outlive_lease(lasting)
+            await self._wait_for_lease_end(retries)
             failures = 0
-            while not await self._register_again(lasting):
+            while not await self._register_again(retries):
                 failures += 1
                 await self._tasks.sleep(backoff(failures))
 
-    async def _outlive_lease(self, lasting: Lasting) -> None:
+    async def _wait_for_lease_end(self, retries: RetryLoop) -> None:
         """Return when the lease has ended. Raise if the registration ends before it."""
         lease = self._lease
-        question = {**self._name, "token": self._token}
+        query = {**self._name, "token": self._token}
         ending = self._caller.wait_for(
-            "RegistryService/AwaitInstance", question, lambda answer: answer.get("ended"), lasting, idle=lease._ttl / 3
+            "RegistryService/AwaitInstance", query, lambda response: response.get("ended"), retries, idle=lease._ttl / 3
         )
         try:
-            answer = await until(ending, lease._ended)
+            response = await until(ending, lease._ended)
         except Interrupted:
             return
-        if await lasting.persist(lease._lives):
-            if answer.get("replaced"):
+        if await retries.retry(lease._is_alive):
+            if response.get("replaced"):
                 raise LostError("another process has registered with the same instance ID", "NAME_TAKEN")
             raise LostError("the instance was deregistered", "INSTANCE_NOT_FOUND")
 
-    async def _register_again(self, lasting: Lasting) -> bool:
+    async def _register_again(self, retries: RetryLoop) -> bool:
         try:
-            self._lease = await lasting.persist(lambda: hold(self._caller, self._ttl, waiting=True))
+            self._lease = await retries.retry(lambda: hold(self._caller, self._ttl, waiting=True))
             # All attempts share a request ID. Otherwise, a retry after a lost response looks like another process.
-            said, request_id = self.instance, self._link.request_id()
-            await lasting.persist(lambda: self._register(said, request_id))
+            details, request_id = self.instance, self._link.request_id()
+            await retries.retry(lambda: self._register(details, request_id))
         except FlotillaError as error:
             if error.reason not in ("LEASE_NOT_FOUND", "INSTANCE_NOT_FOUND"):
                 raise
@@ -143,10 +143,10 @@ class AsyncRegistration(AsyncHeld):
             return False
         return True
 
-    async def _give_back(self, held: bool) -> None:
+    async def _release(self, held: bool) -> None:
         try:
             if held:
-                async with self._turn:
+                async with self._mutex:
                     await self._caller.write("RegistryService/DeregisterInstance", {**self._name, "token": self._token})
         except FlotillaError:
             self._tasks.spawn(self._lease._drop())
@@ -225,7 +225,7 @@ def _encode(instance: Instance) -> Json:
     return {**fields, "health": _health(instance.health), "healthNote": instance.health_note}
 
 
-def _instances(answer: Json) -> list[Instance]:
+def _instances(response: Json) -> list[Instance]:
     return [
         Instance(
             service=instance.get("service", ""),
@@ -240,5 +240,5 @@ def _instances(answer: Json) -> list[Instance]:
             health_note=instance.get("healthNote", ""),
             doubtful="doubtful" in instance,
         )
-        for instance in answer.get("instances", ())
+        for instance in response.get("instances", ())
     ]

@@ -111,8 +111,8 @@ class AsyncSchedules:
 
     async def get(self, name: str) -> ScheduleInfo | None:
         """Return a schedule, or None."""
-        answer = await self._caller.read("ScheduleService/GetSchedule", {"name": name})
-        return _schedule_info(answer) if "schedule" in answer else None
+        response = await self._caller.read("ScheduleService/GetSchedule", {"name": name})
+        return _schedule_info(response) if "schedule" in response else None
 
     async def run(self, name: str) -> int:
         """Send the schedule's message immediately, and return the message ID."""
@@ -126,8 +126,8 @@ class AsyncSchedules:
 
     async def runs(self, name: str) -> list[Run]:
         """Return the last 100 history entries, newest first."""
-        answer = await self._caller.read("ScheduleService/ListRuns", {"name": name})
-        return [_run(run) for run in answer.get("runs", ())]
+        response = await self._caller.read("ScheduleService/ListRuns", {"name": name})
+        return [_run(run) for run in response.get("runs", ())]
 
     async def delete(self, name: str) -> bool:
         """Delete a schedule. Return whether it existed."""
@@ -135,12 +135,12 @@ class AsyncSchedules:
 
     async def scan(self, prefix: str = "") -> AsyncIterator[ScheduleInfo]:
         """Iterate over the schedules, sorted by name."""
-        async for answer in self._caller.pages("ScheduleService/ListSchedules", "schedules", prefix):
-            yield _schedule_info(answer)
+        async for response in self._caller.pages("ScheduleService/ListSchedules", "schedules", prefix):
+            yield _schedule_info(response)
 
 
-def _schedule_info(answer: Json) -> ScheduleInfo:
-    schedule = answer["schedule"]
+def _schedule_info(response: Json) -> ScheduleInfo:
+    schedule = response["schedule"]
     return ScheduleInfo(
         name=schedule["name"],
         queue=schedule.get("queue", ""),
@@ -150,8 +150,8 @@ def _schedule_info(answer: Json) -> ScheduleInfo:
         at=moment_of(schedule, "at"),
         zone=schedule.get("zone", ""),
         paused="paused" in schedule,
-        next=[datetime_of(moment) for moment in answer.get("next", ())],
-        skipping=_run(answer["skipping"]) if "skipping" in answer else None,
+        next=[datetime_of(moment) for moment in response.get("next", ())],
+        skipping=_run(response["skipping"]) if "skipping" in response else None,
     )
 
 

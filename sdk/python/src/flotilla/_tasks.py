@@ -42,7 +42,7 @@ async def first(*futures: asyncio.Future[Any], timeout: float | None = None) -> 
 async def until(work: Coroutine[Any, Any, T], *ends: asyncio.Future[Any], timeout: float | None = None) -> T:
     """Return the work's result. Cancel it and raise Interrupted on a timeout, or if one of `ends` is done first."""
     task = asyncio.create_task(work)
-    task.add_done_callback(disregard)
+    task.add_done_callback(ignore_exception)
     try:
         await first(task, *ends, timeout=timeout)
         if task.done():
@@ -52,7 +52,7 @@ async def until(work: Coroutine[Any, Any, T], *ends: asyncio.Future[Any], timeou
         task.cancel()
 
 
-def disregard(future: asyncio.Future[Any]) -> None:
+def ignore_exception(future: asyncio.Future[Any]) -> None:
     """Prevent asyncio from logging an exception that is never retrieved."""
     if not future.cancelled():
         future.exception()
@@ -77,7 +77,7 @@ def backoff(failures: int, most: float = 1) -> float:
     return random.uniform(0, min(0.01 * 2.0 ** min(failures - 1, 20), most))
 
 
-def rest(failures: int) -> float:
+def handler_backoff(failures: int) -> float:
     """Return the delay before a failed handler is retried: about one second, doubling up to five minutes."""
     return random.uniform(0.5, 1) * min(2.0 ** min(failures - 1, 10), 300)
 
@@ -93,17 +93,17 @@ class Slots:
         if self._free:
             self._free -= 1
             return True
-        turn = signal()
-        self._waiting[turn] = None
+        waiter = signal()
+        self._waiting[waiter] = None
         try:
-            await first(turn, timeout=timeout)
+            await first(waiter, timeout=timeout)
         except BaseException:
-            if turn.done():
+            if waiter.done():
                 self.give()
             raise
         finally:
-            self._waiting.pop(turn, None)
-        return turn.done()
+            self._waiting.pop(waiter, None)
+        return waiter.done()
 
     def give(self) -> None:
         if self._waiting:
@@ -135,7 +135,7 @@ class Tasks:
     async def finish(self, work: Coroutine[Any, Any, T]) -> T:
         """Run work that must complete even if the caller is cancelled, such as releasing a lock."""
         task = self.spawn(work)
-        task.add_done_callback(disregard)
+        task.add_done_callback(ignore_exception)
         await first(task)
         return task.result()
 

@@ -147,7 +147,7 @@ def error_of_result(error: Json) -> FlotillaError:
     info = error.get("info", {})
     reason = str(info.get("reason", "INTERNAL")).removeprefix("REASON_")
     retry_after = seconds_of(info, "retryAfter") if "retryAfter" in info else None
-    return _refusal(error.get("message", reason), reason, info.get("metadata", {}), retry_after)
+    return _error(error.get("message", reason), reason, info.get("metadata", {}), retry_after)
 
 
 def error_of_call(status: int, body: object) -> FlotillaError:
@@ -162,11 +162,11 @@ def error_of_call(status: int, body: object) -> FlotillaError:
         pass  # fall back to the code and the status
     code = error.get("code")
     if code == "invalid_argument":
-        return _refusal(message, "INVALID_FIELD")
+        return _error(message, "INVALID_FIELD")
     if code == "resource_exhausted" or status == 413:
-        return _refusal(message, "TOO_LARGE")
+        return _error(message, "TOO_LARGE")
     if status in (401, 403):
-        return _refusal(f"a proxy or another intermediary rejected the call: {message}", "PERMISSION_DENIED")
+        return _error(f"a proxy or another intermediary rejected the call: {message}", "PERMISSION_DENIED")
     if status < 500 and status not in (408, 429, 499) and code is None or status == 501:
         return wrong_server(message)
     return UnavailableError(f"the server cannot be reached: {message}", "UNREACHABLE", outcome_unknown=True)
@@ -177,7 +177,7 @@ def wrong_server(what: str) -> FlotillaError:
     return FlotillaError(f"the URL does not point to the Flotilla API ({what}): {advice}", "WRONG_SERVER")
 
 
-def _refusal(
+def _error(
     message: str, reason: str, metadata: Mapping[str, str] | None = None, retry_after: float | None = None
 ) -> FlotillaError:
     unknown = reason in ("OUTCOME_UNKNOWN", "INTERNAL")
@@ -197,10 +197,10 @@ def _error_of_info(message: str, detail: Json) -> FlotillaError:
             duration = dict(_fields(value))
             retry_after = duration.get(1, 0) + duration.get(2, 0) / 1e9
     if number < len(REASONS):
-        return _refusal(message, REASONS[number], metadata, retry_after)
+        return _error(message, REASONS[number], metadata, retry_after)
     # A newer server's reason has a name only in the optional copy for debugging.
     name = str(detail.get("debug", {}).get("reason", number))
-    return _refusal(message, name.removeprefix("REASON_"), metadata, retry_after)
+    return _error(message, name.removeprefix("REASON_"), metadata, retry_after)
 
 
 def _fields(message: bytes) -> Iterator[tuple[int, Any]]:

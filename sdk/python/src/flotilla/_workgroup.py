@@ -10,14 +10,26 @@ import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
-from ._calls import Caller, Lasting
+from ._calls import Caller, RetryLoop
 from ._errors import FlotillaError, LostError, PermanentError
 from ._handles import AsyncRunning, limit_of, opens
 from ._lease import AsyncLease, hold
-from ._tasks import Interrupted, Signal, backoff, disregard, fire, first, invoke, log, rest, signal, until
+from ._tasks import (
+    Interrupted,
+    Signal,
+    backoff,
+    fire,
+    first,
+    handler_backoff,
+    ignore_exception,
+    invoke,
+    log,
+    signal,
+    until,
+)
 from ._wire import Duration, Fence, Json, int_of, seconds_of, to_duration, to_seconds
 
-_WORKED_WELL_SECONDS = 5 * 60  # the backoff resets after a handler has run this long
+_BACKOFF_RESET_SECONDS = 5 * 60  # the backoff resets after a handler has run this long
 _LEAVE_SECONDS = 2
 
 
@@ -79,10 +91,10 @@ class _Membership:
         self._over: Signal = signal()
         self._failure: BaseException | None = None
 
-    async def serve(self, former_token: int, lasting: Lasting) -> None:
+    async def serve(self, former_token: int, retries: RetryLoop) -> None:
         """Run until the worker stops or the membership is lost. Raise if the worker should not rejoin."""
         try:
-            await until(self._follow(former_token, lasting), self._over, self._lease._ended, self._worker._stopping)
+            await until(self._follow(former_token, retries), self._over, self._lease._ended, self._worker._stopping)
         except Interrupted:
             pass
         except LostError as error:
@@ -93,7 +105,7 @@ class _Membership:
         if self._failure is not None:
             raise self._failure
 
-    async def _follow(self, former_token: int, lasting: Lasting) -> None:
+    async def _follow(self, former_token: int, retries: RetryLoop) -> None:
         worker = self._worker
         request = {
             "worker": worker.name,
@@ -102,12 +114,12 @@ class _Membership:
             "formerToken": former_token,
         }
         request_id = worker._link.request_id()
-        self.token = int_of(await lasting.persist(lambda: self._write("JoinWorkGroup", request, request_id)), "token")
+        self.token = int_of(await retries.retry(lambda: self._write("JoinWorkGroup", request, request_id)), "token")
         known = None
         while True:
-            question = {"name": worker._group, "token": self.token, "knownVersion": known}
+            query = {"name": worker._group, "token": self.token, "knownVersion": known}
             assignment = await self._caller.wait_for(
-                "WorkGroupService/AwaitAssignment", question, lambda news: int_of(news, "version") != known, lasting
+                "WorkGroupService/AwaitAssignment", query, lambda update: int_of(update, "version") != known, retries
             )
             if assignment.get("replaced"):
                 raise LostError(f"another process has joined as {worker.name!r}", "NAME_TAKEN")
@@ -115,17 +127,17 @@ class _Membership:
             self._apply(assignment)
 
     def _apply(self, assignment: Json) -> None:
-        assigned = {int_of(told, "token"): told for told in assignment.get("partitions", ())}
+        assigned = {int_of(raw, "token"): raw for raw in assignment.get("partitions", ())}
         for token in self._partitions.keys() - assigned.keys():
             gone = self._partitions.pop(token)
             self._releasing.discard(gone)
             fire(gone._cancelled)
-        for token, told in assigned.items():
+        for token, raw in assigned.items():
             partition = self._partitions.get(token)
             if partition is None:
-                partition = self._partitions[token] = AsyncPartition(self._worker._group, int_of(told, "number"), token)
+                partition = self._partitions[token] = AsyncPartition(self._worker._group, int_of(raw, "number"), token)
                 self._working[partition] = self._tasks.spawn(self._work(partition))
-            if told.get("release") and partition not in self._releasing:
+            if raw.get("release") and partition not in self._releasing:
                 self._releasing.add(partition)
                 fire(partition._cancelled)
                 self._tasks.spawn(self._release(partition))
@@ -144,7 +156,7 @@ class _Membership:
                 begun = time.monotonic()
                 partition._working = partition._progressed = True
                 call = self._tasks.spawn(invoke(self._worker._work, partition))
-                call.add_done_callback(disregard)
+                call.add_done_callback(ignore_exception)
                 await first(call, partition._cancelled)
                 call.cancel()
                 await first(call)
@@ -156,8 +168,8 @@ class _Membership:
                     fire(self._over)
                     return
                 log.error("the handler for %r failed and will be retried", partition, exc_info=error)
-                failures = 1 if time.monotonic() - begun > _WORKED_WELL_SECONDS else failures + 1
-                await first(partition._cancelled, timeout=rest(failures))
+                failures = 1 if time.monotonic() - begun > _BACKOFF_RESET_SECONDS else failures + 1
+                await first(partition._cancelled, timeout=handler_backoff(failures))
         finally:
             del self._working[partition]
 
@@ -165,9 +177,9 @@ class _Membership:
         if (working := self._working.get(partition)) is not None:
             await first(working)
         request = {"token": self.token, "partitionTokens": [partition.fence.token]}
-        lasting = Lasting(self._worker._link, worked=True)
+        retries = RetryLoop(self._worker._link, worked=True)
         with contextlib.suppress(FlotillaError, Interrupted):  # it is then released when the membership ends
-            await until(lasting.persist(lambda: self._write("ReleasePartitions", request)), self._over)
+            await until(retries.retry(lambda: self._write("ReleasePartitions", request)), self._over)
 
     async def _report_progress(self, within: float) -> None:
         """Report progress while all partitions make it. Otherwise, stop before the server reassigns them."""
@@ -226,17 +238,17 @@ class AsyncWorker(AsyncRunning):
         return f"<Worker {self.name!r} of {self._group!r}>"
 
     async def _run(self) -> None:
-        lasting = Lasting(self._link)
+        retries = RetryLoop(self._link)
         token = memberships = 0
         while not self._stopping.done():
             # Handlers have a third of the TTL to stop before their partitions can be reassigned.
-            holding = lasting.persist(lambda: hold(self._caller, self._ttl, self._ttl / 3))
+            holding = retries.retry(lambda: hold(self._caller, self._ttl, self._ttl / 3))
             try:
                 membership = _Membership(self, await until(holding, self._stopping))
             except (Interrupted, LostError):
                 pass
             else:
-                await membership.serve(token, lasting)
+                await membership.serve(token, retries)
                 token = membership.token or token
             memberships += 1
             await first(self._stopping, timeout=backoff(memberships))

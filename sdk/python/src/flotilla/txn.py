@@ -87,13 +87,13 @@ class Key:
 
 def get(key: Data) -> Operation:
     """Read a key. The result is an Entry, or None."""
-    return Operation("get", {"key": to_bytes(key, "key")}, lambda answer: entry_in(answer, "kv"))
+    return Operation("get", {"key": to_bytes(key, "key")}, lambda response: entry_in(response, "kv"))
 
 
 def get_range(prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> Operation:
     """Read a range. The result is a list of entries."""
     request = {"keys": key_range(prefix, start, end)}
-    return Operation("range", request, lambda answer: [entry_of(kv) for kv in answer.get("kvs", ())])
+    return Operation("range", request, lambda response: [entry_of(kv) for kv in response.get("kvs", ())])
 
 
 def put(key: Data, value: Data, *, lease: Lease | AsyncLease | int | None = None) -> Operation:
@@ -104,23 +104,23 @@ def put(key: Data, value: Data, *, lease: Lease | AsyncLease | int | None = None
 
 def add(key: Data, delta: int = 1) -> Operation:
     """Add to a number. The result is the sum."""
-    return Operation("add", {"key": to_bytes(key, "key"), "delta": delta}, lambda answer: int_of(answer, "value"))
+    return Operation("add", {"key": to_bytes(key, "key"), "delta": delta}, lambda response: int_of(response, "value"))
 
 
 def delete(key: Data) -> Operation:
     """Delete a key. The result is True if it existed."""
-    return Operation("delete", {"key": to_bytes(key, "key")}, lambda answer: int_of(answer, "deleted") > 0)
+    return Operation("delete", {"key": to_bytes(key, "key")}, lambda response: int_of(response, "deleted") > 0)
 
 
 def delete_range(prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> Operation:
     """Delete a range. The result is the number of deleted keys."""
-    return Operation("delete", {"range": named_range(prefix, start, end)}, lambda answer: int_of(answer, "deleted"))
+    return Operation("delete", {"range": named_range(prefix, start, end)}, lambda response: int_of(response, "deleted"))
 
 
 def send(queue: str, message: NewMessage | Data) -> Operation:
     """Send a message. The result is a Sent."""
     request = {"queue": queue, "messages": [new_message(message)]}
-    return Operation("sendMessages", request, lambda answer: sent_of(answer["results"][0]))
+    return Operation("sendMessages", request, lambda response: sent_of(response["results"][0]))
 
 
 def ack(message: Message | AsyncMessage) -> Operation:
@@ -136,4 +136,4 @@ def ack(message: Message | AsyncMessage) -> Operation:
 def publish(name: str, body: Data, *, content_type: str = "json", comment: str = "") -> Operation:
     """Publish a configuration document. The result is its version."""
     request = {"name": name, "body": to_bytes(body, "body"), "contentType": content_type, "comment": comment}
-    return Operation("publishConfig", request, lambda answer: int_of(answer, "version"))
+    return Operation("publishConfig", request, lambda response: int_of(response, "version"))

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from ._errors import FlotillaError, InvalidError, copy_of, timed_out
 from ._http import Http
-from ._tasks import Slots, Tasks, disregard, first
+from ._tasks import Slots, Tasks, first, ignore_exception
 from ._wire import Json, error_of_result, wrong_server
 
 _CALLS_MAX = 32  # requests in flight, excluding long polls and lease renewals
@@ -31,7 +31,7 @@ class _Call:
     method: str
     body: str
     deadline: float
-    answer: asyncio.Future[Json | None]  # None means that the call must be sent unbatched
+    response: asyncio.Future[Json | None]  # None means that the call must be sent unbatched
     server: int | None = None  # where it was sent
 
 
@@ -43,7 +43,7 @@ class _Lane:
     senders: int = 0
 
 
-class Gatherer:
+class Batcher:
     """Makes one attempt at a call, limiting the requests in flight. It never delays a call to fill a batch."""
 
     def __init__(self, http: Http, tasks: Tasks) -> None:
@@ -56,9 +56,9 @@ class Gatherer:
         deadline = time.monotonic() + timeout
         method = rpc.partition("/")[2]
         if (method in _FIELDS or method in _OTHERS) and len(body) < _BATCH_BYTES_MAX // 4:
-            answer = await self._with_others(namespace, _Call(rpc, method, body, deadline, asyncio.Future()), timeout)
-            if answer is not None:
-                return answer
+            response = await self._batched(namespace, _Call(rpc, method, body, deadline, asyncio.Future()), timeout)
+            if response is not None:
+                return response
         if not await self._slots.take(deadline - time.monotonic()):
             raise timed_out(sent=False)
         try:
@@ -66,18 +66,18 @@ class Gatherer:
         finally:
             self._slots.give()
 
-    async def _with_others(self, namespace: str, call: _Call, timeout: float) -> Json | None:
+    async def _batched(self, namespace: str, call: _Call, timeout: float) -> Json | None:
         lane = self._lanes.setdefault(namespace, _Lane())
         if not lane.waiting:
             self._add_sender(namespace, lane)
         lane.waiting[call] = None
-        call.answer.add_done_callback(disregard)
+        call.response.add_done_callback(ignore_exception)
         try:
-            await first(call.answer, timeout=timeout)
+            await first(call.response, timeout=timeout)
         finally:
             lane.waiting.pop(call, None)
-        if call.answer.done():
-            return call.answer.result()
+        if call.response.done():
+            return call.response.result()
         if call.server is not None:
             self._http.leave(call.server)
         raise timed_out(sent=call.server is not None)
@@ -111,7 +111,7 @@ class Gatherer:
         timeout = max(call.deadline for call in calls) - time.monotonic()
         try:
             if len(calls) == 1:
-                calls[0].answer.set_result(await self._http.call(calls[0].rpc, calls[0].body, timeout))
+                calls[0].response.set_result(await self._http.call(calls[0].rpc, calls[0].body, timeout))
                 return
             body = '{"operations":[' + ",".join(map(_operation, calls)) + "]}"
             results = (await self._http.call("KVService/Batch", body, timeout)).get("results", ())
@@ -120,19 +120,19 @@ class Gatherer:
         except Exception as error:
             for call in calls:
                 if len(calls) > 1 and isinstance(error, InvalidError):
-                    call.answer.set_result(None)  # one malformed call must not fail the others
+                    call.response.set_result(None)  # one malformed call must not fail the others
                 else:
-                    call.answer.set_exception(copy_of(error) if isinstance(error, FlotillaError) else error)
+                    call.response.set_exception(copy_of(error) if isinstance(error, FlotillaError) else error)
             return
         for call, result in zip(calls, results):
             if "error" not in result:
-                call.answer.set_result(result.get(_FIELDS.get(call.method, "call"), {}))
-            elif (refusal := error_of_result(result["error"])).reason == "TOO_LARGE":
-                call.answer.set_result(None)  # the response may fit outside a batch
+                call.response.set_result(result.get(_FIELDS.get(call.method, "call"), {}))
+            elif (rejection := error_of_result(result["error"])).reason == "TOO_LARGE":
+                call.response.set_result(None)  # the response may fit outside a batch
             else:
-                if refusal.reason in ("SHUTTING_DOWN", "NOT_LEADER") and call.server is not None:
+                if rejection.reason in ("SHUTTING_DOWN", "NOT_LEADER") and call.server is not None:
                     self._http.leave(call.server)
-                call.answer.set_exception(refusal)
+                call.response.set_exception(rejection)
 
 
 def _take(lane: _Lane) -> list[_Call]:
