@@ -1,14 +1,14 @@
 import type { Any, Duration } from "@bufbuild/protobuf/wkt";
+import { anySignal } from "./abort.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
-import { either } from "./ending.js";
 import { FlotillaError, fromCall, invalid } from "./errors.js";
-import { Holding } from "./holding.js";
-import { lostLease } from "./keeper.js";
 import type { Fence } from "./kv-options.js";
-import type { Lasting } from "./lasting.js";
 import { type Lease, Leases } from "./lease.js";
-import { lossOf } from "./loss.js";
+import { lostLease } from "./lease-renewer.js";
+import { waitForLoss } from "./loss.js";
+import { Resource } from "./resource.js";
+import type { RetryLoop } from "./retry-loop.js";
 import { background, backoff, durationOf, pause } from "./time.js";
 
 /** The duration of one long poll. If a response is lost, the next poll detects the change. */
@@ -46,7 +46,7 @@ export type ClaimOptions = {
 );
 
 /** @internal The calls that request, wait for and release a lock or leadership. */
-export interface Line {
+export interface WaitQueue {
   /** Joins the wait queue. The request ID makes retries safe. */
   join(requestId: string, lease: bigint, options: CallOptions): Promise<{ token: bigint; waiting: boolean }>;
   /** Waits up to the given duration, and returns true if the claim is still waiting. */
@@ -57,7 +57,7 @@ export interface Line {
 }
 
 /** A held lock or leadership. */
-export class Claim extends Holding {
+export class Claim extends Resource {
   /** The name of the namespace. */
   readonly namespace: string;
   /** The name of the lock or election. */
@@ -66,42 +66,42 @@ export class Claim extends Holding {
   readonly token: bigint;
   readonly #lease: Lease;
   /** Whether the lease is dedicated to this claim and ends with it. */
-  readonly #own: boolean;
-  readonly #line: Line;
+  readonly #ownsLease: boolean;
+  readonly #waitQueue: WaitQueue;
   readonly #connection: Connection;
   readonly #lost = () => this.end(this.#lease.lost);
   /** @internal The end of the minimum hold time, on the `performance.now` clock. */
-  keptUntil = 0;
+  minHoldUntil = 0;
   /** The number of in-flight transactions that may release the claim. */
-  #leaving = 0;
+  #releasing = 0;
   /** The loss to report, unless one of those transactions released the claim. */
-  #gone: FlotillaError | undefined;
+  #pendingLoss: FlotillaError | undefined;
 
   /** @internal */
-  constructor(connection: Connection, name: string, token: bigint, lease: Lease, own: boolean, line: Line) {
+  constructor(connection: Connection, name: string, token: bigint, lease: Lease, ownsLease: boolean, waitQueue: WaitQueue) {
     super();
     this.namespace = lease.namespace;
     this.name = name;
     this.token = token;
     this.#connection = connection;
     this.#lease = lease;
-    this.#own = own;
-    this.#line = line;
+    this.#ownsLease = ownsLease;
+    this.#waitQueue = waitQueue;
     lease.signal.addEventListener("abort", this.#lost, { once: true });
     if (lease.signal.aborted) {
       this.#lost();
     }
-    void lossOf(connection, line.loss(token), lease.ttlMs, this.signal).then((why) => {
+    void waitForLoss(connection, waitQueue.loss(token), lease.ttlMs, this.signal).then((why) => {
       if (why !== undefined) {
-        this.#gone = lostLease(`the lease ${lease.id} no longer holds ${JSON.stringify(name)}`, why);
-        this.#tellGone();
+        this.#pendingLoss = lostLease(`the lease ${lease.id} no longer holds ${JSON.stringify(name)}`, why);
+        this.#reportLoss();
       }
     });
   }
 
-  #tellGone(): void {
-    if (this.#gone !== undefined && this.#leaving === 0) {
-      this.end(this.#gone);
+  #reportLoss(): void {
+    if (this.#pendingLoss !== undefined && this.#releasing === 0) {
+      this.end(this.#pendingLoss);
     }
   }
 
@@ -121,18 +121,18 @@ export class Claim extends Holding {
       return;
     }
     this.end();
-    if (performance.now() < this.keptUntil) {
-      return this.#runOut(options);
+    if (performance.now() < this.minHoldUntil) {
+      return this.#releaseAfterMinHold(options);
     }
     const requestId = this.#connection.requestId();
-    const leave = (call: CallOptions) => this.#line.leave(requestId, this.token, call);
+    const leave = (call: CallOptions) => this.#waitQueue.leave(requestId, this.token, call);
     try {
       await leave(options);
     } catch (error) {
-      if (!this.#own && (options.signal?.aborted || fromCall(error).outcomeUnknown)) {
+      if (!this.#ownsLease && (options.signal?.aborted || fromCall(error).outcomeUnknown)) {
         this.#connection
-          .lasting(true)
-          .persist(this.#lease.signal, () => leave({ signal: this.#lease.signal }))
+          .retryLoop(true)
+          .retry(this.#lease.signal, () => leave({ signal: this.#lease.signal }))
           .catch(() => {}); // retry in the background, because the caller's lease may last a long time
       }
       throw error;
@@ -145,28 +145,28 @@ export class Claim extends Holding {
    * Releases the claim after its minimum hold time. If the process exits first, the lease expires instead. The
    * lease is renewed once more if it would expire too early.
    */
-  async #runOut(options: CallOptions): Promise<void> {
+  async #releaseAfterMinHold(options: CallOptions): Promise<void> {
     const lease = this.#lease;
     const leases = new Leases(this.#connection, this.namespace);
     try {
-      if (lease.lostAt + lease.noticeMs < this.keptUntil) {
+      if (lease.lostAt + lease.noticeMs < this.minHoldUntil) {
         await leases.keepAlive([lease.id], options);
       }
     } finally {
       lease.signal.removeEventListener("abort", this.#lost);
       lease.leave();
-      background(() => void leases.revoke(lease.id).catch(() => {}), Math.max(0, this.keptUntil - performance.now()));
+      background(() => void leases.revoke(lease.id).catch(() => {}), Math.max(0, this.minHoldUntil - performance.now()));
     }
   }
 
   /** @internal Runs an action that may release the claim and then call `released`. No loss is reported while it runs. */
-  async whileLeaving<T>(act: () => Promise<T>): Promise<T> {
-    this.#leaving++;
+  async whileReleasing<T>(action: () => Promise<T>): Promise<T> {
+    this.#releasing++;
     try {
-      return await act();
+      return await action();
     } finally {
-      this.#leaving--;
-      this.#tellGone();
+      this.#releasing--;
+      this.#reportLoss();
     }
   }
 
@@ -174,49 +174,49 @@ export class Claim extends Holding {
   async released(): Promise<void> {
     this.end();
     this.#lease.signal.removeEventListener("abort", this.#lost);
-    if (this.#own) {
+    if (this.#ownsLease) {
       await this.#lease.release().catch(() => this.#lease.leave()); // nothing is attached, so it can simply expire
     }
   }
 }
 
 /** @internal The constructor arguments of a claim. */
-export type Held = ConstructorParameters<typeof Claim>;
+export type ClaimArgs = ConstructorParameters<typeof Claim>;
 
 /** @internal Joins a wait queue and waits, across outages, until the claim is held. With `once`, it does not wait. */
-export async function take<C extends Claim>(
+export async function acquireClaim<C extends Claim>(
   connection: Connection,
   namespace: string,
   name: string,
-  line: Line,
+  waitQueue: WaitQueue,
   options: ClaimOptions,
   once: boolean,
-  make: (...held: Held) => C,
+  make: (...held: ClaimArgs) => C,
 ): Promise<C> {
   check(options);
-  const lasting = connection.lasting();
+  const retryLoop = connection.retryLoop();
   try {
-    for (let places = 1; ; places++) {
-      const place = new Place(connection, namespace, line, options, once, lasting);
+    for (let attempts = 1; ; attempts++) {
+      const waiter = new Waiter(connection, namespace, waitQueue, options, once, retryLoop);
       try {
-        return make(...(await place.stand(name)));
+        return make(...(await waiter.acquire(name)));
       } catch (failure) {
-        const lost = !once && (await place.lost(failure));
-        await place.giveUp(failure);
+        const lost = !once && (await waiter.lost(failure));
+        await waiter.giveUp(failure);
         options.signal?.throwIfAborted();
         if (!lost) {
           throw failure;
         }
-        await pause(backoff(places), options.signal); // the lease expired, so join the wait queue again
+        await pause(backoff(attempts), options.signal); // the lease expired, so join the wait queue again
       }
     }
   } finally {
-    lasting.ends();
+    retryLoop.stop();
   }
 }
 
 /** @internal Validates and returns the minimum hold time. */
-export function keptFor(atLeastMs: number, { ttlMs = ttlMsDefault, lease }: ClaimOptions): number {
+export function checkMinHold(atLeastMs: number, { ttlMs = ttlMsDefault, lease }: ClaimOptions): number {
   if (!(atLeastMs >= 0)) {
     throw invalid("cannot be negative", "atLeastMs");
   }
@@ -236,64 +236,64 @@ function check({ ttlMs = ttlMsDefault, noticeMs = 0 }: ClaimOptions): void {
 }
 
 /** One position in a wait queue. */
-class Place {
+class Waiter {
   readonly #connection: Connection;
   readonly #leases: Leases;
-  readonly #line: Line;
+  readonly #waitQueue: WaitQueue;
   readonly #options: ClaimOptions;
   readonly #once: boolean;
-  readonly #lasting: Lasting;
+  readonly #retryLoop: RetryLoop;
   readonly #joinId: string;
   #lease: Lease | undefined;
   #token: bigint | undefined;
 
-  constructor(connection: Connection, namespace: string, line: Line, options: ClaimOptions, once: boolean, lasting: Lasting) {
+  constructor(connection: Connection, namespace: string, waitQueue: WaitQueue, options: ClaimOptions, once: boolean, retryLoop: RetryLoop) {
     this.#connection = connection;
-    this.#lasting = lasting;
+    this.#retryLoop = retryLoop;
     this.#leases = new Leases(connection, namespace);
-    this.#line = line;
+    this.#waitQueue = waitQueue;
     this.#options = options;
     this.#once = once;
     this.#joinId = connection.requestId();
   }
 
-  async stand(name: string): Promise<Held> {
+  async acquire(name: string): Promise<ClaimArgs> {
     const { ttlMs = ttlMsDefault, noticeMs } = this.#options;
-    const lease = this.#options.lease ?? (await this.#persist((options) => this.#leases.begin(ttlMs, options, noticeMs, true)));
+    const lease = this.#options.lease ?? (await this.#retry((options) => this.#leases.begin(ttlMs, options, noticeMs, true)));
     this.#lease = lease;
-    const { token, waiting } = await this.#persist((options) => this.#line.join(this.#joinId, lease.id, options));
+    const { token, waiting } = await this.#retry((options) => this.#waitQueue.join(this.#joinId, lease.id, options));
     this.#token = token;
     for (let still = waiting; still; ) {
-      still = await this.#persist(
-        (options) => this.#line.wait(token, durationOf(this.#lasting.refused ? 0 : awaitMs), options),
+      still = await this.#retry(
+        (options) => this.#waitQueue.wait(token, durationOf(this.#retryLoop.rejected ? 0 : awaitMs), options),
         awaitLostMs,
       );
     }
-    while (this.#own && !this.#connection.keeper.hold(lease)) {
-      await this.#persist(() => this.#connection.keeper.renew(lease));
+    while (this.#ownsLease && !this.#connection.renewer.hold(lease)) {
+      await this.#retry(() => this.#connection.renewer.renew(lease));
       if (lease.lost) {
         throw lease.lost;
       }
     }
-    return [this.#connection, name, token, lease, this.#own, this.#line];
+    return [this.#connection, name, token, lease, this.#ownsLease, this.#waitQueue];
   }
 
   /** Whether the lease is dedicated to this claim and ends with it. */
-  get #own(): boolean {
+  get #ownsLease(): boolean {
     return this.#options.lease === undefined;
   }
 
   /** Reports whether the position was lost only because its lease expired, in which case the caller can join again. */
   async lost(failure: unknown): Promise<boolean> {
     const lease = this.#lease;
-    if (!this.#own || lease === undefined || this.#options.signal?.aborted) {
+    if (!this.#ownsLease || lease === undefined || this.#options.signal?.aborted) {
       return false;
     }
     const reason = failure instanceof FlotillaError ? failure.reason : undefined;
     if (reason === "FENCING_TOKEN_STALE" && lease.lost === undefined) {
       // The expiry may not have been noticed yet. If the lease is alive, an administrator removed the caller from the
       // wait queue.
-      return !(await this.#lasting.persist(this.#options.signal, () => this.#connection.keeper.lives(lease)).catch(() => true));
+      return !(await this.#retryLoop.retry(this.#options.signal, () => this.#connection.renewer.isAlive(lease)).catch(() => true));
     }
     return lease.lost !== undefined || reason === "LEASE_NOT_FOUND";
   }
@@ -301,14 +301,14 @@ class Place {
   /** Leaves the wait queue after the caller has stopped waiting. */
   async giveUp(why: unknown): Promise<void> {
     const lease = this.#lease;
-    if (this.#own) {
+    if (this.#ownsLease) {
       await lease?.release().catch(() => lease.leave()); // the position ends with the lease, at the latest after the TTL
     } else if (lease !== undefined && (this.#token !== undefined || this.#options.signal?.aborted || fromCall(why).outcomeUnknown)) {
       const options = { timeoutMs: leaveMs };
       try {
         // If the response with the token was lost, repeat the same request to get it.
-        const token = this.#token ?? (await this.#line.join(this.#joinId, lease.id, options)).token;
-        await this.#line.leave(this.#connection.requestId(), token, options);
+        const token = this.#token ?? (await this.#waitQueue.join(this.#joinId, lease.id, options)).token;
+        await this.#waitQueue.leave(this.#connection.requestId(), token, options);
       } catch {
         // The position is freed when the lease ends.
       }
@@ -316,17 +316,17 @@ class Place {
   }
 
   /** Retries until the attempt succeeds, fails permanently, or the caller stops waiting. */
-  async #persist<T>(attempt: (options: CallOptions) => Promise<T>, timeoutMs?: number): Promise<T> {
+  async #retry<T>(attempt: (options: CallOptions) => Promise<T>, timeoutMs?: number): Promise<T> {
     const leased = this.#lease?.signal;
-    const end = either(this.#connection.closed, this.#options.signal, leased);
+    const end = anySignal(this.#connection.closed, this.#options.signal, leased);
     try {
-      return await this.#persistUntil(end.signal, leased, attempt, timeoutMs);
+      return await this.#retryUntil(end.signal, leased, attempt, timeoutMs);
     } finally {
       end.leave();
     }
   }
 
-  async #persistUntil<T>(
+  async #retryUntil<T>(
     signal: AbortSignal,
     leased: AbortSignal | undefined,
     attempt: (options: CallOptions) => Promise<T>,
@@ -336,7 +336,7 @@ class Place {
     for (;;) {
       try {
         const result = await attempt(options);
-        this.#lasting.works();
+        this.#retryLoop.succeeded();
         return result;
       } catch (failure) {
         this.#options.signal?.throwIfAborted();
@@ -346,7 +346,7 @@ class Place {
         if (this.#once) {
           throw failure;
         }
-        await this.#lasting.outlast(failure, signal);
+        await this.#retryLoop.backOff(failure, signal);
         this.#options.signal?.throwIfAborted();
       }
     }

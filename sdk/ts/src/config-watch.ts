@@ -1,8 +1,8 @@
+import { anySignal, onAbort } from "./abort.js";
 import type { CallOptions } from "./call.js";
 import type { ConfigVersion, PublishedVersion, Subject } from "./config-version.js";
-import { either, whenEnded } from "./ending.js";
 import { FlotillaError, report } from "./errors.js";
-import { Holding } from "./holding.js";
+import { Resource } from "./resource.js";
 import { type Schema, validated } from "./schema.js";
 import { pause } from "./time.js";
 
@@ -68,13 +68,13 @@ interface State<T> {
 const triedMax = 20;
 
 /** The value of a configuration document, which updates automatically. */
-export class WatchedConfig<T> extends Holding {
+export class WatchedConfig<T> extends Resource {
   readonly #configs: ConfigSource;
   readonly #name: string;
   readonly #schema: Schema<T>;
   readonly #options: WatchConfigOptions<T>;
-  readonly #left = new AbortController();
-  readonly #changes = new Set<(value: T) => void>();
+  readonly #released = new AbortController();
+  readonly #listeners = new Set<(value: T) => void>();
   /** Always set once `begin` has returned. */
   #state: State<T> | undefined;
   #error: unknown;
@@ -94,7 +94,7 @@ export class WatchedConfig<T> extends Holding {
       await watched.#start();
       return watched;
     } catch (error) {
-      watched.#left.abort();
+      watched.#released.abort();
       throw error;
     }
   }
@@ -121,13 +121,13 @@ export class WatchedConfig<T> extends Holding {
 
   /** Calls a listener with each new value. Returns a function that removes the listener. */
   onChange(changed: (value: T) => void): () => void {
-    this.#changes.add(changed);
-    return () => this.#changes.delete(changed);
+    this.#listeners.add(changed);
+    return () => this.#listeners.delete(changed);
   }
 
   /** Stops the watch. The last value remains available. */
   async release(): Promise<void> {
-    this.#left.abort();
+    this.#released.abort();
     this.end();
   }
 
@@ -140,10 +140,10 @@ export class WatchedConfig<T> extends Holding {
       this.#state = { value: fallback, version: 0n, stale: true };
     }
     const waits = new AbortController();
-    const ending = either(this.#left.signal, signal);
-    whenEnded(this.signal, ending.leave);
+    const ending = anySignal(this.#released.signal, signal);
+    onAbort(this.signal, ending.leave);
     void this.#follow(ending.signal, () => waits.abort());
-    const known = either(waits.signal, ending.signal);
+    const known = anySignal(waits.signal, ending.signal);
     await (this.#state === undefined ? ended(known.signal) : pause(startWaitMs, known.signal));
     known.leave();
     signal?.throwIfAborted();
@@ -156,13 +156,13 @@ export class WatchedConfig<T> extends Holding {
   }
 
   /** Applies each version that is served, and calls `onLoaded` afterwards. */
-  async #follow(signal: AbortSignal, told: () => void): Promise<void> {
+  async #follow(signal: AbortSignal, onLoaded: () => void): Promise<void> {
     try {
       // A watch that already has a value can wait for a misconfiguration to be fixed.
       const served = this.#configs.observeFrom([this.#name], { ...this.#options, signal }, this.#state !== undefined);
       for await (const versions of served) {
-        await this.#take(versions.get(this.#name));
-        told();
+        await this.#apply(versions.get(this.#name));
+        onLoaded();
       }
       this.end();
     } catch (error) {
@@ -171,24 +171,24 @@ export class WatchedConfig<T> extends Holding {
         this.end(error instanceof FlotillaError ? error : undefined);
       }
     } finally {
-      told();
+      onLoaded();
     }
   }
 
   /** Sets the value from a version or, if that version is invalid, from the latest valid version before it. */
-  async #take(version: ConfigVersion | undefined): Promise<void> {
+  async #apply(version: ConfigVersion | undefined): Promise<void> {
     try {
       this.#state = await this.#stateOf(version);
       this.#error = undefined;
     } catch (error) {
-      const older = version && (await this.#goodBefore(version.version));
+      const older = version && (await this.#latestValidBefore(version.version));
       this.#fail(error);
       if (older === undefined) {
         return; // keep the previous value
       }
       this.#state = older;
     }
-    for (const changed of this.#changes) {
+    for (const changed of this.#listeners) {
       try {
         changed(this.value);
       } catch (error) {
@@ -206,12 +206,12 @@ export class WatchedConfig<T> extends Holding {
    * Finds the latest valid version before an invalid one. Returns undefined if it is already in use or cannot be
    * loaded.
    */
-  async #goodBefore(bad: bigint): Promise<State<T> | undefined> {
+  async #latestValidBefore(bad: bigint): Promise<State<T> | undefined> {
     const { version: present = 0n, stale = true } = this.#state ?? {};
     if (!stale && present === bad - 1n) {
       return undefined;
     }
-    const call = { signal: this.#left.signal };
+    const call = { signal: this.#released.signal };
     try {
       let tried = 0;
       for await (const { version, aborted } of this.#configs.history(this.#name, call)) {
@@ -279,7 +279,7 @@ export class WatchedConfig<T> extends Holding {
 /** Resolves when the signal aborts. */
 function ended(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
-    whenEnded(signal, resolve);
+    onAbort(signal, resolve);
     if (signal.aborted) {
       resolve();
     }

@@ -241,7 +241,7 @@ export class Configs {
         served = next;
         return served;
       },
-      this.#connection.lasting(worked),
+      this.#connection.retryLoop(worked),
     );
   }
 

@@ -44,7 +44,7 @@ export function connect(options: ClientOptions): Connection {
   }
   const authorize = authorized(options);
   const urls = (typeof options.url === "object" ? options.url : [options.url]).map(baseUrl);
-  const transport = (aside: boolean) => anyOf(urls.map((url) => newTransport(url, [authorize], aside)));
+  const transport = (detached: boolean) => withFailover(urls.map((url) => newTransport(url, [authorize], detached)));
   return new Connection(transport(false), timeoutMs, {
     traceparent,
     onStateChange,
@@ -54,13 +54,13 @@ export function connect(options: ClientOptions): Connection {
 }
 
 /** Sends calls to a randomly chosen node, and fails over to the next node when it is unreachable. */
-function anyOf(transports: Transport[]): Transport {
+function withFailover(transports: Transport[]): Transport {
   const [first] = transports;
   if (first === undefined) {
     throw new TypeError("url is an empty list: expected at least one API address");
   }
   let at = Math.floor(Math.random() * transports.length);
-  const carry = async <T>(call: (transport: Transport) => Promise<T>): Promise<T> => {
+  const send = async <T>(call: (transport: Transport) => Promise<T>): Promise<T> => {
     const used = at;
     try {
       return await call(transports[used] ?? first);
@@ -72,8 +72,8 @@ function anyOf(transports: Transport[]): Transport {
     }
   };
   return {
-    unary: (...call) => carry((transport) => transport.unary(...call)),
-    stream: (...call) => carry((transport) => transport.stream(...call)),
+    unary: (...call) => send((transport) => transport.unary(...call)),
+    stream: (...call) => send((transport) => transport.stream(...call)),
   };
 }
 

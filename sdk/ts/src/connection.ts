@@ -3,23 +3,23 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { anyPack, anyUnpack, type MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
 import { shared } from "#transport";
+import { anySignal } from "./abort.js";
+import { Batcher, type OpenStreams } from "./batcher.js";
 import type { Caller, CallOptions } from "./call.js";
-import { either } from "./ending.js";
 import { closed, type FlotillaError, fromCall, invalid } from "./errors.js";
-import { Gathering, type OpenStreams } from "./gathering.js";
 import { BatchRequestSchema, KVService, type Operation, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type ClientState, Health } from "./health.js";
-import { Keeper } from "./keeper.js";
-import { Lasting } from "./lasting.js";
+import { LeaseRenewer } from "./lease-renewer.js";
 import { randomHex } from "./random.js";
 import { type Attempt, Retries } from "./retry.js";
-import type { Awaiting } from "./waits.js";
-import { Watches } from "./watches.js";
+import { RetryLoop } from "./retry-loop.js";
+import type { WaitChannel } from "./waits.js";
+import { WatchMux } from "./watch-mux.js";
 
 /** @internal Optional features of a connection. */
 export interface Extras {
   readonly openStreams?: OpenStreams | undefined;
-  readonly openWaits?: (closed: AbortSignal) => Awaiting | undefined;
+  readonly openWaits?: (closed: AbortSignal) => WaitChannel | undefined;
   /** Returns the W3C Trace Context `traceparent` header for the current call. */
   readonly traceparent?: (() => string | undefined) | undefined;
   /** Called when the client disconnects or reconnects. See `Client.state`. */
@@ -37,13 +37,13 @@ export class Connection implements Caller {
   /** The default timeout of a call. */
   readonly timeoutMs: number;
   readonly #traceparent: () => string | undefined;
-  readonly #gathering: Gathering;
+  readonly #batcher: Batcher;
   readonly #closing = new AbortController();
   /** A random prefix that makes request IDs unique across clients. */
   readonly #prefix = `${randomHex(14)}.`;
-  readonly #awaiting: Awaiting | undefined;
-  #keeper: Keeper | undefined;
-  #watches: Watches | undefined;
+  readonly #waitChannel: WaitChannel | undefined;
+  #renewer: LeaseRenewer | undefined;
+  #watches: WatchMux | undefined;
   readonly health: Health;
   readonly #retries: Retries;
   #requests = 0;
@@ -56,16 +56,16 @@ export class Connection implements Caller {
     shared(this.#closing.signal);
     this.timeoutMs = timeoutMs;
     this.#traceparent = traceparent;
-    this.#gathering = new Gathering(transport, this.#closing.signal, openStreams);
-    this.#awaiting = openWaits?.(this.#closing.signal);
+    this.#batcher = new Batcher(transport, this.#closing.signal, openStreams);
+    this.#waitChannel = openWaits?.(this.#closing.signal);
   }
 
   /**
    * Creates the retry state of a long-running operation. `worked` is true if it continues an operation that has
    * already succeeded.
    */
-  lasting(worked = false): Lasting {
-    return new Lasting(this.health, worked);
+  retryLoop(worked = false): RetryLoop {
+    return new RetryLoop(this.health, worked);
   }
 
   /** Sends an empty request and returns its error, if any. */
@@ -85,20 +85,20 @@ export class Connection implements Caller {
   }
 
   /** Keeps the client's leases alive. */
-  get keeper(): Keeper {
-    this.#keeper ??= new Keeper(this);
-    return this.#keeper;
+  get renewer(): LeaseRenewer {
+    this.#renewer ??= new LeaseRenewer(this);
+    return this.#renewer;
   }
 
   /** Multiplexes the client's watches over shared streams. */
-  get watches(): Watches {
-    this.#watches ??= new Watches(this);
+  get watches(): WatchMux {
+    this.#watches ??= new WatchMux(this);
     return this.#watches;
   }
 
   /** The channel for long waits, if the transport has one. */
-  get awaiting(): Awaiting | undefined {
-    return this.#awaiting;
+  get waitChannel(): WaitChannel | undefined {
+    return this.#waitChannel;
   }
 
   /** Aborts when the client is closed. */
@@ -120,8 +120,8 @@ export class Connection implements Caller {
     const traceparent = this.#traceparent();
     const header = traceparent === undefined ? undefined : { traceparent };
     const send = async (signal: AbortSignal, leftMs: number) => {
-      const answer = await this.transport.unary(method, signal, leftMs, header, request);
-      return answer.message;
+      const response = await this.transport.unary(method, signal, leftMs, header, request);
+      return response.message;
     };
     const changes = method.idempotency !== noSideEffects;
     return this.#retry(options, { changes, make: send, check: () => void encoded(() => toBinary(method.input, request)) });
@@ -137,7 +137,7 @@ export class Connection implements Caller {
     const traceParent = this.#traceparent() ?? "";
     return this.#retry(options, {
       changes,
-      make: (signal, leftMs) => this.#gathering.add({ operation, traceParent }, bytes, signal, leftMs),
+      make: (signal, leftMs) => this.#batcher.add({ operation, traceParent }, bytes, signal, leftMs),
       check: () => void encoded(() => toBinary(OperationSchema, create(OperationSchema, { operation }))),
     });
   }
@@ -151,11 +151,11 @@ export class Connection implements Caller {
     const value = encoded(() => anyPack(method.input, create(method.input, input)));
     const changes = method.idempotency !== noSideEffects;
     const result = await this.operate({ case: "call", value }, value.value.length, options, changes);
-    const answer = result.case === "call" ? anyUnpack(result.value, method.output) : undefined;
-    if (answer === undefined) {
+    const response = result.case === "call" ? anyUnpack(result.value, method.output) : undefined;
+    if (response === undefined) {
       throw new Error(`the server returned an unexpected response to ${method.name}`);
     }
-    return answer;
+    return response;
   }
 
   async #retry<T>(options: CallOptions, attempt: Attempt<T>): Promise<T> {
@@ -163,7 +163,7 @@ export class Connection implements Caller {
     if (Number.isNaN(timeoutMs)) {
       throw invalid("must be a number of milliseconds", "timeoutMs");
     }
-    const end = either(this.closed, options.signal);
+    const end = anySignal(this.closed, options.signal);
     try {
       return await this.#retries.run(attempt, Math.min(timeoutMs, timerMaxMs), end.signal);
     } finally {

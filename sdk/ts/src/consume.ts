@@ -1,11 +1,11 @@
+import { anySignal, onAbort } from "./abort.js";
 import type { CallOptions } from "./call.js";
-import { either, whenEnded } from "./ending.js";
 import { FlotillaError, fromCall, invalid, report } from "./errors.js";
-import { failureOf, type Lasting } from "./lasting.js";
 import type { Message, SourceQueue } from "./message.js";
 import { isPermanent } from "./permanent.js";
 import type { QueueInfo } from "./queue-info.js";
-import { after, restMs } from "./time.js";
+import { classifyFailure, type RetryLoop } from "./retry-loop.js";
+import { after, handlerBackoffMs } from "./time.js";
 
 export interface ConsumeOptions {
   /** Stops the consumer. It receives no more messages, and immediately nacks those that no handler has started. */
@@ -42,14 +42,14 @@ const settingsMs = 60_000;
 /** After the grace period, how long an ack or nack is retried once its handler has returned. */
 const settleMs = 10_000;
 /** How long the server can be relied on to remember a request ID and repeat its response. */
-const knownMs = 9 * 60_000;
+const requestIdLifetimeMs = 9 * 60_000;
 
 /** The part of a `Queue` that a consumer uses. */
 interface ConsumedQueue extends SourceQueue {
   get(): Promise<QueueInfo>;
   receiveOnce(options: { readonly max: number; readonly visibilityMs: number }, requestId: string): Promise<Message[]>;
   ready(waitMs: number, options: CallOptions): Promise<boolean>;
-  lasting(worked: boolean): Lasting;
+  retryLoop(worked: boolean): RetryLoop;
   requestId(): string;
 }
 
@@ -68,7 +68,7 @@ export async function consume(
   options: ConsumeOptions,
 ): Promise<void> {
   const consumer = new Consumer(queue, handler, options);
-  const end = either(closed, options.signal);
+  const end = anySignal(closed, options.signal);
   try {
     await consumer.receiveAll(end.signal);
   } finally {
@@ -85,14 +85,14 @@ class Consumer {
   readonly #visibilityMs: number;
   /** The queue's default visibility timeout. */
   #queueMs = visibilityMsDefault;
-  #askedAt = Number.NEGATIVE_INFINITY;
+  #refreshedAt = Number.NEGATIVE_INFINITY;
   readonly #held = new Set<Held>();
   /** The number of running handlers. */
   #handling = 0;
   readonly #working = new Set<Promise<void>>();
   readonly #renewing: ReturnType<typeof setInterval>;
   /** Aborts when the grace period ends. */
-  readonly #over = new AbortController();
+  readonly #graceExpired = new AbortController();
   /** Wakes the receive loop while it waits for capacity. */
   #wake = () => {};
 
@@ -110,21 +110,21 @@ class Consumer {
 
   /** Receives messages until the signal aborts. Throws on a permanent error. */
   async receiveAll(end: AbortSignal): Promise<void> {
-    const leave = whenEnded(end, () => this.#wake());
-    const lasting = this.#queue.lasting(false);
+    const leave = onAbort(end, () => this.#wake());
+    const retryLoop = this.#queue.retryLoop(false);
     try {
-      await this.#receiveUntil(end, lasting);
+      await this.#receiveUntil(end, retryLoop);
     } finally {
       leave();
-      lasting.ends();
+      retryLoop.stop();
     }
   }
 
-  async #receiveUntil(end: AbortSignal, lasting: Lasting): Promise<void> {
-    void this.#learn();
+  async #receiveUntil(end: AbortSignal, retryLoop: RetryLoop): Promise<void> {
+    void this.#refreshSettings();
     // If a response is lost, repeat the same request, so that its messages arrive without waiting for their visibility
     // timeout.
-    let request: { requestId: string; max: number; asked: number; unknown?: boolean } | undefined;
+    let request: { requestId: string; max: number; requestedAt: number; unknown?: boolean } | undefined;
     while (!end.aborted) {
       const free = this.#free();
       if (free <= 0) {
@@ -139,33 +139,33 @@ class Consumer {
         // The signal cancels waits, but not receives. A dropped response could contain messages, which would then stay
         // invisible.
         const now = performance.now();
-        request = request && now - request.asked < knownMs ? request : undefined;
-        request ??= { requestId: this.#queue.requestId(), max: Math.min(free, receivedMax), asked: now };
-        const { max, requestId, asked } = request;
+        request = request && now - request.requestedAt < requestIdLifetimeMs ? request : undefined;
+        request ??= { requestId: this.#queue.requestId(), max: Math.min(free, receivedMax), requestedAt: now };
+        const { max, requestId, requestedAt } = request;
         const messages = await this.#queue.receiveOnce({ max, visibilityMs: this.#visibilityMs }, requestId);
         request = undefined;
         for (const message of messages) {
-          this.#begin(message, asked, end.aborted);
+          this.#begin(message, requestedAt, end.aborted);
         }
         // A receive may write to the log, but a wait does not. Each wait checks the queue again, so a missed wake-up is
         // harmless.
         for (let ready = messages.length > 0; !ready; ) {
-          ready = await this.#queue.ready(lasting.refused ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
-          lasting.works();
+          ready = await this.#queue.ready(retryLoop.rejected ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
+          retryLoop.succeeded();
         }
-        lasting.works();
+        retryLoop.succeeded();
       } catch (failure) {
         if (end.aborted) {
           return;
         }
         // An attempt that fails during an outage does not show whether an earlier attempt received messages.
         const error = fromCall(failure);
-        if (request && (error.outcomeUnknown || (request.unknown && failureOf(error) === "outage"))) {
+        if (request && (error.outcomeUnknown || (request.unknown && classifyFailure(error) === "outage"))) {
           request.unknown = true;
         } else {
           request = undefined;
         }
-        await lasting.outlast(failure, end);
+        await retryLoop.backOff(failure, end);
       }
     }
   }
@@ -182,7 +182,7 @@ class Consumer {
   async finish(): Promise<void> {
     const { graceMs = 30_000 } = this.#options;
     const grace = after(() => {
-      this.#over.abort();
+      this.#graceExpired.abort();
       for (const held of this.#held) {
         held.lose.abort(new DOMException("the consumer is stopping and its grace period has expired", "AbortError"));
       }
@@ -195,8 +195,8 @@ class Consumer {
     }
   }
 
-  #begin(message: Message, asked: number, ending: boolean): void {
-    const held = { message, lose: new AbortController(), renewedAt: asked };
+  #begin(message: Message, requestedAt: number, ending: boolean): void {
+    const held = { message, lose: new AbortController(), renewedAt: requestedAt };
     this.#held.add(held);
     this.#handling++;
     const work = this.#handle(held, ending);
@@ -227,7 +227,7 @@ class Consumer {
     }
     try {
       if (!message.settled) {
-        await this.#settle(failed ? this.#givingBack(held, failed.error) : settle);
+        await this.#settle(failed ? this.#nackAfter(held, failed.error) : settle);
       }
     } catch (error) {
       report(this.#options.onError, error, message); // the message will be redelivered
@@ -235,13 +235,13 @@ class Consumer {
   }
 
   /** Returns a function that nacks a message after its handler has failed. */
-  #givingBack({ message, lose }: Held, error: unknown): (options: SettleOptions) => Promise<void> {
+  #nackAfter({ message, lose }: Held, error: unknown): (options: SettleOptions) => Promise<void> {
     const reason = reasonOf(error);
-    const delayMs = (this.#options.backoffMs ?? restMs)(message.deliveries);
+    const delayMs = (this.#options.backoffMs ?? handlerBackoffMs)(message.deliveries);
     const back = { delayMs, untried: lose.signal.aborted };
-    const told = isPermanent(error) ? { reason, deadLetter: true } : { reason, ...back };
+    const nackOptions = isPermanent(error) ? { reason, deadLetter: true } : { reason, ...back };
     return (options) =>
-      message.nack({ ...options, ...told }).catch((failure: unknown) => {
+      message.nack({ ...options, ...nackOptions }).catch((failure: unknown) => {
         if (fromCall(failure).reason !== "UNIMPLEMENTED") {
           throw failure;
         }
@@ -254,15 +254,15 @@ class Consumer {
     const late = new AbortController();
     const { signal } = late;
     let timer: ReturnType<typeof setTimeout> | undefined;
-    const hurry = () => {
+    const startDeadline = () => {
       timer = after(() => late.abort(), settleMs);
     };
-    const leave = whenEnded(this.#over.signal, hurry);
-    if (this.#over.signal.aborted) {
-      hurry();
+    const leave = onAbort(this.#graceExpired.signal, startDeadline);
+    if (this.#graceExpired.signal.aborted) {
+      startDeadline();
     }
     const requestId = this.#queue.requestId();
-    const lasting = this.#queue.lasting(true);
+    const retryLoop = this.#queue.retryLoop(true);
     try {
       for (;;) {
         try {
@@ -273,27 +273,27 @@ class Consumer {
             const message = "the consumer stopped before the server confirmed the ack or nack: the message may be redelivered";
             throw FlotillaError.of(message, { reason: "UNREACHABLE", outcomeUnknown: true });
           }
-          await lasting.outlast(failure, signal);
+          await retryLoop.backOff(failure, signal);
         }
       }
     } finally {
       leave();
       clearTimeout(timer);
-      lasting.ends();
+      retryLoop.stop();
     }
   }
 
   /** Refreshes the queue's default visibility timeout. */
-  async #learn(): Promise<void> {
+  async #refreshSettings(): Promise<void> {
     const now = performance.now();
-    if (now - this.#askedAt < settingsMs) {
+    if (now - this.#refreshedAt < settingsMs) {
       return;
     }
-    this.#askedAt = now;
+    this.#refreshedAt = now;
     try {
       this.#queueMs = (await this.#queue.get()).settings.visibilityMs ?? visibilityMsDefault;
     } catch {
-      this.#askedAt = Number.NEGATIVE_INFINITY; // keep the known value, and retry at the next renewal
+      this.#refreshedAt = Number.NEGATIVE_INFINITY; // keep the known value, and retry at the next renewal
     }
   }
 
@@ -302,7 +302,7 @@ class Consumer {
     const held = [...this.#held].filter(({ message }) => !message.settled);
     for (let i = 0; i < held.length; i += receivedMax) {
       const part = held.slice(i, i + receivedMax);
-      const asked = performance.now();
+      const requestedAt = performance.now();
       const errors = await this.#queue
         .extendAll(
           part.map(({ message }) => message.receipt),
@@ -315,7 +315,7 @@ class Consumer {
       part.forEach((one, at) => {
         const error = errors instanceof FlotillaError ? errors : errors[at];
         if (error === undefined) {
-          one.renewedAt = asked;
+          one.renewedAt = requestedAt;
         } else if (one.message.settled) {
           // The message was settled in the meantime.
         } else if (error.reason === "RECEIPT_STALE" || performance.now() > one.renewedAt + keptMs) {
@@ -324,7 +324,7 @@ class Consumer {
       });
     }
     if (held.length > 0) {
-      void this.#learn();
+      void this.#refreshSettings();
     }
   }
 }

@@ -1,5 +1,5 @@
 import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
-import { whenEnded } from "./ending.js";
+import { onAbort } from "./abort.js";
 import { FlotillaError } from "./errors.js";
 
 /** A token and its expiration time, as returned by `Tenant.token`. */
@@ -45,8 +45,8 @@ export function authorized({ apiKey, token, tokenProvider }: Credential): Interc
   if (tokenProvider === undefined) {
     return (next) => async (request) => {
       request.header.set("Authorization", `Bearer ${checked(apiKey === undefined ? "token" : "apiKey", apiKey ?? token, true)}`);
-      return watched(next, request, () => {
-        if (token !== undefined && (endOf(token) ?? Number.POSITIVE_INFINITY) <= Date.now()) {
+      return observeCall(next, request, () => {
+        if (token !== undefined && (expiryOf(token) ?? Number.POSITIVE_INFINITY) <= Date.now()) {
           throw FlotillaError.of("the token has expired: use a tokenProvider to refresh tokens automatically", {
             reason: "UNAUTHENTICATED",
             final: true,
@@ -55,23 +55,23 @@ export function authorized({ apiKey, token, tokenProvider }: Credential): Interc
       });
     };
   }
-  const tokens = new Tokens(tokenProvider);
+  const tokens = new TokenCache(tokenProvider);
   return (next) => async (request) => {
     const send = async () => {
       const held = await tokens.get(request.signal);
       request.header.set("Authorization", `Bearer ${held.text}`);
-      const refuse = () => {
+      const invalidate = () => {
         tokens.forget(held);
-        if (request.stream && (!held.replaces || held.endsAt <= performance.now())) {
+        if (request.stream && (!held.replaces || held.expiresAt <= performance.now())) {
           throw FlotillaError.of("the token is expired or invalid: requesting a new token", { reason: "UNREACHABLE" });
         }
       };
-      return watched(next, request, refuse, () => tokens.works(held));
+      return observeCall(next, request, invalidate, () => tokens.accepted(held));
     };
     try {
       return await send();
     } catch (error) {
-      if (!refused(error)) {
+      if (!isUnauthenticated(error)) {
         throw error;
       }
       return send();
@@ -82,18 +82,18 @@ export function authorized({ apiKey, token, tokenProvider }: Credential): Interc
 type Next = ReturnType<Interceptor>;
 
 /** Makes a call, and reports when its credential is accepted or rejected, including in the middle of a stream. */
-async function watched(next: Next, request: Parameters<Next>[0], tell: () => void, works = () => {}): ReturnType<Next> {
+async function observeCall(next: Next, request: Parameters<Next>[0], onRejected: () => void, accepted = () => {}): ReturnType<Next> {
   const failed = (error: unknown) => {
-    if (refused(error)) {
-      tell();
+    if (isUnauthenticated(error)) {
+      onRejected();
     }
   };
   try {
     const response = await next(request);
     if (response.stream) {
-      return { ...response, message: heard(response.message, works, failed) };
+      return { ...response, message: observeStream(response.message, accepted, failed) };
     }
-    works();
+    accepted();
     return response;
   } catch (error) {
     failed(error);
@@ -101,15 +101,15 @@ async function watched(next: Next, request: Parameters<Next>[0], tell: () => voi
   }
 }
 
-function refused(error: unknown): boolean {
+function isUnauthenticated(error: unknown): boolean {
   return error instanceof ConnectError && error.code === Code.Unauthenticated;
 }
 
 /** Forwards a stream's messages, and reports each message and the final error. */
-async function* heard<T>(messages: AsyncIterable<T>, works: () => void, failed: (error: unknown) => void): AsyncGenerator<T> {
+async function* observeStream<T>(messages: AsyncIterable<T>, accepted: () => void, failed: (error: unknown) => void): AsyncGenerator<T> {
   try {
     for await (const message of messages) {
-      works();
+      accepted();
       yield message;
     }
   } catch (error) {
@@ -119,63 +119,63 @@ async function* heard<T>(messages: AsyncIterable<T>, works: () => void, failed: 
 }
 
 /** The token in use. Times are on the `performance.now` clock. */
-interface Held {
+interface CachedToken {
   readonly text: string;
-  readonly endsAt: number;
+  readonly expiresAt: number;
   renewAt: number;
   /** Whether it replaces a rejected token, and no call has been accepted since. */
   replaces: boolean;
 }
 
 /** Caches and refreshes the tokens of a provider. */
-class Tokens {
+class TokenCache {
   readonly #provider: () => Provided | Promise<Provided>;
-  #held: Held | undefined;
+  #held: CachedToken | undefined;
   /** The refresh in progress. */
-  #next: Promise<Held> | undefined;
+  #next: Promise<CachedToken> | undefined;
   /** Whether a token was rejected, and no call has been accepted since. */
-  #refused = false;
+  #rejected = false;
 
   constructor(provider: () => Provided | Promise<Provided>) {
     this.#provider = provider;
   }
 
-  async get(signal: AbortSignal): Promise<Held> {
+  async get(signal: AbortSignal): Promise<CachedToken> {
     const held = this.#held;
     const now = performance.now();
     if (held !== undefined && now < held.renewAt) {
       return held;
     }
     if (this.#next === undefined) {
-      this.#next = this.#ask();
+      this.#next = this.#refresh();
       this.#next.catch(() => {}); // calls that need the token get the error
     }
-    return held !== undefined && now < held.endsAt ? held : heeding(signal, this.#next);
+    return held !== undefined && now < held.expiresAt ? held : abortable(signal, this.#next);
   }
 
   /** Discards a token, unless it has already been replaced. */
-  forget(held: Held): void {
+  forget(held: CachedToken): void {
     if (this.#held === held) {
       this.#held = undefined;
-      this.#refused = true;
+      this.#rejected = true;
     }
   }
 
   /** Records that a token was accepted. */
-  works(held: Held): void {
+  accepted(held: CachedToken): void {
     held.replaces = false;
     if (this.#held === held) {
-      this.#refused = false;
+      this.#rejected = false;
     }
   }
 
-  async #ask(): Promise<Held> {
+  async #refresh(): Promise<CachedToken> {
     try {
-      this.#held = { ...(await provided(this.#provider)), replaces: this.#refused };
+      this.#held = { ...(await provided(this.#provider)), replaces: this.#rejected };
       return this.#held;
     } catch (error) {
       if (this.#held !== undefined) {
-        this.#held.renewAt += (this.#held.endsAt - this.#held.renewAt) / 4;
+        this.#held.renewAt += (this.#held.expiresAt - this.#held.renewAt) / 4;
       }
       throw error;
     } finally {
@@ -184,7 +184,7 @@ class Tokens {
   }
 }
 
-async function provided(provider: () => Provided | Promise<Provided>): Promise<Omit<Held, "replaces">> {
+async function provided(provider: () => Provided | Promise<Provided>): Promise<Omit<CachedToken, "replaces">> {
   let got: Provided;
   try {
     got = await provider();
@@ -195,7 +195,7 @@ async function provided(provider: () => Provided | Promise<Provided>): Promise<O
   const text = checked("the token from tokenProvider", typeof got === "object" ? got?.token : got, false);
   const now = performance.now();
   const leftMs = timeLeft(text, typeof got === "object" ? got.expires : undefined);
-  return { text, renewAt: now + leftMs * 0.8, endsAt: now + leftMs };
+  return { text, renewAt: now + leftMs * 0.8, expiresAt: now + leftMs };
 }
 
 /**
@@ -203,7 +203,7 @@ async function provided(provider: () => Provided | Promise<Provided>): Promise<O
  * the issuer.
  */
 function timeLeft(token: string, expires: Date | undefined): number {
-  const end = expires?.getTime() ?? endOf(token);
+  const end = expires?.getTime() ?? expiryOf(token);
   if (end === undefined) {
     return Number.POSITIVE_INFINITY;
   }
@@ -214,7 +214,7 @@ function timeLeft(token: string, expires: Date | undefined): number {
 }
 
 /** Returns the expiration time of a JSON Web Token, or undefined for other tokens. */
-function endOf(token: string): number | undefined {
+function expiryOf(token: string): number | undefined {
   return claim(token, "exp");
 }
 
@@ -241,9 +241,9 @@ function checked(name: string, credential: string | undefined, final: boolean): 
 }
 
 /** Waits for a promise, and rejects if the signal aborts first. */
-function heeding<T>(signal: AbortSignal, promise: Promise<T>): Promise<T> {
+function abortable<T>(signal: AbortSignal, promise: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
-    const leave = whenEnded(signal, () => reject(signal.reason));
+    const leave = onAbort(signal, () => reject(signal.reason));
     void promise.then(resolve, reject).then(leave);
   });
 }

@@ -1,10 +1,10 @@
 import { create } from "@bufbuild/protobuf";
 import { anyPack, timestampDate } from "@bufbuild/protobuf/wkt";
+import { anySignal } from "./abort.js";
 import { type Data, decode, encode } from "./bytes.js";
 import type { CallOptions } from "./call.js";
-import { Claim, type ClaimOptions, type Held, type Line, take } from "./claim.js";
+import { acquireClaim, Claim, type ClaimArgs, type ClaimOptions, type WaitQueue } from "./claim.js";
 import type { Connection } from "./connection.js";
-import { either } from "./ending.js";
 import { follow } from "./follow.js";
 import { AwaitLeadershipRequestSchema, ElectionService, type LeaderResponse } from "./gen/flotilla/v1/election_pb.js";
 
@@ -46,16 +46,16 @@ export class Elections {
 
   /** Waits, across outages, until this client is the leader. Observers then see `value`. */
   campaign(name: string, value: Data, options: ClaimOptions = {}): Promise<Leadership> {
-    return this.#take(name, value, options, false);
+    return this.#acquire(name, value, options, false);
   }
 
   /** Becomes the leader without waiting. Throws `LockHeldError` if there is already a leader. */
   tryCampaign(name: string, value: Data, options: ClaimOptions = {}): Promise<Leadership> {
-    return this.#take(name, value, options, true);
+    return this.#acquire(name, value, options, true);
   }
 
-  #take(name: string, value: Data, options: ClaimOptions, once: boolean): Promise<Leadership> {
-    const make = (...held: Held) => {
+  #acquire(name: string, value: Data, options: ClaimOptions, once: boolean): Promise<Leadership> {
+    const make = (...held: ClaimArgs) => {
       const leadership = new Leadership(...held);
       leadership.proclaimAs = async (next, call) => {
         const request = { namespace: this.#namespace, requestId: this.#connection.requestId(), name, token: leadership.token };
@@ -63,7 +63,7 @@ export class Elections {
       };
       return leadership;
     };
-    return take(this.#connection, this.#namespace, name, this.#line(name, value, !once), options, once, make);
+    return acquireClaim(this.#connection, this.#namespace, name, this.#waitQueue(name, value, !once), options, once, make);
   }
 
   /**
@@ -78,7 +78,7 @@ export class Elections {
   ): Promise<T> {
     for (;;) {
       const leadership = await this.campaign(name, value, options);
-      const end = either(leadership.signal, options.signal);
+      const end = anySignal(leadership.signal, options.signal);
       try {
         const result = await work(leadership, end.signal);
         if (leadership.lost === undefined) {
@@ -111,27 +111,27 @@ export class Elections {
     let known: bigint | undefined;
     const states = follow(this.#connection, options.signal, async (call, wait) => {
       const request = { namespace: this.#namespace, name, wait, ...(known !== undefined && { knownVersion: known }) };
-      const answer = await this.#connection.unary(ElectionService.method.leader, request, call);
-      if (answer.version === known) {
+      const response = await this.#connection.unary(ElectionService.method.leader, request, call);
+      if (response.version === known) {
         return undefined;
       }
-      known = answer.version;
-      return { leader: leaderOf(answer) };
+      known = response.version;
+      return { leader: leaderOf(response) };
     });
     for await (const state of states) {
       yield state.leader;
     }
   }
 
-  #line(name: string, value: Data, lineUp: boolean): Line {
+  #waitQueue(name: string, value: Data, lineUp: boolean): WaitQueue {
     const namespace = this.#namespace;
     const service = ElectionService.method;
     return {
       join: (requestId, lease, call) =>
         this.#connection.unary(service.campaign, { namespace, requestId, name, lease, value: encode(value), lineUp }, call),
       wait: async (token, wait, call) => {
-        const answer = await this.#connection.unary(service.awaitLeadership, { namespace, name, token, wait }, call);
-        return answer.waiting;
+        const response = await this.#connection.unary(service.awaitLeadership, { namespace, name, token, wait }, call);
+        return response.waiting;
       },
       leave: async (requestId, token, call) => {
         await this.#connection.unary(service.resign, { namespace, requestId, name, token }, call);
@@ -142,8 +142,8 @@ export class Elections {
   }
 }
 
-function leaderOf(answer: LeaderResponse): Leader | undefined {
-  const { leader } = answer;
+function leaderOf(response: LeaderResponse): Leader | undefined {
+  const { leader } = response;
   if (leader === undefined) {
     return undefined;
   }

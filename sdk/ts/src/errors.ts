@@ -177,21 +177,21 @@ export function fromCall(error: unknown): FlotillaError {
   if (error instanceof FlotillaError) {
     return error;
   }
-  const told = ConnectError.from(error);
-  if (told.cause instanceof FlotillaError) {
-    return told.cause; // raised by the client, for example for a missing credential
+  const connectError = ConnectError.from(error);
+  if (connectError.cause instanceof FlotillaError) {
+    return connectError.cause; // raised by the client, for example for a missing credential
   }
-  const info = told.findDetails(ErrorInfoSchema)[0];
+  const info = connectError.findDetails(ErrorInfoSchema)[0];
   if (info) {
-    return ofInfo(told.rawMessage, info, error);
+    return ofInfo(connectError.rawMessage, info, error);
   }
-  if (told.code === Code.DeadlineExceeded) {
+  if (connectError.code === Code.DeadlineExceeded) {
     return timeout(error);
   }
-  const advice = mistakeOf(told);
-  return make(advice ?? `the server cannot be reached: ${told.rawMessage}`, {
+  const advice = misconfigurationAdvice(connectError);
+  return make(advice ?? `the server cannot be reached: ${connectError.rawMessage}`, {
     reason: "UNREACHABLE",
-    outcomeUnknown: advice === undefined && !neverConnected.test(textOf(told)),
+    outcomeUnknown: advice === undefined && !neverConnected.test(textOf(connectError)),
     final: advice !== undefined,
     cause: error,
   });
@@ -221,9 +221,9 @@ export function withOutcome(error: FlotillaError, outcomeUnknown: boolean): Flot
 }
 
 /** @internal Calls an application's error callback, and ignores any exception or rejection from it. */
-export function report<A extends unknown[]>(told: ((...args: A) => unknown) | undefined, ...args: A): void {
-  const tell = async () => told?.(...args);
-  tell().catch(() => {}); // there is nowhere else to report it
+export function report<A extends unknown[]>(callback: ((...args: A) => unknown) | undefined, ...args: A): void {
+  const invoke = async () => callback?.(...args);
+  invoke().catch(() => {}); // there is nowhere else to report it
 }
 
 /** @internal */
@@ -234,21 +234,21 @@ export function closed(): FlotillaError {
 /** Node error codes that guarantee that the request was not sent. */
 const neverConnected = /\b(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH)\b/;
 
-const elsewhere = "the URL does not point to the Flotilla API: use the base address, such as http://127.0.0.1:7700";
+const wrongUrlAdvice = "the URL does not point to the Flotilla API: use the base address, such as http://127.0.0.1:7700";
 
 /** Returns advice if the error is caused by a misconfiguration, which retrying cannot fix. */
-function mistakeOf(error: ConnectError): string | undefined {
+function misconfigurationAdvice(error: ConnectError): string | undefined {
   switch (error.code) {
     case Code.Unimplemented:
     case Code.NotFound:
-      return elsewhere;
+      return wrongUrlAdvice;
     case Code.Unauthenticated:
     case Code.PermissionDenied:
       return "a proxy or another intermediary rejected the call";
   }
   const text = textOf(error);
   if (/unsupported content type|HTTP 4(05|15)/.test(text)) {
-    return elsewhere;
+    return wrongUrlAdvice;
   }
   if (/wrong version number|EPROTO|packet length too long/i.test(text)) {
     return "the server does not use TLS on this port: use http:// instead of https://";

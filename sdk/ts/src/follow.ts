@@ -1,13 +1,13 @@
 import type { Duration } from "@bufbuild/protobuf/wkt";
+import { anySignal } from "./abort.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
-import { either } from "./ending.js";
 import { durationOf } from "./time.js";
 
 /** The duration of one long poll. */
-const newsMs = 15_000;
+const pollMs = 15_000;
 /** The timeout after which the response to a long poll is considered lost. */
-const lostMs = 20_000;
+const pollTimeoutMs = 20_000;
 
 /**
  * Long-polls a state and yields each change, across outages, until the signal aborts or the loop exits. A slow
@@ -17,23 +17,23 @@ const lostMs = 20_000;
 export async function* follow<T>(
   connection: Connection,
   signal: AbortSignal | undefined,
-  ask: (options: CallOptions, wait: Duration) => Promise<T | undefined>,
-  lasting = connection.lasting(),
+  poll: (options: CallOptions, wait: Duration) => Promise<T | undefined>,
+  retryLoop = connection.retryLoop(),
 ): AsyncGenerator<T, void, undefined> {
   const left = new AbortController();
-  const ending = either(connection.closed, left.signal, signal);
+  const ending = anySignal(connection.closed, left.signal, signal);
   const end = ending.signal;
   try {
     while (!end.aborted) {
       let state: T | undefined;
       try {
-        state = await ask({ signal: end, timeoutMs: lostMs }, durationOf(lasting.refused ? 0 : newsMs));
-        lasting.works();
+        state = await poll({ signal: end, timeoutMs: pollTimeoutMs }, durationOf(retryLoop.rejected ? 0 : pollMs));
+        retryLoop.succeeded();
       } catch (failure) {
         if (end.aborted) {
           break;
         }
-        await lasting.outlast(failure, end);
+        await retryLoop.backOff(failure, end);
       }
       if (state !== undefined) {
         yield state;
@@ -42,7 +42,7 @@ export async function* follow<T>(
   } finally {
     left.abort();
     ending.leave();
-    lasting.ends();
+    retryLoop.stop();
   }
   if (connection.closed.aborted) {
     throw connection.closed.reason;

@@ -16,13 +16,13 @@ export interface ClientState {
 }
 
 /** How long a problem must last before it is reported. This hides restarts and leader changes. */
-const toldAfterMs = 1000;
+const reportAfterMs = 1000;
 /** The bounds of the delay between connectivity probes. */
 const probeMinMs = 100;
 const probeMaxMs = 5000;
 
 /** An ongoing failure. */
-interface Trouble {
+interface Problem {
   readonly since: number;
   error: FlotillaError;
 }
@@ -53,19 +53,19 @@ function partOf({ reason }: FlotillaError): Part | undefined {
 
 /** Derives the client's state from the result of each attempt, and from the errors that block long-running operations. */
 export class Health {
-  readonly #tell: ((state: ClientState) => void) | undefined;
+  readonly #onChange: ((state: ClientState) => void) | undefined;
   /** Sends an empty request and returns its error, if any. */
   readonly #probe: () => Promise<FlotillaError | undefined>;
   readonly #closed: AbortSignal;
-  readonly #troubles = new Map<unknown, Trouble>();
+  readonly #problems = new Map<unknown, Problem>();
   #state: ClientState = { connected: true, since: new Date(), error: undefined };
   #watched = false;
   #wake = () => {};
 
-  constructor(closed: AbortSignal, probe: () => Promise<FlotillaError | undefined>, tell?: (state: ClientState) => void) {
+  constructor(closed: AbortSignal, probe: () => Promise<FlotillaError | undefined>, onChange?: (state: ClientState) => void) {
     this.#closed = closed;
     this.#probe = probe;
-    this.#tell = tell;
+    this.#onChange = onChange;
   }
 
   /** Aborts when the client is closed. */
@@ -81,28 +81,28 @@ export class Health {
   attempted(error?: FlotillaError): void {
     const part = error && partOf(error);
     if (error !== undefined && part !== undefined) {
-      this.fails(part, error);
+      this.failed(part, error);
     } else if (error?.reason !== "CLOSED") {
-      this.works("connection");
-      this.works("leader");
+      this.succeeded("connection");
+      this.succeeded("leader");
     }
   }
 
-  fails(of: unknown, error: FlotillaError): void {
-    const known = this.#troubles.get(of);
+  failed(of: unknown, error: FlotillaError): void {
+    const known = this.#problems.get(of);
     if (known !== undefined) {
       known.error = error;
       return;
     }
-    this.#troubles.set(of, { since: Date.now(), error });
+    this.#problems.set(of, { since: Date.now(), error });
     if (!this.#watched) {
       this.#watched = true;
       void this.#watch();
     }
   }
 
-  works(of: unknown): void {
-    if (this.#troubles.size > 0 && this.#troubles.delete(of)) {
+  succeeded(of: unknown): void {
+    if (this.#problems.size > 0 && this.#problems.delete(of)) {
       this.#wake();
     }
   }
@@ -112,11 +112,11 @@ export class Health {
     let probeMs = probeMinMs;
     let probeAt = Date.now() + probeMs;
     // Probe just before the problem would be reported, so that the backoff does not make a short outage look long.
-    const beforeReport = Date.now() + toldAfterMs - probeMinMs * (1 + Math.random());
-    for (let wait = this.#judge(); wait !== undefined && !this.#closed.aborted; wait = this.#judge()) {
-      await this.#rest(Math.min(wait, probeAt - Date.now()));
+    const beforeReport = Date.now() + reportAfterMs - probeMinMs * (1 + Math.random());
+    for (let wait = this.#evaluate(); wait !== undefined && !this.#closed.aborted; wait = this.#evaluate()) {
+      await this.#sleep(Math.min(wait, probeAt - Date.now()));
       if (Date.now() >= probeAt) {
-        if (this.#troubles.has("connection")) {
+        if (this.#problems.has("connection")) {
           this.attempted(await this.#probe());
         }
         probeMs = Math.min(2 * probeMs, probeMaxMs);
@@ -129,7 +129,7 @@ export class Health {
     this.#watched = false;
   }
 
-  #rest(ms: number): Promise<void> {
+  #sleep(ms: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = background(resolve, Math.max(0, ms));
       this.#wake = () => {
@@ -140,16 +140,16 @@ export class Health {
   }
 
   /** Updates the state. Returns the delay until it may change, or undefined if there are no problems. */
-  #judge(): number | undefined {
+  #evaluate(): number | undefined {
     const now = Date.now();
-    const [oldest] = [...this.#troubles.values()].sort((a, b) => a.since - b.since);
+    const [oldest] = [...this.#problems.values()].sort((a, b) => a.since - b.since);
     if (oldest === undefined) {
       if (!this.#state.connected) {
         this.#change({ connected: true, since: new Date(now), error: undefined });
       }
       return undefined;
     }
-    const left = oldest.since + toldAfterMs - now;
+    const left = oldest.since + reportAfterMs - now;
     if (left > 0) {
       return left;
     }
@@ -159,13 +159,13 @@ export class Health {
     } else {
       this.#state = state;
     }
-    return toldAfterMs;
+    return reportAfterMs;
   }
 
   #change(state: ClientState): void {
     this.#state = state;
     Promise.resolve(state)
-      .then(this.#tell)
+      .then(this.#onChange)
       .catch(() => {}); // a failing listener does not affect the state
   }
 }

@@ -53,8 +53,8 @@ export function instanceMessage(instance: InstanceOptions): MessageInitShape<typ
 export function instanceOf(found: InstanceMessage): Instance {
   const { service, id, address, port, zone, weight, version, metadata, healthNote, lease, doubtful, since } = found;
   const health = found.health === Health.CRITICAL ? "critical" : found.health === Health.WARNING ? "warning" : "passing";
-  const said = { service, id, address, port, zone, weight, version, metadata, health, healthNote } as const;
-  return { ...said, since: since && timestampDate(since), lease, doubtful };
+  const details = { service, id, address, port, zone, weight, version, metadata, health, healthNote } as const;
+  return { ...details, since: since && timestampDate(since), lease, doubtful };
 }
 
 /**

@@ -64,13 +64,13 @@ export class Jobs {
   readonly #handlers = new Map<string, Handler>();
 
   /** Registers the handler for a kind of job, replacing any previous handler. */
-  handleJob<Input, Args>({ kind, schema }: JobKind<Input, Args>, act: (job: Job<Args>, signal: AbortSignal) => unknown): this {
+  handleJob<Input, Args>({ kind, schema }: JobKind<Input, Args>, handler: (job: Job<Args>, signal: AbortSignal) => unknown): this {
     this.#handlers.set(kind, async (message, signal) => {
-      const wrong = `invalid arguments for a job of kind ${JSON.stringify(kind)}`;
-      const args = await read(schema, message, wrong).catch((error: unknown) => {
+      const context = `invalid arguments for a job of kind ${JSON.stringify(kind)}`;
+      const args = await read(schema, message, context).catch((error: unknown) => {
         throw permanent(error);
       });
-      await act({ args, message }, signal);
+      await handler({ args, message }, signal);
     });
     return this;
   }
@@ -101,16 +101,16 @@ export class Jobs {
     const { attributes = {} } = await newJob(kind, args);
     const body = new TextEncoder().encode(json(args));
     const message = create(MessageSchema, { id: 1n, body, attributes: { ...attributes }, deliveries: 1, receipt: testReceipt });
-    await this.handle(new Message(nowhere, message), signal);
+    await this.handle(new Message(stubQueue, message), signal);
   }
 }
 
-async function read<Args>(schema: Schema<Args>, message: Message, wrong: string): Promise<Args> {
-  return validated(schema, message.json(), wrong);
+async function read<Args>(schema: Schema<Args>, message: Message, context: string): Promise<Args> {
+  return validated(schema, message.json(), context);
 }
 
 /** The stub queue for messages created by `Jobs.do`. */
-const nowhere: SourceQueue = {
+const stubQueue: SourceQueue = {
   name: "test",
   namespace: "default",
   ack: async () => {},

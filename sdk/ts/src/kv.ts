@@ -77,8 +77,8 @@ export class KV {
       ...conditions(options),
     });
     const result = await this.#connection.operate({ case: "put", value: request }, key.length + request.value.length, options);
-    const answer = result.case === "put" ? result.value : undefined;
-    return { revision: answer?.revision ?? 0n, previous: answer?.prevKv && new Entry(answer.prevKv) };
+    const response = result.case === "put" ? result.value : undefined;
+    return { revision: response?.revision ?? 0n, previous: response?.prevKv && new Entry(response.prevKv) };
   }
 
   /**
@@ -176,8 +176,8 @@ export class KV {
       ...conditions(options),
     });
     const result = await this.#connection.operate({ case: "delete", value }, one ? keys.length : 0, options);
-    const answer = result.value as DeleteResponse;
-    return { revision: answer.revision, deleted: answer.deleted, previous: answer.prevKvs.map((kv) => new Entry(kv)) };
+    const response = result.value as DeleteResponse;
+    return { revision: response.revision, deleted: response.deleted, previous: response.prevKvs.map((kv) => new Entry(kv)) };
   }
 
   /** Iterates over keys in order. It paginates automatically, and reads all pages at the same revision. */

@@ -2,8 +2,8 @@ import { decode } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { LeaseService } from "./gen/flotilla/v1/lease_pb.js";
-import { Holding } from "./holding.js";
-import { lostLease } from "./keeper.js";
+import { lostLease } from "./lease-renewer.js";
+import { Resource } from "./resource.js";
 import { durationOf, msOf } from "./time.js";
 
 /** The state of a lease. */
@@ -26,7 +26,7 @@ export interface GrantOptions extends CallOptions {
 }
 
 /** A held lease. The client renews it until it is released or the client is closed. */
-export class Lease extends Holding {
+export class Lease extends Resource {
   /** The lease ID. Pass it to `put` to delete a key when the lease ends. */
   readonly id: bigint;
   /** How long the lease lasts without renewal. */
@@ -68,7 +68,7 @@ export class Lease extends Holding {
 
   /** Stops renewing the lease. It expires after its TTL, unless another process resumes it. */
   leave(): void {
-    this.#connection.keeper.drop(this);
+    this.#connection.renewer.drop(this);
     this.end();
   }
 }
@@ -94,22 +94,22 @@ export class Leases {
 
   /** @internal `waiting` is true if the lease initially backs only a waiting claim. See `LeaseRenewer`. */
   async begin(ttlMs: number, options: GrantOptions, noticeMs = 0, waiting = false): Promise<Lease> {
-    const asked = performance.now();
+    const requestedAt = performance.now();
     const granted = await this.grant(ttlMs, options);
     const lease = new Lease(this.#connection, this.#namespace, granted.id, granted.ttlMs, noticeMs);
-    this.#connection.keeper.add(lease, asked, waiting);
+    this.#connection.renewer.add(lease, requestedAt, waiting);
     return lease;
   }
 
   /** Resumes renewing an existing lease, for example after a restart. */
   async resume(id: bigint, options: CallOptions = {}): Promise<Lease> {
-    const asked = performance.now();
+    const requestedAt = performance.now();
     const [ttlMs] = await this.keepAlive([id], options);
     if (!ttlMs) {
       throw lostLease(`the lease ${id} does not exist or has expired`);
     }
     const lease = new Lease(this.#connection, this.#namespace, id, ttlMs);
-    this.#connection.keeper.add(lease, asked);
+    this.#connection.renewer.add(lease, requestedAt);
     return lease;
   }
 
@@ -125,14 +125,14 @@ export class Leases {
   }> {
     const requestId = options.requestId ?? this.#connection.requestId();
     const request = { namespace: this.#namespace, requestId, id: options.id ?? 0n, ttl: durationOf(ttlMs) };
-    const answer = await this.#connection.unary(LeaseService.method.grantLease, request, options);
-    return { id: answer.id, ttlMs: msOf(answer.ttl) };
+    const response = await this.#connection.unary(LeaseService.method.grantLease, request, options);
+    return { id: response.id, ttlMs: msOf(response.ttl) };
   }
 
   /** Renews leases. Returns the new TTL of each lease in milliseconds, or 0 if it no longer exists. */
   async keepAlive(ids: readonly bigint[], options: CallOptions = {}): Promise<number[]> {
-    const answer = await this.#connection.unary(LeaseService.method.keepAlive, { namespace: this.#namespace, ids: [...ids] }, options);
-    return answer.leases.map((kept) => msOf(kept.ttl));
+    const response = await this.#connection.unary(LeaseService.method.keepAlive, { namespace: this.#namespace, ids: [...ids] }, options);
+    return response.leases.map((kept) => msOf(kept.ttl));
   }
 
   /** Revokes a lease and deletes its keys. */

@@ -1,13 +1,13 @@
+import { anySignal } from "./abort.js";
 import type { Keys } from "./bytes.js";
 import type { ChangeBatch } from "./change.js";
 import type { Connection } from "./connection.js";
-import { either } from "./ending.js";
 import type { Entry } from "./entry.js";
 import { FlotillaError, fromCall, report } from "./errors.js";
-import { Holding } from "./holding.js";
 import type { RangeOptions } from "./kv-options.js";
-import type { Lasting } from "./lasting.js";
-import type { FurtherOptions } from "./watch.js";
+import { Resource } from "./resource.js";
+import type { RetryLoop } from "./retry-loop.js";
+import type { ResumeOptions } from "./watch.js";
 
 export interface LiveOptions {
   /** Stops the updates. The entries remain available. */
@@ -21,22 +21,22 @@ export interface LiveOptions {
 /** The part of `KV` that a live copy reads from. */
 interface KeySource {
   range(keys: Keys, options: RangeOptions): AsyncIterable<Entry>;
-  watchBatches(keys: Keys, options: FurtherOptions): AsyncIterable<ChangeBatch>;
+  watchBatches(keys: Keys, options: ResumeOptions): AsyncIterable<ChangeBatch>;
 }
 
 const bytesMaxDefault = 64 << 20;
 
 /** A local copy of keys, which stays up to date until it is released. */
-export class Live extends Holding {
+export class Live extends Resource {
   readonly #bytesMax: number;
   readonly #onError: ((error: unknown) => void) | undefined;
   #bytes = 0;
-  readonly #present = new Map<string, Entry>();
+  readonly #current = new Map<string, Entry>();
   /** The cached result of `entries`. Each change clears it. */
-  #shown: ReadonlyMap<string, Entry> | undefined;
+  #sorted: ReadonlyMap<string, Entry> | undefined;
   #revision = 0n;
-  readonly #left = new AbortController();
-  readonly #changes = new Set<(entries: ReadonlyMap<string, Entry>) => void>();
+  readonly #released = new AbortController();
+  readonly #listeners = new Set<(entries: ReadonlyMap<string, Entry>) => void>();
 
   private constructor({ bytesMax = bytesMaxDefault, onError }: LiveOptions) {
     super();
@@ -47,14 +47,14 @@ export class Live extends Holding {
   /** @internal */
   static begin(connection: Connection, kv: KeySource, keys: Keys, options: LiveOptions): Promise<Live> {
     const live = new Live(options);
-    const end = either(connection.closed, live.#left.signal, options.signal);
+    const end = anySignal(connection.closed, live.#released.signal, options.signal);
     return new Promise((begun, failed) => {
       const follow = async () => {
-        const lasting = connection.lasting();
+        const retryLoop = connection.retryLoop();
         let worked = false;
         while (!end.signal.aborted) {
           try {
-            await live.#follow(kv, keys, { signal: end.signal, worked }, lasting, () => {
+            await live.#follow(kv, keys, { signal: end.signal, worked }, retryLoop, () => {
               worked = true;
               begun(live);
             });
@@ -77,13 +77,13 @@ export class Live extends Holding {
 
   /** The entries, sorted by key. The map is immutable, and each change produces a new map. */
   get entries(): ReadonlyMap<string, Entry> {
-    this.#shown ??= new Map([...this.#present].sort(([, a], [, b]) => compare(a.keyBytes, b.keyBytes)));
-    return this.#shown;
+    this.#sorted ??= new Map([...this.#current].sort(([, a], [, b]) => compare(a.keyBytes, b.keyBytes)));
+    return this.#sorted;
   }
 
   /** Returns a key's entry, or `undefined` if it does not exist. */
   get(key: string): Entry | undefined {
-    return this.#present.get(key);
+    return this.#current.get(key);
   }
 
   /** The revision of the copy. It includes all changes up to this revision. */
@@ -96,13 +96,13 @@ export class Live extends Holding {
    * the listener.
    */
   onChange(changed: (entries: ReadonlyMap<string, Entry>) => void): () => void {
-    this.#changes.add(changed);
-    return () => this.#changes.delete(changed);
+    this.#listeners.add(changed);
+    return () => this.#listeners.delete(changed);
   }
 
   /** Stops the updates. The entries remain available. */
   async release(): Promise<void> {
-    this.#left.abort();
+    this.#released.abort();
     this.end();
   }
 
@@ -110,16 +110,16 @@ export class Live extends Holding {
   async #follow(
     kv: KeySource,
     keys: Keys,
-    options: FurtherOptions & { readonly signal: AbortSignal },
-    lasting: Lasting,
+    options: ResumeOptions & { readonly signal: AbortSignal },
+    retryLoop: RetryLoop,
     begun: () => void,
   ): Promise<void> {
     const { signal } = options;
     let read = false;
     for await (const { revision, changes } of kv.watchBatches(keys, options)) {
       if (!read) {
-        const entries = await lasting.persist(signal, () => this.#read(kv, keys, revision, signal));
-        this.#present.clear();
+        const entries = await retryLoop.retry(signal, () => this.#read(kv, keys, revision, signal));
+        this.#current.clear();
         this.#bytes = 0;
         for (const entry of entries) {
           this.#set(entry.key, entry);
@@ -130,8 +130,8 @@ export class Live extends Holding {
       }
       this.#revision = revision;
       if (!read || changes.length > 0) {
-        this.#shown = undefined;
-        for (const changed of this.#changes) {
+        this.#sorted = undefined;
+        for (const changed of this.#listeners) {
           try {
             changed(this.entries);
           } catch (error) {
@@ -156,12 +156,12 @@ export class Live extends Holding {
   }
 
   #set(key: string, entry: Entry | undefined): void {
-    this.#bytes += bytesOf(entry) - bytesOf(this.#present.get(key));
+    this.#bytes += bytesOf(entry) - bytesOf(this.#current.get(key));
     this.#check(this.#bytes);
     if (entry === undefined) {
-      this.#present.delete(key);
+      this.#current.delete(key);
     } else {
-      this.#present.set(key, entry);
+      this.#current.set(key, entry);
     }
   }
 

@@ -1,9 +1,9 @@
 import { create } from "@bufbuild/protobuf";
 import { anyPack, timestampDate } from "@bufbuild/protobuf/wkt";
+import { anySignal } from "./abort.js";
 import type { CallOptions } from "./call.js";
-import { Claim, type ClaimOptions, keptFor, type Line, take } from "./claim.js";
+import { acquireClaim, Claim, type ClaimOptions, checkMinHold, type WaitQueue } from "./claim.js";
 import type { Connection } from "./connection.js";
-import { either } from "./ending.js";
 import {
   AwaitLockRequestSchema,
   type LockClaim as LockClaimMessage,
@@ -81,19 +81,19 @@ export class Locks {
    * ```
    */
   acquire(name: string, options: LockOptions = {}): Promise<Lock> {
-    return this.#take(name, options, false);
+    return this.#acquire(name, options, false);
   }
 
   /** Acquires a lock without waiting. Throws `LockHeldError` if another client holds it. */
   tryAcquire(name: string, options: LockOptions = {}): Promise<Lock> {
-    return this.#take(name, options, true);
+    return this.#acquire(name, options, true);
   }
 
-  async #take(name: string, options: LockOptions, once: boolean): Promise<Lock> {
-    const leastMs = keptFor(options.atLeastMs ?? 0, options);
-    return take(this.#connection, this.#namespace, name, this.#line(name, options, !once), options, once, (...held) => {
+  async #acquire(name: string, options: LockOptions, once: boolean): Promise<Lock> {
+    const minHoldMs = checkMinHold(options.atLeastMs ?? 0, options);
+    return acquireClaim(this.#connection, this.#namespace, name, this.#waitQueue(name, options, !once), options, once, (...held) => {
       const lock = new Claim(...held);
-      lock.keptUntil = performance.now() + leastMs;
+      lock.minHoldUntil = performance.now() + minHoldMs;
       return lock;
     });
   }
@@ -104,7 +104,7 @@ export class Locks {
    */
   async run<T>(name: string, work: (lock: Lock, signal: AbortSignal) => Promise<T>, options: LockOptions = {}): Promise<T> {
     const lock = await this.acquire(name, options);
-    const end = either(lock.signal, options.signal);
+    const end = anySignal(lock.signal, options.signal);
     try {
       return await work(lock, end.signal);
     } finally {
@@ -115,8 +115,8 @@ export class Locks {
 
   /** Returns the holders and waiters of a lock. */
   async get(name: string, options: CallOptions = {}): Promise<LockInfo> {
-    const answer = await this.#connection.unary(LockService.method.getLock, { namespace: this.#namespace, name }, options);
-    return infoOf(name, answer.lock);
+    const response = await this.#connection.unary(LockService.method.getLock, { namespace: this.#namespace, name }, options);
+    return infoOf(name, response.lock);
   }
 
   /**
@@ -154,7 +154,7 @@ export class Locks {
     }
   }
 
-  #line(name: string, options: LockOptions, lineUp: boolean): Line {
+  #waitQueue(name: string, options: LockOptions, lineUp: boolean): WaitQueue {
     const namespace = this.#namespace;
     const service = LockService.method;
     return {
@@ -163,8 +163,8 @@ export class Locks {
         return this.#connection.unary(service.acquireLock, { namespace, requestId, name, lease, shared, permits, lineUp }, call);
       },
       wait: async (token, wait, call) => {
-        const answer = await this.#connection.unary(service.awaitLock, { namespace, name, token, wait }, call);
-        return answer.waiting;
+        const response = await this.#connection.unary(service.awaitLock, { namespace, name, token, wait }, call);
+        return response.waiting;
       },
       leave: async (requestId, token, call) => {
         await this.#connection.unary(service.releaseLock, { namespace, requestId, name, token }, call);

@@ -1,7 +1,7 @@
 import type { Any } from "@bufbuild/protobuf/wkt";
 import type { Connection } from "./connection.js";
 import { type FlotillaError, fromCall } from "./errors.js";
-import { failureOf } from "./lasting.js";
+import { classifyFailure } from "./retry-loop.js";
 import { background, pause } from "./time.js";
 
 /** The delay before a claim is monitored for loss. Most claims are released sooner, and need no extra request. */
@@ -13,30 +13,30 @@ const pauseMaxMs = 60_000;
  * Waits until a claim is lost independently of its lease, for example through a forced release, and returns the
  * cause. Returns `undefined` if the signal aborts first.
  */
-export async function lossOf(
+export async function waitForLoss(
   connection: Connection,
-  question: Any,
+  query: Any,
   ttlMs: number,
   signal: AbortSignal,
 ): Promise<FlotillaError | undefined> {
   await pause(firstMs, signal, background);
   for (let failures = 0; !signal.aborted; ) {
-    const asked = performance.now();
+    const requestedAt = performance.now();
     let pauseMs = pauseMaxMs;
     try {
-      if (!(await connection.awaiting?.wait(question, signal))) {
+      if (!(await connection.waitChannel?.wait(query, signal))) {
         pauseMs = ttlMs / 3; // as often as the lease is renewed
-        await connection.operate({ case: "call", value: question }, question.value.length, { signal });
+        await connection.operate({ case: "call", value: query }, query.value.length, { signal });
         // Retry sooner if the channel becomes available. A dropped connection disables it only briefly.
-        pauseMs = Math.min(pauseMs, (connection.awaiting?.closedForMs ?? ttlMs) + firstMs);
+        pauseMs = Math.min(pauseMs, (connection.waitChannel?.closedForMs ?? ttlMs) + firstMs);
       }
     } catch (failure) {
       const error = fromCall(failure);
       if (error.reason === "FENCING_TOKEN_STALE") {
         return error;
       }
-      failures = performance.now() - asked > pauseMaxMs ? 1 : failures + 1;
-      if (failureOf(error) === "outage") {
+      failures = performance.now() - requestedAt > pauseMaxMs ? 1 : failures + 1;
+      if (classifyFailure(error) === "outage") {
         pauseMs = Math.max(error.retryAfter ?? 0, Math.min(pauseMs, firstMs * 2 ** Math.min(failures, 10)) * (0.5 + Math.random() / 2));
       }
     }

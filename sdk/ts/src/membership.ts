@@ -1,28 +1,28 @@
+import { anySignal } from "./abort.js";
 import type { Connection } from "./connection.js";
-import { either } from "./ending.js";
 import { FlotillaError, fromCall, report } from "./errors.js";
 import { follow } from "./follow.js";
 import { type AwaitAssignmentResponse, WorkGroupService } from "./gen/flotilla/v1/workgroup_pb.js";
-import type { Lasting } from "./lasting.js";
 import { type Lease, Leases } from "./lease.js";
 import type { Partition, Work, WorkOptions } from "./partition.js";
 import { isPermanent } from "./permanent.js";
-import { durationOf, msOf, pause, restMs } from "./time.js";
+import type { RetryLoop } from "./retry-loop.js";
+import { durationOf, handlerBackoffMs, msOf, pause } from "./time.js";
 
 /** How long a crashed worker keeps its partitions. */
 export const ttlMsDefault = 15_000;
 /** How long a handler must run for its backoff to reset. */
-const workedWellMs = 5 * 60_000;
+const backoffResetMs = 5 * 60_000;
 
 /** A partition that this worker owns. */
 interface Running {
   readonly stop: AbortController;
   ended: boolean;
   /** Whether the partition moves to another worker once its handler returns. */
-  asked: boolean;
-  moved: boolean;
+  revoked: boolean;
+  progressed: boolean;
   /** Whether the handler has failed and is waiting for a retry. This counts as making progress. */
-  rests: boolean;
+  backingOff: boolean;
 }
 
 /** A worker's membership in a group. It lasts until its lease is lost or the worker stops. */
@@ -33,7 +33,7 @@ export class Membership {
   readonly #group: string;
   readonly #work: Work;
   readonly #options: WorkOptions;
-  readonly #lasting: Lasting;
+  readonly #retryLoop: RetryLoop;
   /** The owned partitions, by fencing token. */
   readonly #running = new Map<bigint, Running>();
   readonly #working = new Set<Promise<void>>();
@@ -42,13 +42,13 @@ export class Membership {
   #progressWithin = 0;
   #reporting: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(connection: Connection, namespace: string, group: string, work: Work, options: WorkOptions, lasting: Lasting) {
+  constructor(connection: Connection, namespace: string, group: string, work: Work, options: WorkOptions, retryLoop: RetryLoop) {
     this.#connection = connection;
     this.#namespace = namespace;
     this.#group = group;
     this.#work = work;
     this.#options = options;
-    this.#lasting = lasting;
+    this.#retryLoop = retryLoop;
   }
 
   /** Runs until the membership ends, and returns whether the worker should rejoin. */
@@ -58,12 +58,12 @@ export class Membership {
     if (lease === undefined) {
       return false;
     }
-    const ending = either(lease.signal, this.#over.signal, options.signal);
+    const ending = anySignal(lease.signal, this.#over.signal, options.signal);
     const ends = ending.signal;
     let lost = false;
     try {
       const request = { ...this.#change(), worker, lease: lease.id, partitions: options.partitions ?? 0, formerToken };
-      const joined = await this.#lasting.persist(ends, () =>
+      const joined = await this.#retryLoop.retry(ends, () =>
         this.#connection.unary(WorkGroupService.method.joinWorkGroup, request, { signal: ends }),
       );
       this.token = joined.token;
@@ -95,7 +95,7 @@ export class Membership {
     const { ttlMs = ttlMsDefault, noticeMs = ttlMs / 3, signal } = this.#options;
     try {
       const leases = new Leases(this.#connection, this.#namespace);
-      return await this.#lasting.persist(signal, () => leases.begin(ttlMs, signal ? { signal } : {}, noticeMs));
+      return await this.#retryLoop.retry(signal, () => leases.begin(ttlMs, signal ? { signal } : {}, noticeMs));
     } catch (error) {
       if (signal?.aborted) {
         return undefined;
@@ -111,15 +111,15 @@ export class Membership {
       ends,
       async (call, wait) => {
         const request = { namespace: this.#namespace, name: this.#group, token: this.token, wait };
-        const question = { ...request, ...(known !== undefined && { knownVersion: known }) };
-        const answer = await this.#connection.unary(WorkGroupService.method.awaitAssignment, question, call);
-        if (answer.version === known) {
+        const query = { ...request, ...(known !== undefined && { knownVersion: known }) };
+        const response = await this.#connection.unary(WorkGroupService.method.awaitAssignment, query, call);
+        if (response.version === known) {
           return undefined;
         }
-        known = answer.version;
-        return answer;
+        known = response.version;
+        return response;
       },
-      this.#lasting,
+      this.#retryLoop,
     );
     for await (const assignment of assignments) {
       if (assignment.replaced) {
@@ -134,7 +134,7 @@ export class Membership {
     for (const { number, token, release } of partitions) {
       const running = this.#running.get(token) ?? this.#start(number, token, release);
       if (release) {
-        running.asked = true;
+        running.revoked = true;
         running.stop.abort(new DOMException("the partition is being reassigned", "AbortError"));
       }
     }
@@ -149,7 +149,7 @@ export class Membership {
   }
 
   #start(number: number, token: bigint, released: boolean): Running {
-    const running: Running = { stop: new AbortController(), ended: released, asked: released, moved: true, rests: false };
+    const running: Running = { stop: new AbortController(), ended: released, revoked: released, progressed: true, backingOff: false };
     this.#running.set(token, running);
     if (!released) {
       const partition = {
@@ -158,10 +158,10 @@ export class Membership {
         group: this.#group,
         worker: this.token,
         progress: () => {
-          running.moved = true;
+          running.progressed = true;
         },
       };
-      const work = this.#do(partition, running);
+      const work = this.#runHandler(partition, running);
       this.#working.add(work);
       void work.finally(() => this.#working.delete(work));
     }
@@ -169,7 +169,7 @@ export class Membership {
   }
 
   /** Runs and retries the handler until it returns, its partition is reassigned, or it fails permanently. */
-  async #do(partition: Partition, running: Running): Promise<void> {
+  async #runHandler(partition: Partition, running: Running): Promise<void> {
     const { signal } = running.stop;
     for (let failures = 1; !signal.aborted; failures++) {
       const begun = performance.now();
@@ -185,27 +185,27 @@ export class Membership {
           this.#over.abort(error);
           break;
         }
-        if (performance.now() - begun > workedWellMs) {
+        if (performance.now() - begun > backoffResetMs) {
           failures = 1; // unrelated to the previous failure
         }
-        report(this.#options.onError ?? logged, error, partition);
-        running.rests = true;
-        await pause(this.#restMs(failures, partition), signal);
-        running.rests = false;
-        running.moved = true;
+        report(this.#options.onError ?? logFailure, error, partition);
+        running.backingOff = true;
+        await pause(this.#handlerBackoffMs(failures, partition), signal);
+        running.backingOff = false;
+        running.progressed = true;
       }
     }
     running.ended = true;
     void this.#release();
   }
 
-  #restMs(failures: number, partition: Partition): number {
-    const { backoffMs = restMs, onError } = this.#options;
+  #handlerBackoffMs(failures: number, partition: Partition): number {
+    const { backoffMs = handlerBackoffMs, onError } = this.#options;
     try {
       return backoffMs(failures);
     } catch (error) {
       report(onError, error, partition);
-      return restMs(failures);
+      return handlerBackoffMs(failures);
     }
   }
 
@@ -214,7 +214,7 @@ export class Membership {
    * releases them.
    */
   async #release(): Promise<void> {
-    const partitionTokens = [...this.#running].filter(([, { ended, asked }]) => ended && asked).map(([token]) => token);
+    const partitionTokens = [...this.#running].filter(([, { ended, revoked }]) => ended && revoked).map(([token]) => token);
     if (partitionTokens.length === 0) {
       return;
     }
@@ -233,7 +233,7 @@ export class Membership {
     this.#progressWithin = progressWithin;
     this.#stopReporting();
     for (const one of this.#running.values()) {
-      one.moved = true;
+      one.progressed = true;
     }
     if (progressWithin > 0) {
       this.#report(performance.now(), 0); // let the server know that this worker reports progress
@@ -246,19 +246,19 @@ export class Membership {
   }
 
   /** Reports progress periodically, as long as all partitions make progress. */
-  #report(moved: number, afterMs: number): void {
+  #report(progressed: number, afterMs: number): void {
     const within = this.#progressWithin;
     const reporting = setTimeout(async () => {
       const all = [...this.#running.values()];
-      let last = moved;
-      if (all.every((one) => one.ended || one.rests || one.moved)) {
-        const asked = performance.now();
+      let last = progressed;
+      if (all.every((one) => one.ended || one.backingOff || one.progressed)) {
+        const requestedAt = performance.now();
         const request = { ...this.#change(), token: this.token, progressWithin: durationOf(within) };
         try {
           await this.#connection.unary(WorkGroupService.method.reportProgress, request, { timeoutMs: within / 8 });
-          last = asked;
+          last = requestedAt;
           for (const one of all) {
-            one.moved = false;
+            one.progressed = false;
           }
         } catch {
           // The next report follows soon.
@@ -291,6 +291,6 @@ export class Membership {
 }
 
 /** The default `onError`. Failed handlers are retried, so their errors would otherwise go unnoticed. */
-function logged(error: unknown, { group, number }: Partition): void {
+function logFailure(error: unknown, { group, number }: Partition): void {
   console.error(`the handler for partition ${number} of ${group} failed and will be retried:`, error);
 }

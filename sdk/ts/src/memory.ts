@@ -1,10 +1,10 @@
 import { Client } from "./client.js";
 import { Connection } from "./connection.js";
-import type { Keeper } from "./keeper.js";
-import { Link } from "./memory/link.js";
+import type { LeaseRenewer } from "./lease-renewer.js";
+import { PinningRenewer } from "./memory/pinning-renewer.js";
 import { Server } from "./memory/server.js";
-import type { Awaiting } from "./waits.js";
-import { Watches } from "./watches.js";
+import type { WaitChannel } from "./waits.js";
+import { WatchMux } from "./watch-mux.js";
 
 /** A client with an in-memory server and a clock that tests can control. */
 export class MemoryClient extends Client {
@@ -30,26 +30,26 @@ export class MemoryClient extends Client {
 }
 
 class MemoryConnection extends Connection {
-  readonly #link: Link;
+  readonly #renewer: PinningRenewer;
   readonly #server: Server;
   /** In-memory streams are free, so each watch gets its own stream and starts immediately. */
-  readonly #watches = new Watches(this, true);
+  readonly #watches = new WatchMux(this, true);
 
   constructor(server: Server) {
     super(server.transport(), 10_000);
     this.#server = server;
-    this.#link = new Link(this, (namespace) => server.namespace(namespace).leases);
+    this.#renewer = new PinningRenewer(this, (namespace) => server.namespace(namespace).leases);
   }
 
-  override get keeper(): Keeper {
-    return this.#link;
+  override get renewer(): LeaseRenewer {
+    return this.#renewer;
   }
 
-  override get watches(): Watches {
+  override get watches(): WatchMux {
     return this.#watches;
   }
 
-  override get awaiting(): Awaiting {
+  override get waitChannel(): WaitChannel {
     return this.#server;
   }
 }

@@ -1,7 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
+import type { Backlog, Streams } from "./batcher.js";
 import { FlotillaError, fromCall } from "./errors.js";
-import type { Line, Streams } from "./gathering.js";
 import {
   KVService,
   type Operation,
@@ -10,17 +10,17 @@ import {
   type PipelineRequest,
   PipelineRequestSchema,
 } from "./gen/flotilla/v1/kv_pb.js";
-import type { Waiting } from "./waiting.js";
+import type { PendingOperation } from "./pending-operation.js";
 
 /** How long an idle stream stays open. An open stream keeps the process alive. */
-const restMs = 50;
+const idleMs = 50;
 /** If there is no response within this time, a proxy may be buffering the stream. */
-const heldBackMs = 500;
+const bufferedAfterMs = 500;
 /** The initial and maximum time for which streams are then avoided. It doubles with each consecutive failure. */
 const avoidedFirstMs = 1000;
 const avoidedMaxMs = 600_000;
 /** The maximum number of operations in flight on a stream. */
-const flyingMax = 8000;
+const inFlightMax = 8000;
 
 /**
  * Sends operations over one stream. Each response arrives as soon as it is ready, independently of the rest of its
@@ -29,52 +29,52 @@ const flyingMax = 8000;
 export class Pipelines implements Streams {
   readonly #transport: Transport;
   readonly #closed: AbortSignal;
-  readonly #line: Line;
+  readonly #backlog: Backlog;
   #stream: Pipeline | undefined;
   #avoidedUntil = 0;
   /** The number of consecutive streams that got no response. */
-  #unanswered = 0;
+  #failures = 0;
 
-  constructor(transport: Transport, closed: AbortSignal, line: Line) {
+  constructor(transport: Transport, closed: AbortSignal, backlog: Backlog) {
     this.#transport = transport;
     this.#closed = closed;
-    this.#line = line;
+    this.#backlog = backlog;
   }
 
-  carry(): boolean {
+  flush(): boolean {
     if (this.#stream?.wake()) {
       return true;
     }
     if (performance.now() < this.#avoidedUntil || this.#closed.aborted) {
       return false;
     }
-    this.#stream = new Pipeline(this.#line, (answers) => this.#learn(answers));
+    this.#stream = new Pipeline(this.#backlog, (responded) => this.#onOutcome(responded));
     void this.#stream.run(this.#transport, this.#closed);
     return true;
   }
 
-  #learn(answers: boolean): void {
-    this.#unanswered = answers ? 0 : this.#unanswered + 1;
-    if (!answers) {
-      this.#avoidedUntil = performance.now() + Math.min(avoidedFirstMs * 2 ** (this.#unanswered - 1), avoidedMaxMs);
+  #onOutcome(responded: boolean): void {
+    this.#failures = responded ? 0 : this.#failures + 1;
+    if (!responded) {
+      this.#avoidedUntil = performance.now() + Math.min(avoidedFirstMs * 2 ** (this.#failures - 1), avoidedMaxMs);
     }
   }
 }
 
 /** One pipeline stream, which closes when it is idle. */
 class Pipeline {
-  readonly #line: Line;
+  readonly #backlog: Backlog;
   /** Called once, with whether the server responded. */
-  #learn: ((answers: boolean) => void) | undefined;
-  readonly #flying = new Map<bigint, Waiting>();
+  #onOutcome: ((responded: boolean) => void) | undefined;
+  readonly #inFlight = new Map<bigint, PendingOperation>();
   #lastId = 0n;
   /** Whether the stream has stopped accepting operations. */
   #ending = false;
   #wake: (() => void) | undefined;
 
-  constructor(line: Line, learn: (answers: boolean) => void) {
-    this.#line = line;
-    this.#learn = learn;
+  constructor(backlog: Backlog, onOutcome: (responded: boolean) => void) {
+    this.#backlog = backlog;
+    this.#onOutcome = onOutcome;
   }
 
   /** Wakes the stream to send the backlog. Returns false if it no longer accepts operations. */
@@ -84,24 +84,24 @@ class Pipeline {
   }
 
   async run(transport: Transport, closed: AbortSignal): Promise<void> {
-    const heldBack = setTimeout(() => {
-      this.#tell(false);
+    const bufferedTimer = setTimeout(() => {
+      this.#report(false);
       this.#end(); // a buffering proxy forwards the stream once it is complete
-      this.#line.plan();
-    }, heldBackMs);
+      this.#backlog.schedule();
+    }, bufferedAfterMs);
     let cause: unknown;
     try {
       const response = await transport.stream(KVService.method.pipeline, closed, undefined, undefined, this.#messages());
       for await (const { results } of response.message) {
-        clearTimeout(heldBack);
-        this.#tell(true);
-        this.#land(results);
+        clearTimeout(bufferedTimer);
+        this.#report(true);
+        this.#complete(results);
       }
     } catch (error) {
       cause = error;
     }
-    clearTimeout(heldBack);
-    this.#tell(false);
+    clearTimeout(bufferedTimer);
+    this.#report(false);
     this.#end();
     // The calls are retried, which reveals the actual error.
     const cut = FlotillaError.of("the connection was lost", {
@@ -109,15 +109,15 @@ class Pipeline {
       outcomeUnknown: cause === undefined || fromCall(cause).outcomeUnknown,
       cause,
     });
-    for (const one of this.#flying.values()) {
+    for (const one of this.#inFlight.values()) {
       one.fail(cut);
     }
-    this.#line.plan();
+    this.#backlog.schedule();
   }
 
-  #tell(answers: boolean): void {
-    this.#learn?.(answers);
-    this.#learn = undefined;
+  #report(responded: boolean): void {
+    this.#onOutcome?.(responded);
+    this.#onOutcome = undefined;
   }
 
   #end(): void {
@@ -127,42 +127,42 @@ class Pipeline {
 
   /** Yields the request messages. Each contains the operations that arrived while the previous message was being sent. */
   async *#messages(): AsyncGenerator<PipelineRequest> {
-    for (let rested = false; !this.#ending; ) {
-      const taken = this.#flying.size < flyingMax ? this.#line.take() : [];
+    for (let idle = false; !this.#ending; ) {
+      const taken = this.#inFlight.size < inFlightMax ? this.#backlog.take() : [];
       if (taken.length > 0) {
-        yield create(PipelineRequestSchema, { operations: taken.map((one) => this.#fly(one)) });
-      } else if (rested) {
+        yield create(PipelineRequestSchema, { operations: taken.map((one) => this.#track(one)) });
+      } else if (idle) {
         this.#ending = true;
       } else {
-        rested = await this.#rest();
+        idle = await this.#waitForWork();
         await new Promise((resolve) => setImmediate(resolve)); // let other responses trigger their follow-up calls
       }
     }
   }
 
   /** Waits for a wake-up. Returns true if the idle timeout expired first. */
-  #rest(): Promise<boolean> {
+  #waitForWork(): Promise<boolean> {
     return new Promise((resolve) => {
-      const end = (rested: boolean) => {
+      const end = (idle: boolean) => {
         clearTimeout(timer);
         this.#wake = undefined;
-        resolve(rested);
+        resolve(idle);
       };
-      const timer = this.#flying.size === 0 ? setTimeout(end, restMs, true) : undefined;
+      const timer = this.#inFlight.size === 0 ? setTimeout(end, idleMs, true) : undefined;
       this.#wake = () => end(false);
     });
   }
 
-  #fly(one: Waiting): Operation {
+  #track(one: PendingOperation): Operation {
     const id = ++this.#lastId;
-    this.#flying.set(id, one);
+    this.#inFlight.set(id, one);
     return create(OperationSchema, { id, ...one.call });
   }
 
-  #land(results: readonly OperationResult[]): void {
+  #complete(results: readonly OperationResult[]): void {
     for (const result of results) {
-      this.#flying.get(result.id)?.answer(result);
-      this.#flying.delete(result.id);
+      this.#inFlight.get(result.id)?.complete(result);
+      this.#inFlight.delete(result.id);
     }
     this.#wake?.(); // the stream may now have capacity, or be idle
   }

@@ -8,7 +8,6 @@ import type { Error as ErrorMessage } from "./gen/flotilla/v1/error_pb.js";
 import { QueueService, type SendResult as SendResultMessage, MessageState as State } from "./gen/flotilla/v1/queue_pb.js";
 import { type JobKind, newJob } from "./jobs.js";
 import type { Fence } from "./kv-options.js";
-import type { Lasting } from "./lasting.js";
 import {
   type Delivery,
   deliveryOf,
@@ -21,6 +20,7 @@ import {
 } from "./message.js";
 import { type QueueInfo, type QueueSettings, queueInfo, queueSettings } from "./queue-info.js";
 import { type UniqueOptions, unique } from "./queue-unique.js";
+import type { RetryLoop } from "./retry-loop.js";
 import { durationOf } from "./time.js";
 
 /** Options that apply to a whole send request. */
@@ -144,7 +144,7 @@ export class Queue {
    */
   async receive(options: ReceiveOptions = {}): Promise<Message[]> {
     const end = performance.now() + (options.waitMs ?? 0);
-    const lasting = this.#connection.lasting();
+    const retryLoop = this.#connection.retryLoop();
     try {
       for (let requestId = this.requestId(); ; ) {
         try {
@@ -154,7 +154,7 @@ export class Queue {
           if (messages.length > 0 || left <= 0) {
             return messages;
           }
-          lasting.works();
+          retryLoop.succeeded();
           for (let ready = false; !ready && left > 0; left = end - performance.now()) {
             const wait = Math.min(left, awaitMs);
             ready = await this.ready(wait, { ...(options.signal && { signal: options.signal }), timeoutMs: wait + 5000 });
@@ -164,11 +164,11 @@ export class Queue {
           if (performance.now() >= end) {
             throw failure;
           }
-          await lasting.outlast(failure, options.signal);
+          await retryLoop.backOff(failure, options.signal);
         }
       }
     } finally {
-      lasting.ends();
+      retryLoop.stop();
     }
   }
 
@@ -180,8 +180,8 @@ export class Queue {
       lease: options.lease ?? 0n,
       ...(options.visibilityMs !== undefined && { visibility: durationOf(options.visibilityMs) }),
     };
-    const answer = await this.#connection.call(QueueService.method.receiveMessages, request, options);
-    return answer.messages.map((message) => new Message(this, message));
+    const response = await this.#connection.call(QueueService.method.receiveMessages, request, options);
+    return response.messages.map((message) => new Message(this, message));
   }
 
   /**
@@ -200,8 +200,8 @@ export class Queue {
     } = {},
   ): Promise<StoredMessage[]> {
     const request = { namespace: this.namespace, queue: this.name, limit: options.max ?? 0 };
-    const answer = await this.#connection.unary(QueueService.method.peekMessages, request, options);
-    return answer.messages.map((message) => new StoredMessage(message));
+    const response = await this.#connection.unary(QueueService.method.peekMessages, request, options);
+    return response.messages.map((message) => new StoredMessage(message));
   }
 
   /**
@@ -209,13 +209,15 @@ export class Queue {
    * `cancel`, `reschedule` and `redriveMessage`, it scans the queue, so it is slower on long queues.
    */
   async message(id: bigint, options: CallOptions = {}): Promise<MessageInfo | undefined> {
-    const answer = await this.#connection.unary(
+    const response = await this.#connection.unary(
       QueueService.method.getMessage,
       { namespace: this.namespace, queue: this.name, id },
       options,
     );
-    const state = answer.state === State.DELAYED ? "delayed" : answer.state === State.IN_FLIGHT ? "in flight" : "ready";
-    return answer.message && { message: new StoredMessage(answer.message), state, dueAt: answer.dueAt && timestampDate(answer.dueAt) };
+    const state = response.state === State.DELAYED ? "delayed" : response.state === State.IN_FLIGHT ? "in flight" : "ready";
+    return (
+      response.message && { message: new StoredMessage(response.message), state, dueAt: response.dueAt && timestampDate(response.dueAt) }
+    );
   }
 
   /** Deletes a message that is not in flight. */
@@ -284,8 +286,8 @@ export class Queue {
 
   /** Returns the queue's settings and message counts. A queue that does not exist is reported as empty. */
   async get(options: CallOptions = {}): Promise<QueueInfo> {
-    const answer = await this.#connection.unary(QueueService.method.getQueue, { namespace: this.namespace, queue: this.name }, options);
-    return queueInfo(this.name, answer.queue);
+    const response = await this.#connection.unary(QueueService.method.getQueue, { namespace: this.namespace, queue: this.name }, options);
+    return queueInfo(this.name, response.queue);
   }
 
   /**
@@ -300,9 +302,9 @@ export class Queue {
   ): Promise<number> {
     for (let moved = 0; ; ) {
       const request = { ...this.#change(undefined), to: options.to ?? "" };
-      const answer = await this.#connection.unary(QueueService.method.redriveMessages, request, options);
-      moved += answer.moved;
-      if (!answer.more) {
+      const response = await this.#connection.unary(QueueService.method.redriveMessages, request, options);
+      moved += response.moved;
+      if (!response.more) {
         return moved;
       }
     }
@@ -332,8 +334,8 @@ export class Queue {
   }
 
   /** @internal */
-  lasting(worked: boolean): Lasting {
-    return this.#connection.lasting(worked);
+  retryLoop(worked: boolean): RetryLoop {
+    return this.#connection.retryLoop(worked);
   }
 
   /** @internal */
@@ -344,7 +346,7 @@ export class Queue {
   /** @internal */
   async ack(receipt: string, { requestId, ...options }: Settling): Promise<void> {
     const request = { ...this.#change(requestId), receipts: [receipt] };
-    refuse((await this.#connection.call(QueueService.method.ackMessages, request, options)).results[0]?.error);
+    throwIfError((await this.#connection.call(QueueService.method.ackMessages, request, options)).results[0]?.error);
   }
 
   /** @internal */
@@ -357,15 +359,15 @@ export class Queue {
       reason: decode(encode(options.reason ?? "").subarray(0, reasonBytesMax)).replace(/\uFFFD$/, ""),
       deadLetter: options.deadLetter ?? false,
     };
-    refuse((await this.#connection.call(QueueService.method.nackMessages, request, options)).results[0]?.error);
+    throwIfError((await this.#connection.call(QueueService.method.nackMessages, request, options)).results[0]?.error);
   }
 
   /** @internal Extends visibility timeouts, and returns the error for each receipt, if any. */
   async extendAll(receipts: string[], visibilityMs: number | undefined, options: CallOptions): Promise<(FlotillaError | undefined)[]> {
     const visibility = visibilityMs === undefined ? {} : { visibility: durationOf(visibilityMs) };
     const request = { ...this.#change(undefined), receipts, ...visibility };
-    const answer = await this.#connection.call(QueueService.method.extendMessages, request, options);
-    return answer.results.map((result) => result.error && fromMessage(result.error));
+    const response = await this.#connection.call(QueueService.method.extendMessages, request, options);
+    return response.results.map((result) => result.error && fromMessage(result.error));
   }
 
   #change(requestId: string | undefined): { namespace: string; queue: string; requestId: string } {
@@ -376,7 +378,7 @@ export class Queue {
 /** Options for an ack or nack. */
 type Settling = CallOptions & { readonly requestId?: string };
 
-function refuse(error: ErrorMessage | undefined): void {
+function throwIfError(error: ErrorMessage | undefined): void {
   if (error !== undefined) {
     throw fromMessage(error);
   }

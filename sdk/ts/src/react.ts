@@ -5,10 +5,10 @@
  */
 
 import { useEffect, useState } from "react";
+import { anySignal, onAbort } from "./abort.js";
 import type { Keys } from "./bytes.js";
 import type { Configs } from "./config.js";
 import type { WatchConfigOptions } from "./config-watch.js";
-import { either, whenEnded } from "./ending.js";
 import type { Entry } from "./entry.js";
 import { FlotillaError, report } from "./errors.js";
 import type { KV } from "./kv.js";
@@ -16,8 +16,8 @@ import type { Schema } from "./schema.js";
 import { background, pause } from "./time.js";
 
 /** The initial and maximum delay before retrying a document that failed to load. */
-const againMs = 1000;
-const againMaxMs = 30_000;
+const retryMs = 1000;
+const retryMaxMs = 30_000;
 
 /** The result of a hook. */
 export interface Shown<T> {
@@ -28,7 +28,7 @@ export interface Shown<T> {
 }
 
 /** A value that updates until it is released. */
-interface Held<T> {
+interface Source<T> {
   read(): Shown<T>;
   onChange(changed: () => void): () => void;
   readonly signal: AbortSignal;
@@ -36,17 +36,17 @@ interface Held<T> {
 }
 
 /** Subscribes to a value while the component is mounted, and resubscribes when the dependencies change. */
-function useHeld<T>(
+function useSource<T>(
   initial: T,
-  begin: (signal: AbortSignal, told: () => void, failed: (error: unknown) => void) => Promise<Held<T>>,
+  begin: (signal: AbortSignal, onUpdate: () => void, failed: (error: unknown) => void) => Promise<Source<T>>,
   dependencies: readonly unknown[],
 ): Shown<T> {
   const [{ of, shown }, set] = useState({ of: dependencies, shown: { value: initial, error: undefined } as Shown<T> });
   useEffect(() => {
     const show = (next: Shown<T>) => set({ of: dependencies, shown: next });
     const left = new AbortController();
-    let held: Held<T> | undefined;
-    const tell = () => {
+    let held: Source<T> | undefined;
+    const update = () => {
       if (held !== undefined && !left.signal.aborted) {
         show(held.read());
       }
@@ -57,10 +57,10 @@ function useHeld<T>(
       }
     };
     const follow = async () => {
-      held = await begin(left.signal, tell, failed);
-      held.onChange(tell);
-      held.signal.addEventListener("abort", tell);
-      tell();
+      held = await begin(left.signal, update, failed);
+      held.onChange(update);
+      held.signal.addEventListener("abort", update);
+      update();
     };
     follow().catch(failed);
     return () => {
@@ -82,7 +82,7 @@ function useHeld<T>(
  * ```
  */
 export function useLive(kv: KV, keys: Keys): Shown<ReadonlyMap<string, Entry> | undefined> {
-  const begin = async (signal: AbortSignal): Promise<Held<ReadonlyMap<string, Entry>>> => {
+  const begin = async (signal: AbortSignal): Promise<Source<ReadonlyMap<string, Entry>>> => {
     const live = await kv.live(keys, { signal });
     return {
       read: () => ({ value: live.entries, error: live.lost }),
@@ -91,7 +91,7 @@ export function useLive(kv: KV, keys: Keys): Shown<ReadonlyMap<string, Entry> | 
       release: () => live.release(),
     };
   };
-  return useHeld<ReadonlyMap<string, Entry> | undefined>(undefined, begin, [kv, text(keys)]);
+  return useSource<ReadonlyMap<string, Entry> | undefined>(undefined, begin, [kv, text(keys)]);
 }
 
 /**
@@ -106,15 +106,15 @@ export function useConfig<T>(
 ): Shown<T>;
 export function useConfig<T>(configs: Configs, name: string, schema: Schema<T>, options?: WatchConfigOptions<T>): Shown<T | undefined>;
 export function useConfig<T>(configs: Configs, name: string, schema: Schema<T>, options: WatchConfigOptions<T> = {}): Shown<T | undefined> {
-  const begin = async (left: AbortSignal, told: () => void, failed: (error: unknown) => void): Promise<Held<T>> => {
+  const begin = async (left: AbortSignal, onUpdate: () => void, failed: (error: unknown) => void): Promise<Source<T>> => {
     const onError = (error: unknown) => {
       report(options.onError, error);
-      told();
+      onUpdate();
     };
-    const ending = either(left, options.signal);
+    const ending = anySignal(left, options.signal);
     const { signal } = ending;
     const watch = async () => {
-      for (let pauseMs = againMs; ; pauseMs = Math.min(2 * pauseMs, againMaxMs)) {
+      for (let pauseMs = retryMs; ; pauseMs = Math.min(2 * pauseMs, retryMaxMs)) {
         try {
           return await configs.watch(name, schema, { ...options, signal, onError });
         } catch (error) {
@@ -128,7 +128,7 @@ export function useConfig<T>(configs: Configs, name: string, schema: Schema<T>, 
       }
     };
     const watched = await watch();
-    whenEnded(watched.signal, ending.leave);
+    onAbort(watched.signal, ending.leave);
     return {
       read: () => ({ value: watched.value, error: watched.error }),
       onChange: (changed) => watched.onChange(changed),
@@ -136,7 +136,7 @@ export function useConfig<T>(configs: Configs, name: string, schema: Schema<T>, 
       release: () => watched.release(),
     };
   };
-  return useHeld<T | undefined>(options.fallback, begin, [configs, name, options.subject, text(options.labels)]);
+  return useSource<T | undefined>(options.fallback, begin, [configs, name, options.subject, text(options.labels)]);
 }
 
 /** Serializes a value, so that dependencies are compared by content. */

@@ -1,14 +1,14 @@
+import { anySignal } from "./abort.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
-import { either } from "./ending.js";
 import { FlotillaError, fromCall, withOutcome } from "./errors.js";
 import { follow } from "./follow.js";
 import { RegistryService } from "./gen/flotilla/v1/registry_pb.js";
-import { Holding } from "./holding.js";
 import { type HealthState, healths, type InstanceOptions, instanceMessage } from "./instance.js";
-import { failureOf, type Lasting } from "./lasting.js";
 import { type Lease, Leases } from "./lease.js";
 import { randomHex } from "./random.js";
+import { Resource } from "./resource.js";
+import { classifyFailure, type RetryLoop } from "./retry-loop.js";
 import { after, backoff, pause } from "./time.js";
 
 export type RegisterOptions = CallOptions &
@@ -31,17 +31,17 @@ export type RegisterOptions = CallOptions &
 const ttlMsDefault = 15_000;
 
 /** An instance that this process has registered. */
-export class Registration extends Holding {
+export class Registration extends Resource {
   /** The instance's ID, which is unique within its service. */
   readonly id: string;
   readonly #connection: Connection;
   readonly #namespace: string;
   readonly #ttlMs: number;
   /** Whether the lease is dedicated to this registration. */
-  readonly #own: boolean;
+  readonly #ownsLease: boolean;
   /** The instance's details. Each change replaces the object. */
   #instance: InstanceOptions;
-  readonly #lasting: Lasting;
+  readonly #retryLoop: RetryLoop;
   #token = 0n;
   #lease: Lease | undefined;
   /** Serializes requests, so that the last update wins. */
@@ -51,11 +51,11 @@ export class Registration extends Holding {
     super();
     this.id = instance.id ?? randomHex(16);
     this.#connection = connection;
-    this.#lasting = connection.lasting(true);
+    this.#retryLoop = connection.retryLoop(true);
     this.#namespace = namespace;
     this.#instance = { ...instance, id: this.id };
     this.#ttlMs = options.ttlMs ?? ttlMsDefault;
-    this.#own = options.lease === undefined;
+    this.#ownsLease = options.lease === undefined;
   }
 
   /** @internal */
@@ -97,12 +97,12 @@ export class Registration extends Holding {
       return;
     }
     this.end();
-    await this.#inTurn(async () => {
+    await this.#serialize(async () => {
       const request = { ...this.#request(), ...this.#name(), token: this.#token };
       try {
         await this.#connection.unary(RegistryService.method.deregisterInstance, request, options);
       } finally {
-        await this.#letGo(this.#lease);
+        await this.#releaseOwnLease(this.#lease);
       }
     });
   }
@@ -116,39 +116,39 @@ export class Registration extends Holding {
     const end = performance.now() + timeoutMs;
     const late = new AbortController();
     const timer = after(() => late.abort(), timeoutMs);
-    const ending = either(late.signal, signal);
+    const ending = anySignal(late.signal, signal);
     const requestId = this.#connection.requestId();
-    let refusal: FlotillaError | undefined;
+    let rejection: FlotillaError | undefined;
     try {
       for (let leftMs = timeoutMs; ; leftMs = end - performance.now()) {
         try {
           // With the caller's lease, all attempts share a request ID. A dedicated lease is revoked after each failed
           // attempt.
-          return await this.#attempt(this.#own ? this.#connection.requestId() : requestId, { ...options, timeoutMs: leftMs });
+          return await this.#attempt(this.#ownsLease ? this.#connection.requestId() : requestId, { ...options, timeoutMs: leftMs });
         } catch (failure) {
           signal?.throwIfAborted();
           if (!(failure instanceof FlotillaError)) {
             throw failure;
           }
-          const unknown = failure.outcomeUnknown || (refusal?.outcomeUnknown ?? false);
-          if (failureOf(failure) !== "refusal") {
-            throw withOutcome(failure.reason === "TIMEOUT" ? (refusal ?? failure) : failure, unknown);
+          const unknown = failure.outcomeUnknown || (rejection?.outcomeUnknown ?? false);
+          if (classifyFailure(failure) !== "rejection") {
+            throw withOutcome(failure.reason === "TIMEOUT" ? (rejection ?? failure) : failure, unknown);
           }
-          refusal = withOutcome(failure, unknown);
+          rejection = withOutcome(failure, unknown);
         }
-        if (performance.now() + (refusal.retryAfter ?? 0) >= end) {
-          throw refusal;
+        if (performance.now() + (rejection.retryAfter ?? 0) >= end) {
+          throw rejection;
         }
-        await this.#lasting.outlast(refusal, ending.signal);
+        await this.#retryLoop.backOff(rejection, ending.signal);
         signal?.throwIfAborted();
         if (late.signal.aborted) {
-          throw refusal;
+          throw rejection;
         }
       }
     } finally {
       clearTimeout(timer);
       ending.leave();
-      this.#lasting.works();
+      this.#retryLoop.succeeded();
     }
   }
 
@@ -158,12 +158,12 @@ export class Registration extends Holding {
     try {
       await this.#begin(lease, requestId, this.#instance, options);
     } catch (error) {
-      await this.#letGo(lease);
+      await this.#releaseOwnLease(lease);
       throw error;
     }
   }
 
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+  #serialize<T>(work: () => Promise<T>): Promise<T> {
     const done = this.#last.then(work);
     this.#last = done.catch(() => {});
     return done;
@@ -174,17 +174,17 @@ export class Registration extends Holding {
   }
 
   /** Revokes a dedicated lease, which also removes any instance attached to it. */
-  async #letGo(lease: Lease | undefined): Promise<void> {
-    if (this.#own) {
+  async #releaseOwnLease(lease: Lease | undefined): Promise<void> {
+    if (this.#ownsLease) {
       await lease?.release().catch(() => {}); // on failure, the lease expires
     }
   }
 
   /** Registers the instance with a lease, and starts monitoring both. */
-  async #begin(lease: Lease, requestId: string, said: InstanceOptions, options: CallOptions): Promise<void> {
-    const request = { ...this.#request(requestId), instance: instanceMessage(said), lease: lease.id, formerToken: this.#token };
+  async #begin(lease: Lease, requestId: string, details: InstanceOptions, options: CallOptions): Promise<void> {
+    const request = { ...this.#request(requestId), instance: instanceMessage(details), lease: lease.id, formerToken: this.#token };
     const { token } = await this.#connection.unary(RegistryService.method.registerInstance, request, options);
-    if (said !== this.#instance) {
+    if (details !== this.#instance) {
       await this.#put(lease, token, options).catch((failure: unknown) => {
         if (fromCall(failure).reason !== "INSTANCE_NOT_FOUND") {
           throw failure; // the monitor below detects a removed instance
@@ -198,7 +198,7 @@ export class Registration extends Holding {
     if (lease.signal.aborted) {
       lost();
     }
-    void this.#look(lease, token);
+    void this.#monitor(lease, token);
   }
 
   /** Sends the instance's current details. */
@@ -207,18 +207,18 @@ export class Registration extends Holding {
     await this.#connection.unary(RegistryService.method.registerInstance, request, options);
   }
 
-  #change(change: Partial<InstanceOptions>, options: CallOptions, tell: () => Promise<void>): Promise<void> {
-    return this.#inTurn(async () => {
+  #change(change: Partial<InstanceOptions>, options: CallOptions, send: () => Promise<void>): Promise<void> {
+    return this.#serialize(async () => {
       const before = this.#instance;
       this.#instance = { ...before, ...change, service: before.service, id: this.id };
       try {
-        await tell();
+        await send();
       } catch (failure) {
         options.signal?.throwIfAborted(); // the update may have been applied
         const error = fromCall(failure);
         const gone = error.reason === "INSTANCE_NOT_FOUND" || error.reason === "LEASE_NOT_FOUND";
-        if (gone && this.#own && !this.signal.aborted) {
-          if (this.#lease !== undefined && !(await this.#connection.keeper.lives(this.#lease))) {
+        if (gone && this.#ownsLease && !this.signal.aborted) {
+          if (this.#lease !== undefined && !(await this.#connection.renewer.isAlive(this.#lease))) {
             return; // the update is applied when the instance registers again
           }
         } else if (error.outcomeUnknown) {
@@ -231,34 +231,34 @@ export class Registration extends Holding {
   }
 
   #leaseLost(lease: Lease): void {
-    if (!this.#own || lease.lost === undefined || lease.lost.reason === "CLOSED") {
+    if (!this.#ownsLease || lease.lost === undefined || lease.lost.reason === "CLOSED") {
       this.end(lease.lost);
     } else if (!this.signal.aborted) {
-      void this.#again();
+      void this.#reregister();
     }
   }
 
   /** Registers the instance again after its lease was lost, retrying across outages. */
-  async #again(attempts = 1): Promise<void> {
+  async #reregister(attempts = 1): Promise<void> {
     const options = { signal: this.signal };
     let lease: Lease | undefined;
     try {
-      const held = await this.#lasting.persist(this.signal, () => this.#hold(options));
+      const held = await this.#retryLoop.retry(this.signal, () => this.#hold(options));
       lease = held;
       // All attempts share a request ID. Otherwise, an attempt whose response was lost would look like another process
       // with the same ID.
       const requestId = this.#connection.requestId();
-      const said = this.#instance;
-      await this.#lasting.persist(this.signal, () => this.#inTurn(() => this.#begin(held, requestId, said, options)));
+      const details = this.#instance;
+      await this.#retryLoop.retry(this.signal, () => this.#serialize(() => this.#begin(held, requestId, details, options)));
     } catch (failure) {
-      await this.#letGo(lease);
+      await this.#releaseOwnLease(lease);
       if (this.signal.aborted) {
         return;
       }
       const error = fromCall(failure);
       if (error.reason === "LEASE_NOT_FOUND") {
         await pause(backoff(attempts), this.signal);
-        void this.#again(attempts + 1); // the new lease was lost too
+        void this.#reregister(attempts + 1); // the new lease was lost too
       } else {
         this.end(error);
       }
@@ -266,28 +266,28 @@ export class Registration extends Holding {
   }
 
   /** Detects when another client deregisters the instance or takes its ID. */
-  async #look(lease: Lease, token: bigint): Promise<void> {
-    const end = either(lease.signal, this.signal);
+  async #monitor(lease: Lease, token: bigint): Promise<void> {
+    const end = anySignal(lease.signal, this.signal);
     const signal = end.signal;
-    const question = { namespace: this.#namespace, ...this.#name(), token };
+    const query = { namespace: this.#namespace, ...this.#name(), token };
     const ends = follow(
       this.#connection,
       signal,
       async (call, wait) => {
-        const answer = await this.#connection.unary(RegistryService.method.awaitInstance, { ...question, wait }, call);
-        return answer.ended ? answer : undefined;
+        const response = await this.#connection.unary(RegistryService.method.awaitInstance, { ...query, wait }, call);
+        return response.ended ? response : undefined;
       },
-      this.#connection.lasting(true),
+      this.#connection.retryLoop(true),
     );
     try {
       for await (const { replaced } of ends) {
-        if (await this.#connection.lasting(true).persist(signal, () => this.#connection.keeper.lives(lease))) {
+        if (await this.#connection.retryLoop(true).retry(signal, () => this.#connection.renewer.isAlive(lease))) {
           this.end(
             replaced
               ? FlotillaError.of("another process has registered with the same instance ID", { reason: "NAME_TAKEN" })
               : FlotillaError.of("the instance was deregistered", { reason: "INSTANCE_NOT_FOUND" }),
           );
-          await this.#letGo(lease);
+          await this.#releaseOwnLease(lease);
         }
         return; // a lost lease triggers re-registration
       }

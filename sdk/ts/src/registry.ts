@@ -60,25 +60,25 @@ export class Registry {
 
   /** Returns the current instances of a service. */
   async resolve(service: string, options: ResolveOptions = {}): Promise<Instance[]> {
-    const answer = await this.#connection.unary(RegistryService.method.resolveService, this.#question(service, options), options);
-    return answer.instances.map(instanceOf);
+    const response = await this.#connection.unary(RegistryService.method.resolveService, this.#query(service, options), options);
+    return response.instances.map(instanceOf);
   }
 
   /** Yields all instances of a service, initially and after each change. Resumes after outages. */
   async *watch(service: string, options: Omit<ResolveOptions, "timeoutMs"> = {}): AsyncGenerator<Instance[], void, undefined> {
     let known: bigint | undefined;
     yield* follow(this.#connection, options.signal, async (call, wait) => {
-      const question = {
-        ...this.#question(service, options),
+      const query = {
+        ...this.#query(service, options),
         wait,
         ...(known !== undefined && { knownVersion: known }),
       };
-      const answer = await this.#connection.unary(RegistryService.method.resolveService, question, call);
-      if (answer.version === known) {
+      const response = await this.#connection.unary(RegistryService.method.resolveService, query, call);
+      if (response.version === known) {
         return undefined;
       }
-      known = answer.version;
-      return answer.instances.map(instanceOf);
+      known = response.version;
+      return response.instances.map(instanceOf);
     });
   }
 
@@ -128,7 +128,7 @@ export class Registry {
     return (await this.#connection.unary(RegistryService.method.deregisterInstance, request, options)).deregistered;
   }
 
-  #question(service: string, options: ResolveOptions) {
+  #query(service: string, options: ResolveOptions) {
     const { healthy = false, zone = "", metadata = {} } = options;
     return { namespace: this.#namespace, service, healthy, zone, metadata: { ...metadata } };
   }

@@ -6,7 +6,7 @@ import { backoff, pause } from "./time.js";
  * How long a write with an unknown outcome is retried. Servers remember request IDs for ten minutes, and the last
  * attempt needs time to arrive.
  */
-const knownMs = 9 * 60_000;
+const requestIdLifetimeMs = 9 * 60_000;
 /**
  * The minimum time for an attempt. A shorter attempt could time out before it is known whether the connection was
  * refused.
@@ -20,7 +20,7 @@ const retryCost = 10;
 const budgetPerMs = 0.1;
 
 /** The retryable reasons. Either the call was not applied, or its request ID makes a retry safe. */
-const passing: ReadonlySet<string> = new Set([
+const retryable: ReadonlySet<string> = new Set([
   "NOT_LEADER",
   "SHARD_MOVING",
   "SHUTTING_DOWN",
@@ -36,7 +36,7 @@ function after(error: FlotillaError): number | undefined {
   if (error.final) {
     return undefined;
   }
-  if (passing.has(error.reason)) {
+  if (retryable.has(error.reason)) {
     return error.retryAfter ?? 0;
   }
   return error.reason === "QUOTA_EXCEEDED" ? error.retryAfter : undefined;
@@ -78,12 +78,12 @@ export class Retries {
     let unknown = false;
     for (let attempts = 1; ; attempts++) {
       signal.throwIfAborted();
-      const asked = performance.now();
-      if (asked >= end) {
+      const requestedAt = performance.now();
+      if (requestedAt >= end) {
         throw timeout(undefined, unknown);
       }
       try {
-        const result = await attempt.make(signal, Math.ceil(end - asked)); // the timeout is sent as an integer
+        const result = await attempt.make(signal, Math.ceil(end - requestedAt)); // the timeout is sent as an integer
         this.#budget = Math.min(this.#budget + 1, budgetMax);
         this.#health.attempted();
         return result;
@@ -96,7 +96,7 @@ export class Retries {
         }
         if (attempt.changes && error.outcomeUnknown && !unknown) {
           unknown = true;
-          end = Math.min(end, asked + knownMs);
+          end = Math.min(end, requestedAt + requestIdLifetimeMs);
         }
         const wait = after(error);
         const left = end - performance.now() - attemptMinMs;

@@ -22,8 +22,8 @@ export class Schedules {
   /** Creates or updates a schedule, and returns the time of its next run. */
   async put(name: string, schedule: ScheduleOptions, options: CallOptions = {}): Promise<Date | undefined> {
     const request = { ...this.#change(), schedule: scheduleMessage(name, schedule) };
-    const answer = await this.#connection.unary(ScheduleService.method.putSchedule, request, options);
-    return answer.nextAt && timestampDate(answer.nextAt);
+    const response = await this.#connection.unary(ScheduleService.method.putSchedule, request, options);
+    return response.nextAt && timestampDate(response.nextAt);
   }
 
   /** Returns a schedule and its upcoming runs. */
@@ -67,8 +67,8 @@ export class Schedules {
 
   /** Returns the last 100 history entries, including skipped runs, newest first. */
   async runs(name: string, options: CallOptions = {}): Promise<Run[]> {
-    const answer = await this.#connection.unary(ScheduleService.method.listRuns, { namespace: this.#namespace, name }, options);
-    return answer.runs.map(runOf);
+    const response = await this.#connection.unary(ScheduleService.method.listRuns, { namespace: this.#namespace, name }, options);
+    return response.runs.map(runOf);
   }
 
   /** Sends the schedule's message immediately, and returns the message ID. */

@@ -37,11 +37,11 @@ export type SchemaResult<Output> =
     };
 
 /** @internal Returns the parsed value. If it is invalid, throws an error whose message starts with `context`. */
-export async function validated<Output>(schema: Schema<Output>, value: unknown, wrong: string): Promise<Output> {
+export async function validated<Output>(schema: Schema<Output>, value: unknown, context: string): Promise<Output> {
   const result = await schema["~standard"].validate(value);
   if (result.issues) {
     const issues = result.issues.map(({ message, path }) => `${path?.length ? `${path.map(step).join(".")}: ` : ""}${message}`);
-    throw FlotillaError.of(`${wrong}: ${issues.join("; ")}`, { reason: "INVALID_FIELD" });
+    throw FlotillaError.of(`${context}: ${issues.join("; ")}`, { reason: "INVALID_FIELD" });
   }
   return result.value;
 }

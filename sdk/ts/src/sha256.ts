@@ -17,8 +17,8 @@ export function sha256(bytes: Uint8Array): DataView {
     }
     let [a = 0, b = 0, c = 0, d = 0, e = 0, f = 0, g = 0, h = 0] = sum;
     for (let i = 0; i < 64; i++) {
-      const first = h + (turned(e, 6) ^ turned(e, 11) ^ turned(e, 25)) + ((e & f) ^ (~e & g)) + (rounds[i] ?? 0) + word(i);
-      const second = (turned(a, 2) ^ turned(a, 13) ^ turned(a, 22)) + ((a & b) ^ (a & c) ^ (b & c));
+      const first = h + (rotateRight(e, 6) ^ rotateRight(e, 11) ^ rotateRight(e, 25)) + ((e & f) ^ (~e & g)) + (rounds[i] ?? 0) + word(i);
+      const second = (rotateRight(a, 2) ^ rotateRight(a, 13) ^ rotateRight(a, 22)) + ((a & b) ^ (a & c) ^ (b & c));
       [a, b, c, d, e, f, g, h] = [(first + second) | 0, a, b, c, (d + first) | 0, e, f, g];
     }
     [a, b, c, d, e, f, g, h].forEach((value, i) => {
@@ -32,12 +32,12 @@ export function sha256(bytes: Uint8Array): DataView {
   return result;
 }
 
-function turned(value: number, by: number): number {
+function rotateRight(value: number, by: number): number {
   return (value >>> by) | (value << (32 - by));
 }
 
 function mixed(value: number, first: number, second: number, shifted: number): number {
-  return turned(value, first) ^ turned(value, second) ^ (value >>> shifted);
+  return rotateRight(value, first) ^ rotateRight(value, second) ^ (value >>> shifted);
 }
 
 function constants() {

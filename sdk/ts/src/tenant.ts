@@ -86,8 +86,8 @@ export class Tenant {
       permissions: permissions.map(permissionMessage),
       ...(expires && { expireTime: timestampFromDate(expires) }),
     };
-    const answer = await this.#connection.unary(TenantService.method.createAPIKey, request, options);
-    return { id: answer.apiKey?.id ?? "", secret: answer.secret };
+    const response = await this.#connection.unary(TenantService.method.createAPIKey, request, options);
+    return { id: response.apiKey?.id ?? "", secret: response.secret };
   }
 
   /** Lists the API keys, sorted by ID. */
@@ -138,8 +138,8 @@ export class Tenant {
       permissions: permissions.map(permissionMessage),
       ...(ttlMs !== undefined && { ttl: durationOf(ttlMs) }),
     };
-    const answer = await this.#connection.unary(AuthService.method.exchangeToken, request, options);
-    return { token: answer.token, expires: answer.expireTime && timestampDate(answer.expireTime) };
+    const response = await this.#connection.unary(AuthService.method.exchangeToken, request, options);
+    return { token: response.token, expires: response.expireTime && timestampDate(response.expireTime) };
   }
 
   /** Returns the identity and permissions of the client's credential. It requires no permission. */

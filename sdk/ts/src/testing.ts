@@ -27,7 +27,7 @@ const startMs = 60_000;
 /** The running nodes. They are killed on exit, because a failed test may not stop them. */
 const running = new Set<ChildProcess>();
 
-function endAll(): void {
+function killAll(): void {
   for (const child of running) {
     child.kill("SIGKILL");
   }
@@ -57,7 +57,7 @@ export class DevNode {
     const dir = options.dataDir ?? (await mkdtemp(join(tmpdir(), "flotilla-")));
     const free = ["--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0"];
     const child = spawn(program, ["dev", "--data-dir", dir, ...free, ...(options.flags ?? [])], { stdio: ["ignore", "pipe", "pipe"] });
-    process.off("exit", endAll).once("exit", endAll);
+    process.off("exit", killAll).once("exit", killAll);
     running.add(child);
     child.once("exit", () => running.delete(child));
     try {
@@ -98,15 +98,15 @@ function ready(child: ChildProcess, program: string): Promise<void> {
     let printed = "";
     const fail = (why: string) => reject(new Error(`${program} dev ${why}${printed && `:\n${printed}`}`));
     const late = setTimeout(() => fail("did not become ready in time"), startMs);
-    const hear = (chunk: Buffer) => {
+    const onOutput = (chunk: Buffer) => {
       printed = (printed + chunk.toString()).slice(-10_000);
       if (printed.includes("flotilla is ready")) {
         clearTimeout(late);
         resolve();
       }
     };
-    child.stdout?.on("data", hear);
-    child.stderr?.on("data", hear);
+    child.stdout?.on("data", onOutput);
+    child.stderr?.on("data", onOutput);
     child.once("error", (error) => {
       clearTimeout(late);
       fail(`failed to start (${error.message}): install flotilla, or set the program option or FLOTILLA_PROGRAM`);

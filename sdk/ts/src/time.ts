@@ -1,6 +1,6 @@
 import { create } from "@bufbuild/protobuf";
 import { type Duration, DurationSchema } from "@bufbuild/protobuf/wkt";
-import { whenEnded } from "./ending.js";
+import { onAbort } from "./abort.js";
 import { invalid } from "./errors.js";
 
 export function durationOf(ms: number): Duration {
@@ -30,12 +30,12 @@ export function background(run: () => void, ms: number): ReturnType<typeof setTi
 }
 
 /** Returns an exponential backoff delay with full jitter, which spreads out simultaneous retries. */
-export function backoff(failures: number, maxMs = 1000, chance = Math.random()): number {
-  return chance * Math.min(10 * 2 ** Math.min(failures - 1, 20), maxMs);
+export function backoff(failures: number, maxMs = 1000, jitter = Math.random()): number {
+  return jitter * Math.min(10 * 2 ** Math.min(failures - 1, 20), maxMs);
 }
 
 /** Returns the default delay before a failed handler is retried, with jitter. */
-export function restMs(failures: number): number {
+export function handlerBackoffMs(failures: number): number {
   return Math.min(1000 * 2 ** Math.min(failures - 1, 10), 300_000) * (0.5 + Math.random() / 2);
 }
 
@@ -48,7 +48,7 @@ export function pause(ms: number, signal?: AbortSignal, begin = after): Promise<
       resolve();
     };
     const timer = begin(end, ms);
-    const leave = signal && whenEnded(signal, end);
+    const leave = signal && onAbort(signal, end);
     if (signal?.aborted) {
       end();
     }

@@ -64,12 +64,12 @@ export async function transact(
   const value = create(TxnRequestSchema, { ...requestOf(transaction, namespace), namespace, requestId });
   const run = async () => {
     const result = await connection.operate({ case: "txn", value }, toBinary(TxnRequestSchema, value).length, options);
-    const answer = result.value as TxnResponse;
-    fillIn(transaction, answer);
-    told(transaction, answer);
-    return resultOf(answer);
+    const txnResponse = result.value as TxnResponse;
+    fillIn(transaction, txnResponse);
+    markSettled(transaction, txnResponse);
+    return resultOf(txnResponse);
   };
-  return releasedBy(transaction).reduce((act, claim) => () => claim.whileLeaving(act), run)();
+  return releasedBy(transaction).reduce((action, claim) => () => claim.whileReleasing(action), run)();
 }
 
 /** Returns the locks that a transaction may release. */
@@ -102,12 +102,12 @@ function isSent(step: Step): boolean {
 }
 
 /** Adds an empty response for each step that was not sent, so that results have the same indexes as their steps. */
-function fillIn(transaction: Omit<Transaction, "requestId">, answer: TxnResponse): void {
-  const steps = (answer.succeeded ? transaction.do : transaction.else) ?? [];
+function fillIn(transaction: Omit<Transaction, "requestId">, txnResponse: TxnResponse): void {
+  const steps = (txnResponse.succeeded ? transaction.do : transaction.else) ?? [];
   for (const [i, step] of steps.entries()) {
-    const inner = answer.responses[i]?.response;
+    const inner = txnResponse.responses[i]?.response;
     if (!isSent(step)) {
-      answer.responses.splice(i, 0, create(TxnOperationResponseSchema));
+      txnResponse.responses.splice(i, 0, create(TxnOperationResponseSchema));
     } else if ("transaction" in step && inner?.case === "txn") {
       fillIn(step.transaction, inner.value);
     }
@@ -122,16 +122,16 @@ function writes(transaction: Omit<Transaction, "requestId">): boolean {
 }
 
 /** Updates the local state of the locks and messages that a transaction released or acknowledged. */
-function told(transaction: Omit<Transaction, "requestId">, answer: TxnResponse): void {
-  const steps = (answer.succeeded ? transaction.do : transaction.else) ?? [];
+function markSettled(transaction: Omit<Transaction, "requestId">, txnResponse: TxnResponse): void {
+  const steps = (txnResponse.succeeded ? transaction.do : transaction.else) ?? [];
   for (const [i, step] of steps.entries()) {
-    const inner = answer.responses[i]?.response;
+    const inner = txnResponse.responses[i]?.response;
     if ("release" in step && !("lock" in step.release)) {
       void step.release.released(); // revokes a dedicated lease in the background
     } else if ("ack" in step && step.ack instanceof Message) {
       step.ack.settled = true;
     } else if ("transaction" in step && inner?.case === "txn") {
-      told(step.transaction, inner.value);
+      markSettled(step.transaction, inner.value);
     }
   }
 }

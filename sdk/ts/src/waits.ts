@@ -1,13 +1,13 @@
 import { create } from "@bufbuild/protobuf";
 import type { Any } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
-import { either } from "./ending.js";
+import { anySignal } from "./abort.js";
 import { FlotillaError, fromCall, fromMessage } from "./errors.js";
 import { type AwaitRequest, AwaitRequestSchema, type WaitResult, WaitSchema, WaitService } from "./gen/flotilla/v1/wait_pb.js";
 import { background } from "./time.js";
 
 /** If there is no response within this time, a proxy may be buffering the stream. */
-const heldBackMs = 5000;
+const bufferedAfterMs = 5000;
 /** The initial and maximum time for which streams are then avoided. It doubles with each consecutive failure. */
 const avoidedFirstMs = 1000;
 const avoidedMaxMs = 600_000;
@@ -15,24 +15,24 @@ const avoidedMaxMs = 600_000;
 const messageMax = 1000;
 
 /** Waits for responses that may take a long time, without keeping the process alive. */
-export interface Awaiting {
+export interface WaitChannel {
   /**
    * Resolves to true when the response arrives, or to false if the channel is unavailable. Throws if the request is
    * rejected.
    */
-  wait(question: Any, signal: AbortSignal): Promise<boolean>;
+  wait(query: Any, signal: AbortSignal): Promise<boolean>;
   /** How much longer the channel is unavailable. */
   readonly closedForMs?: number;
 }
 
 /** Multiplexes a client's waits over one stream, which stays open while any wait is pending. */
-export class Waits implements Awaiting {
+export class Waits implements WaitChannel {
   readonly #transport: Transport;
   readonly #closed: AbortSignal;
   #stream: Stream | undefined;
   #avoidedUntil = 0;
   /** The number of consecutive streams that got no response. */
-  #unanswered = 0;
+  #failures = 0;
 
   constructor(transport: Transport, closed: AbortSignal) {
     this.#transport = transport;
@@ -43,22 +43,22 @@ export class Waits implements Awaiting {
     return Math.max(0, this.#avoidedUntil - performance.now());
   }
 
-  async wait(question: Any, signal: AbortSignal): Promise<boolean> {
+  async wait(query: Any, signal: AbortSignal): Promise<boolean> {
     if (this.#stream === undefined || this.#stream.over) {
       if (performance.now() < this.#avoidedUntil) {
         return false;
       }
       this.#stream = new Stream();
-      void this.#stream.run(this.#transport, this.#closed).then((answered) => this.#learn(answered));
+      void this.#stream.run(this.#transport, this.#closed).then((responded) => this.#onOutcome(responded));
     }
-    await this.#stream.wait(question, signal);
+    await this.#stream.wait(query, signal);
     return true;
   }
 
-  #learn(answered: boolean): void {
-    this.#unanswered = answered ? 0 : this.#unanswered + 1;
-    if (!answered) {
-      this.#avoidedUntil = performance.now() + Math.min(avoidedFirstMs * 2 ** (this.#unanswered - 1), avoidedMaxMs);
+  #onOutcome(responded: boolean): void {
+    this.#failures = responded ? 0 : this.#failures + 1;
+    if (!responded) {
+      this.#avoidedUntil = performance.now() + Math.min(avoidedFirstMs * 2 ** (this.#failures - 1), avoidedMaxMs);
     }
   }
 }
@@ -107,23 +107,23 @@ class Stream {
   /** Runs the stream until it ends, and returns whether the server ever responded. */
   async run(transport: Transport, closed: AbortSignal): Promise<boolean> {
     const silent = new AbortController();
-    const heldBack = background(() => silent.abort(new Error("the server did not respond")), heldBackMs);
-    const end = either(closed, silent.signal);
-    let answered = false;
+    const bufferedTimer = background(() => silent.abort(new Error("the server did not respond")), bufferedAfterMs);
+    const end = anySignal(closed, silent.signal);
+    let responded = false;
     let cause: unknown;
     try {
       const response = await transport.stream(WaitService.method.await, end.signal, undefined, undefined, this.#messages());
       for await (const { results } of response.message) {
-        clearTimeout(heldBack);
-        answered = true;
+        clearTimeout(bufferedTimer);
+        responded = true;
         results.forEach((result) => {
-          this.#answer(result);
+          this.#complete(result);
         });
       }
     } catch (error) {
       cause = error;
     }
-    clearTimeout(heldBack);
+    clearTimeout(bufferedTimer);
     end.leave();
     this.over = true;
     this.#wake();
@@ -131,10 +131,10 @@ class Stream {
     for (const one of this.#pending.values()) {
       one.reject(cut);
     }
-    return answered;
+    return responded;
   }
 
-  #answer({ id, result }: WaitResult): void {
+  #complete({ id, result }: WaitResult): void {
     const one = this.#pending.get(id);
     this.#pending.delete(id);
     if (result.case === "error") {

@@ -1,13 +1,13 @@
 import { create, toBinary } from "@bufbuild/protobuf";
+import { anySignal, onAbort } from "./abort.js";
 import { type Keys, keyRange } from "./bytes.js";
 import type { Change, ChangeBatch } from "./change.js";
 import { type Connection, encoded } from "./connection.js";
-import { either, whenEnded } from "./ending.js";
 import { Entry } from "./entry.js";
 import { type FlotillaError, fromCall } from "./errors.js";
 import { type Event, Event_Type, type WatchCreate, WatchCreateSchema, type WatchResponse } from "./gen/flotilla/v1/watch_pb.js";
-import type { Lasting } from "./lasting.js";
-import type { Position } from "./watches.js";
+import type { RetryLoop } from "./retry-loop.js";
+import type { Position } from "./watch-mux.js";
 
 export interface WatchOptions {
   /** Stops the watch. The loop then ends without an error. */
@@ -25,7 +25,7 @@ export interface WatchOptions {
 }
 
 /** @internal Options for a watch that may continue an earlier watch. */
-export interface FurtherOptions extends WatchOptions {
+export interface ResumeOptions extends WatchOptions {
   /**
    * Whether an earlier watch succeeded. If so, a misconfiguration is retried for a while instead of failing
    * immediately.
@@ -45,15 +45,15 @@ export async function* watchBatches(
   connection: Connection,
   namespace: string,
   keys: Keys,
-  options: FurtherOptions,
+  options: ResumeOptions,
 ): AsyncGenerator<ChangeBatch, void, undefined> {
-  const state = new Watching(namespace, keys, options);
+  const state = new WatchPosition(namespace, keys, options);
   const { length } = encoded(() => toBinary(WatchCreateSchema, state.request()));
-  const ending = either(connection.closed, options.signal);
-  const lasting = connection.lasting(options.worked);
+  const ending = anySignal(connection.closed, options.signal);
+  const retryLoop = connection.retryLoop(options.worked);
   let begun = false;
   try {
-    for await (const batch of watchUntil(connection, state, length + revisionBytes, options, ending.signal, lasting)) {
+    for await (const batch of watchUntil(connection, state, length + revisionBytes, options, ending.signal, retryLoop)) {
       if (!begun) {
         begun = true;
         options.began?.(batch.revision);
@@ -62,7 +62,7 @@ export async function* watchBatches(
     }
   } finally {
     ending.leave();
-    lasting.ends();
+    retryLoop.stop();
   }
   if (connection.closed.aborted) {
     throw connection.closed.reason;
@@ -74,24 +74,24 @@ const revisionBytes = 32;
 
 async function* watchUntil(
   connection: Connection,
-  state: Watching,
+  state: WatchPosition,
   bytes: number,
   options: WatchOptions,
   end: AbortSignal,
-  lasting: Lasting,
+  retryLoop: RetryLoop,
 ): AsyncGenerator<ChangeBatch, void, undefined> {
   while (!end.aborted) {
-    const seat = connection.watches.begin(state, bytes);
-    const leave = whenEnded(end, () => seat.leave());
-    let lasts = false; // a stream may start and then be rejected immediately
+    const watcher = connection.watches.begin(state, bytes);
+    const leave = onAbort(end, () => watcher.leave());
+    let established = false; // a stream may start and then be rejected immediately
     try {
-      for await (const batch of seat.batches()) {
-        if (lasts) {
-          lasting.works();
+      for await (const batch of watcher.batches()) {
+        if (established) {
+          retryLoop.succeeded();
         }
-        lasting.begins();
+        retryLoop.started();
         connection.health.attempted();
-        lasts = true;
+        established = true;
         yield batch;
       }
     } catch (failure) {
@@ -99,23 +99,23 @@ async function* watchUntil(
         break;
       }
       connection.health.attempted(fromCall(failure));
-      await lasting.outlast(failure, end, options.interrupted, seat.chance);
+      await retryLoop.backOff(failure, end, options.interrupted, watcher.jitter);
     } finally {
       leave();
-      seat.leave(); // also runs when the caller exits the loop
+      watcher.leave(); // also runs when the caller exits the loop
     }
   }
 }
 
 /** Tracks the position of a watch across streams. */
-class Watching implements Position {
+class WatchPosition implements Position {
   readonly #namespace: string;
   readonly #keys: Keys;
   readonly #options: WatchOptions;
   /** The next expected revision, or 0 until the watch has started. */
   #next: bigint;
   /** The highest revision that the server has reported. */
-  #told = 0n;
+  #reported = 0n;
   /** The events of a partially received revision. */
   #parts: Event[] = [];
 
@@ -131,7 +131,7 @@ class Watching implements Position {
       namespace: this.#namespace,
       target: { case: "range", value: keyRange(this.#keys) },
       startRevision: this.#next,
-      resumes: this.#told !== 0n && this.#told + 1n === this.#next,
+      resumes: this.#reported !== 0n && this.#reported + 1n === this.#next,
       prevKv: this.#options.previous ?? false,
       noPut: this.#options.only === "delete",
       noDelete: this.#options.only === "put",
@@ -141,27 +141,27 @@ class Watching implements Position {
   }
 
   /** Returns the batch that a response completes, or undefined if more fragments follow. */
-  take(answer: WatchResponse): ChangeBatch | undefined {
-    if (answer.canceled) {
+  take(response: WatchResponse): ChangeBatch | undefined {
+    if (response.canceled) {
       throw new Error("the server canceled the watch");
     }
-    if (answer.created) {
+    if (response.created) {
       this.#parts = []; // discard fragments from the previous stream
     }
     // A new stream may repeat events that the previous stream has delivered in the meantime.
-    this.#parts.push(...answer.events.filter(({ kv }) => kv === undefined || kv.modRevision >= this.#next));
-    if (answer.fragment) {
+    this.#parts.push(...response.events.filter(({ kv }) => kv === undefined || kv.modRevision >= this.#next));
+    if (response.fragment) {
       return undefined;
     }
-    if (answer.revision > this.#told) {
-      this.#told = answer.revision;
+    if (response.revision > this.#reported) {
+      this.#reported = response.revision;
     }
-    if (answer.revision >= this.#next) {
-      this.#next = answer.revision + 1n;
+    if (response.revision >= this.#next) {
+      this.#next = response.revision + 1n;
     }
     const changes = this.#parts.map(changeOf);
     this.#parts = [];
-    return { revision: this.#told, changes };
+    return { revision: this.#reported, changes };
   }
 }
 

@@ -95,10 +95,10 @@ export class WorkGroups {
       const message = `noticeMs: must be between 0 and ${ttlMs / 2} (half of ttlMs)`;
       throw FlotillaError.of(message, { reason: "INVALID_FIELD", metadata: { field: "noticeMs" } });
     }
-    const lasting = this.#connection.lasting();
+    const retryLoop = this.#connection.retryLoop();
     const worker = options.worker ?? randomHex(16);
     for (let token = 0n; !options.signal?.aborted; ) {
-      const membership = new Membership(this.#connection, this.#namespace, group, work, options, lasting);
+      const membership = new Membership(this.#connection, this.#namespace, group, work, options, retryLoop);
       const again = await membership.serve(worker, token);
       if (!again) {
         return;

@@ -43,6 +43,6 @@ it("keeps what is internal from programs", async () => {
   const declarations = await shown();
   assert.ok(declarations.size > 100);
   for (const [name, lines] of declarations) {
-    assert.doesNotMatch(lines.join("\n"), /@internal|\b(Connection|Keeper)\b/, name);
+    assert.doesNotMatch(lines.join("\n"), /@internal|\b(Connection|LeaseRenewer)\b/, name);
   }
 });

@@ -13,7 +13,7 @@ import { TenantService } from "../gen/flotilla/v1/tenant_pb.js";
 import { WatchService } from "../gen/flotilla/v1/watch_pb.js";
 import { WorkGroupService } from "../gen/flotilla/v1/workgroup_pb.js";
 import { durationOf } from "../time.js";
-import type { Awaiting } from "../waits.js";
+import type { WaitChannel } from "../waits.js";
 import { Clock } from "./clock.js";
 import { Configs } from "./configs.js";
 import { Keys } from "./keys.js";
@@ -56,7 +56,7 @@ interface Namespace {
 const waitMs = 3_600_000;
 
 /** An in-memory server for one tenant. */
-export class Server implements Awaiting {
+export class Server implements WaitChannel {
   readonly clock = new Clock();
   readonly #namespaces = new Map([["default", this.#make()]]);
 
@@ -70,13 +70,13 @@ export class Server implements Awaiting {
   }
 
   /** Implements `WaitChannel`. */
-  async wait(question: Any, signal: AbortSignal): Promise<boolean> {
-    const method = byRequest.get(question.typeUrl.replace(/.*\//, ""));
-    const request = method && (anyUnpack(question, method.input) as Message & { namespace: string });
+  async wait(query: Any, signal: AbortSignal): Promise<boolean> {
+    const method = byRequest.get(query.typeUrl.replace(/.*\//, ""));
+    const request = method && (anyUnpack(query, method.input) as Message & { namespace: string });
     if (request === undefined) {
-      throw missing(question.typeUrl);
+      throw missing(query.typeUrl);
     }
-    await told(() => this.namespace(request.namespace).space.wait({ ...request, wait: durationOf(waitMs) }, signal));
+    await handle(() => this.namespace(request.namespace).space.wait({ ...request, wait: durationOf(waitMs) }, signal));
     return true;
   }
 
@@ -105,14 +105,14 @@ export class Server implements Awaiting {
   #route(router: ConnectRouter): void {
     for (const method of methods) {
       router.rpc(method, (request: Message & { namespace?: string }, { signal }) =>
-        told(() => this.namespace(request.namespace ?? "").space.wait(request, signal)),
+        handle(() => this.namespace(request.namespace ?? "").space.wait(request, signal)),
       );
     }
     router.rpc(KVService.method.batch, ({ operations }) => ({ results: operations.map((operation) => this.#operate(operation)) }));
     const server = this;
     router.rpc(WatchService.method.watchOne, async function* ({ watch: request }, { signal }) {
       if (request !== undefined) {
-        const { space, keys } = await told(() => server.namespace(request.namespace));
+        const { space, keys } = await handle(() => server.namespace(request.namespace));
         for await (const response of watch(space, keys, request, signal)) {
           yield { watch: response };
         }
@@ -123,13 +123,13 @@ export class Server implements Awaiting {
 
   #routeTenant(router: ConnectRouter): void {
     const { createNamespaces, listNamespaces, deleteNamespaces } = TenantService.method;
-    router.rpc(createNamespaces, ({ names }) => told(() => this.#create(names)));
+    router.rpc(createNamespaces, ({ names }) => handle(() => this.#create(names)));
     router.rpc(listNamespaces, ({ pageSize, pageToken }) => {
       const { page, more } = pageOf(this.#namespaces, { prefix: "", after: pageToken, limit: pageSize }, 1000);
       return { namespaces: page.map(([name, made]) => describe(name, made)), nextPageToken: more ? (page.at(-1)?.[0] ?? "") : "" };
     });
     router.rpc(deleteNamespaces, ({ names }) =>
-      told(() => {
+      handle(() => {
         names.map((name) => this.namespace(name)); // check all names before deleting any
         for (const name of names) {
           this.#namespaces.delete(name);
@@ -199,7 +199,7 @@ function describe(name: string, { madeAt }: Namespace) {
 }
 
 /** Runs a handler, and converts a rejection to the error that a real server sends. */
-async function told<T>(answer: () => T | Promise<T>): Promise<T> {
+async function handle<T>(answer: () => T | Promise<T>): Promise<T> {
   try {
     return await answer();
   } catch (error) {

@@ -5,9 +5,9 @@ import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { Code, ConnectError, type Interceptor, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import type { OpenStreams } from "../gathering.js";
+import type { OpenStreams } from "../batcher.js";
 import { Pipelines } from "../pipeline.js";
-import type { Awaiting } from "../waits.js";
+import type { WaitChannel } from "../waits.js";
 import { Waits } from "../waits.js";
 import { Sessions } from "./sessions.js";
 
@@ -23,29 +23,29 @@ export function shared(signal: AbortSignal): void {
  * Creates a transport that uses one HTTP/2 connection, and falls back to HTTP/1.1 if a proxy requires it. A
  * `detached` transport never keeps the process alive.
  */
-export function newTransport(baseUrl: string, interceptors: Interceptor[], aside = false): Transport {
+export function newTransport(baseUrl: string, interceptors: Interceptor[], detached = false): Transport {
   const options = { baseUrl, useBinaryFormat: true, interceptors, acceptCompression: [] };
   const Agent = baseUrl.startsWith("https:") ? HttpsAgent : HttpAgent;
-  let old: Transport | undefined;
-  const inTurn = async <T>(call: (transport: Transport) => Promise<T>): Promise<T> => {
+  let http1: Transport | undefined;
+  const withFallback = async <T>(call: (transport: Transport) => Promise<T>): Promise<T> => {
     try {
-      return await call(old ?? http2);
+      return await call(http1 ?? http2);
     } catch (error) {
-      if (old !== undefined || !speaksHttp1(error)) {
+      if (http1 !== undefined || !speaksHttp1(error)) {
         throw error;
       }
       const agent = new Agent({ keepAlive: true, timeout: idleMs });
-      old = createConnectTransport({ ...options, httpVersion: "1.1", nodeOptions: { agent } });
-      return call(old); // safe, because the peer could not parse the first attempt
+      http1 = createConnectTransport({ ...options, httpVersion: "1.1", nodeOptions: { agent } });
+      return call(http1); // safe, because the peer could not parse the first attempt
     }
   };
-  const sessionManager = new Sessions(baseUrl, aside ? { createConnection: connectAside } : undefined);
+  const sessionManager = new Sessions(baseUrl, detached ? { createConnection: connectDetached } : undefined);
   const http2 = createConnectTransport({ ...options, httpVersion: "2", sessionManager });
   return {
-    unary: (...call) => inTurn((transport) => transport.unary(...call)),
+    unary: (...call) => withFallback((transport) => transport.unary(...call)),
     stream: (method, ...call) =>
-      inTurn(async (transport) => {
-        if (transport === old && method.methodKind === "bidi_streaming") {
+      withFallback(async (transport) => {
+        if (transport === http1 && method.methodKind === "bidi_streaming") {
           throw new ConnectError("HTTP/1.1 does not support bidirectional streams", Code.Unimplemented);
         }
         return transport.stream(method, ...call);
@@ -54,7 +54,7 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], aside
 }
 
 /** Opens a socket that does not keep the process alive, even during calls. */
-function connectAside({ protocol, hostname, port }: URL): Socket {
+function connectDetached({ protocol, hostname, port }: URL): Socket {
   const host = hostname.replace(/^\[|\]$/g, "");
   const socket =
     protocol === "https:"
@@ -65,12 +65,12 @@ function connectAside({ protocol, hostname, port }: URL): Socket {
 }
 
 /** Node's errors for a peer that does not support HTTP/2, without and with TLS. */
-const refusals = ["ERR_HTTP2_ERROR Protocol error", "ERR_SSL_TLSV1_ALERT_NO_APPLICATION_PROTOCOL"];
+const http2Errors = ["ERR_HTTP2_ERROR Protocol error", "ERR_SSL_TLSV1_ALERT_NO_APPLICATION_PROTOCOL"];
 
 function speaksHttp1(error: unknown): boolean {
   for (let cause = error; cause instanceof Error; cause = cause.cause) {
     const text = `${"code" in cause ? cause.code : ""} ${cause.message}`;
-    if (refusals.some((refusal) => text.startsWith(refusal))) {
+    if (http2Errors.some((prefix) => text.startsWith(prefix))) {
       return true;
     }
   }
@@ -81,4 +81,4 @@ function speaksHttp1(error: unknown): boolean {
 export const openStreams: OpenStreams | undefined = (...shared) => new Pipelines(...shared);
 
 /** Multiplexes waits over one bidirectional stream. */
-export const openWaits: ((transport: Transport, closed: AbortSignal) => Awaiting) | undefined = (...shared) => new Waits(...shared);
+export const openWaits: ((transport: Transport, closed: AbortSignal) => WaitChannel) | undefined = (...shared) => new Waits(...shared);

@@ -1,13 +1,13 @@
 import type { Interceptor, Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
-import type { OpenStreams } from "../gathering.js";
-import type { Awaiting } from "../waits.js";
+import type { OpenStreams } from "../batcher.js";
+import type { WaitChannel } from "../waits.js";
 
 /** Does nothing, because only Node limits listeners. */
 export function shared(_signal: AbortSignal): void {}
 
 /** Creates a transport that uses `fetch`, for browsers and edge runtimes. */
-export function newTransport(baseUrl: string, interceptors: Interceptor[], _aside = false): Transport {
+export function newTransport(baseUrl: string, interceptors: Interceptor[], _detached = false): Transport {
   return createConnectTransport({ baseUrl, useBinaryFormat: true, interceptors });
 }
 
@@ -15,4 +15,4 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], _asid
 export const openStreams: OpenStreams | undefined = undefined;
 
 /** Unavailable, because `fetch` does not support bidirectional streams. */
-export const openWaits: ((transport: Transport, closed: AbortSignal) => Awaiting) | undefined = undefined;
+export const openWaits: ((transport: Transport, closed: AbortSignal) => WaitChannel) | undefined = undefined;

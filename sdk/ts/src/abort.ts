@@ -5,20 +5,20 @@ const waiting = new WeakMap<AbortSignal, Set<() => void>>();
  * Registers an abort callback, and returns a function that removes it. The callback never runs if the signal has
  * already aborted.
  */
-export function whenEnded(signal: AbortSignal, act: () => void): () => void {
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
   let all = waiting.get(signal);
   if (all === undefined) {
-    const acts = new Set<() => void>();
-    signal.addEventListener("abort", () => acts.forEach((one) => void one()), { once: true });
-    waiting.set(signal, acts);
-    all = acts;
+    const callbacks = new Set<() => void>();
+    signal.addEventListener("abort", () => callbacks.forEach((one) => void one()), { once: true });
+    waiting.set(signal, callbacks);
+    all = callbacks;
   }
-  all.add(act);
-  return () => all.delete(act);
+  all.add(callback);
+  return () => all.delete(callback);
 }
 
 /** A signal that aborts with its source signals. Call `leave` to detach it from them. */
-export interface Ending {
+export interface CombinedSignal {
   readonly signal: AbortSignal;
   leave(): void;
 }
@@ -27,13 +27,13 @@ export interface Ending {
  * Returns a signal that aborts when any of the given signals does. Call `leave` when done, because the sources may
  * live as long as the process. `AbortSignal.any` cannot be detached, and leaks memory in Node.
  */
-export function either(...signals: readonly [AbortSignal, ...(AbortSignal | undefined)[]]): Ending {
+export function anySignal(...signals: readonly [AbortSignal, ...(AbortSignal | undefined)[]]): CombinedSignal {
   const all = signals.filter((signal) => signal !== undefined);
   if (all.length === 1) {
     return { signal: signals[0], leave: () => {} };
   }
   const controller = new AbortController();
-  const leaves = all.map((signal) => whenEnded(signal, () => controller.abort(signal.reason)));
+  const leaves = all.map((signal) => onAbort(signal, () => controller.abort(signal.reason)));
   const ended = all.find(({ aborted }) => aborted);
   if (ended) {
     controller.abort(ended.reason);

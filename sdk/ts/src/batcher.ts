@@ -1,7 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
 import { BatchRequestSchema, KVService, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
-import { type Call, Waiting } from "./waiting.js";
+import { type Call, PendingOperation } from "./pending-operation.js";
 
 /** The server's request limits, with a margin for overhead. */
 const operationsMax = 1000;
@@ -12,29 +12,29 @@ const requestsMax = 8;
 /** Sends operations over bidirectional streams, if the transport supports them. */
 export interface Streams {
   /** Starts sending the backlog. Returns false if no stream is available. */
-  carry(): boolean;
+  flush(): boolean;
 }
 
 /** The operations that are waiting to be sent. */
-export interface Line {
+export interface Backlog {
   /** Removes and returns the next batch. */
-  take(): Waiting[];
+  take(): PendingOperation[];
   /** Schedules sending of the remaining operations. */
-  plan(): void;
+  schedule(): void;
 }
 
-export type OpenStreams = (transport: Transport, closed: AbortSignal, line: Line) => Streams;
+export type OpenStreams = (transport: Transport, closed: AbortSignal, backlog: Backlog) => Streams;
 
 /**
  * Batches the operations of one tick, so that a hundred concurrent calls cost little more than one. A single call
  * is sent as a request. A batch uses a stream if one is available, and a request otherwise.
  */
-export class Gathering implements Line {
+export class Batcher implements Backlog {
   readonly #transport: Transport;
   readonly #closed: AbortSignal;
   readonly #streams: Streams | undefined;
-  #waiting: Waiting[] = [];
-  #planned = false;
+  #waiting: PendingOperation[] = [];
+  #scheduled = false;
   #requests = 0;
 
   constructor(transport: Transport, closed: AbortSignal, openStreams?: OpenStreams) {
@@ -44,29 +44,29 @@ export class Gathering implements Line {
   }
 
   add(operation: Call, bytes: number, signal: AbortSignal, leftMs: number): Promise<OperationResult["result"]> {
-    const one = new Waiting(operation, bytes, leftMs, signal === this.#closed ? undefined : signal);
+    const one = new PendingOperation(operation, bytes, leftMs, signal === this.#closed ? undefined : signal);
     this.#waiting.push(one);
-    this.plan();
-    return one.answered;
+    this.schedule();
+    return one.promise;
   }
 
-  plan(): void {
-    if (this.#planned || this.#waiting.length === 0) {
+  schedule(): void {
+    if (this.#scheduled || this.#waiting.length === 0) {
       return;
     }
-    this.#planned = true;
+    this.#scheduled = true;
     // Test runners' fake timers stop queueMicrotask.
     void Promise.resolve().then(() => {
-      this.#planned = false;
+      this.#scheduled = false;
       const alone = this.#waiting.length === 1 && this.#requests === 0;
-      if ((alone || !this.#streams?.carry()) && this.#requests < requestsMax) {
+      if ((alone || !this.#streams?.flush()) && this.#requests < requestsMax) {
         void this.#send();
-        this.plan(); // for operations that did not fit in this request
+        this.schedule(); // for operations that did not fit in this request
       }
     });
   }
 
-  take(): Waiting[] {
+  take(): PendingOperation[] {
     let count = 0;
     for (let bytes = 0; count < this.#waiting.length && count < operationsMax; count++) {
       bytes += this.#waiting[count]?.bytes ?? 0;
@@ -93,7 +93,7 @@ export class Gathering implements Line {
       const request = create(BatchRequestSchema, { operations });
       const response = await this.#transport.unary(KVService.method.batch, this.#closed, leftMs, undefined, request);
       sent.forEach((one, i) => {
-        one.answer(response.message.results[i]);
+        one.complete(response.message.results[i]);
       });
     } catch (error) {
       for (const one of sent) {
@@ -101,7 +101,7 @@ export class Gathering implements Line {
       }
     } finally {
       this.#requests--;
-      this.plan();
+      this.schedule();
     }
   }
 }

@@ -8,11 +8,11 @@ const overheadBytes = 64;
 export type Call = Pick<Operation, "operation" | "traceParent">;
 
 /** An operation that is pending until it gets a response, times out or is canceled. */
-export class Waiting {
+export class PendingOperation {
   readonly call: Call;
   readonly bytes: number;
   readonly leftMs: number;
-  readonly answered: Promise<OperationResult["result"]>;
+  readonly promise: Promise<OperationResult["result"]>;
   #resolve: (result: OperationResult["result"]) => void = () => {};
   #reject: (error: unknown) => void = () => {};
   /** Whether the operation was sent, and may therefore have been applied. */
@@ -26,7 +26,7 @@ export class Waiting {
     this.call = call;
     this.bytes = bytes + overheadBytes;
     this.leftMs = leftMs;
-    this.answered = new Promise((resolve, reject) => {
+    this.promise = new Promise((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
     });
@@ -40,8 +40,8 @@ export class Waiting {
     return this.#over;
   }
 
-  answer(answered: OperationResult | undefined): void {
-    const result = answered?.result;
+  complete(response: OperationResult | undefined): void {
+    const result = response?.result;
     if (result?.case === undefined) {
       this.fail(new Error("the server returned no result for an operation"));
     } else if (result.case === "error") {

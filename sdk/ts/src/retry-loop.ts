@@ -1,22 +1,22 @@
-import { either } from "./ending.js";
+import { anySignal } from "./abort.js";
 import { type FlotillaError, fromCall } from "./errors.js";
 import type { Health } from "./health.js";
 import { backoff, pause } from "./time.js";
 
 /** How long a previously working operation waits for a misconfiguration, such as a revoked API key, to be fixed. */
-const mendMs = 5 * 60_000;
+const misconfigurationGraceMs = 5 * 60_000;
 /** The maximum backoff after an outage, which affects many clients at once, and after a rejection. */
 const outageMaxMs = 1000;
-const refusalMaxMs = 10_000;
+const rejectionMaxMs = 10_000;
 
 /** The kinds of retryable failure. Outages and rejections are temporary, while a misconfiguration has to be fixed. */
-type Failure = "outage" | "refusal" | "mistake";
+type Failure = "outage" | "rejection" | "misconfiguration";
 
 /** @internal Classifies an error for long-running operations. Returns undefined if retrying cannot succeed. */
-export function failureOf({ reason, final }: FlotillaError): Failure | undefined {
+export function classifyFailure({ reason, final }: FlotillaError): Failure | undefined {
   switch (reason) {
     case "UNREACHABLE":
-      return final ? "mistake" : "outage";
+      return final ? "misconfiguration" : "outage";
     case "TIMEOUT":
     case "DEADLINE_EXCEEDED":
     case "CANCELED":
@@ -31,12 +31,12 @@ export function failureOf({ reason, final }: FlotillaError): Failure | undefined
     case "TENANT_SUSPENDED":
     case "QUOTA_EXCEEDED":
     case "DISK_FULL":
-      return final ? undefined : "refusal";
+      return final ? undefined : "rejection";
     case "UNAUTHENTICATED":
     case "PERMISSION_DENIED":
     case "TENANT_NOT_FOUND":
     case "NAMESPACE_NOT_FOUND":
-      return final ? undefined : "mistake";
+      return final ? undefined : "misconfiguration";
     default:
       return undefined;
   }
@@ -47,12 +47,12 @@ export function failureOf({ reason, final }: FlotillaError): Failure | undefined
  * rejections never stop it. A misconfiguration stops it after a few minutes, or immediately if it has never worked,
  * so that the error is noticed at startup.
  */
-export class Lasting {
+export class RetryLoop {
   readonly #health: Health;
   #worked: boolean;
   #failures = 0;
-  #wrongSince: number | undefined;
-  #refused = false;
+  #misconfiguredSince: number | undefined;
+  #rejected = false;
 
   constructor(health: Health, worked: boolean) {
     this.#health = health;
@@ -63,76 +63,79 @@ export class Lasting {
    * Whether the server has rejected the operation since its last success. If so, poll without waiting to detect
    * recovery quickly.
    */
-  get refused(): boolean {
-    return this.#refused;
+  get rejected(): boolean {
+    return this.#rejected;
   }
 
   /** Records a success, and resets the backoff. */
-  works(): void {
-    this.#refused = false;
+  succeeded(): void {
+    this.#rejected = false;
     this.#worked = true;
     this.#failures = 0;
-    this.#wrongSince = undefined;
-    this.#health.works(this);
+    this.#misconfiguredSince = undefined;
+    this.#health.succeeded(this);
   }
 
   /**
    * Records that a stream has started. This clears the error but keeps the backoff, because the stream may fail
    * again immediately or stay silent for a long time.
    */
-  begins(): void {
-    this.#refused = false;
+  started(): void {
+    this.#rejected = false;
     this.#worked = true;
-    this.#wrongSince = undefined;
-    this.#health.works(this);
+    this.#misconfiguredSince = undefined;
+    this.#health.succeeded(this);
   }
 
   /** Records that the operation has stopped, so that it no longer affects the client's state. */
-  ends(): void {
-    this.#health.works(this);
+  stop(): void {
+    this.#health.succeeded(this);
   }
 
   /**
    * Waits before the next attempt, with exponential backoff, or throws if the error is permanent. Operations with
    * the same `jitter` (0 to 1) and the same number of failures retry at the same time.
    */
-  async outlast(failure: unknown, signal?: AbortSignal, tell?: (error: FlotillaError) => void, chance?: number): Promise<void> {
+  async backOff(failure: unknown, signal?: AbortSignal, onRetry?: (error: FlotillaError) => void, jitter?: number): Promise<void> {
     const error = fromCall(failure);
-    const kind = failureOf(error);
+    const kind = classifyFailure(error);
     const now = performance.now();
-    this.#wrongSince = kind === "mistake" ? (this.#wrongSince ?? now) : undefined;
-    if (kind === undefined || (this.#wrongSince !== undefined && now - this.#wrongSince >= (this.#worked ? mendMs : 0))) {
-      this.ends();
+    this.#misconfiguredSince = kind === "misconfiguration" ? (this.#misconfiguredSince ?? now) : undefined;
+    if (
+      kind === undefined ||
+      (this.#misconfiguredSince !== undefined && now - this.#misconfiguredSince >= (this.#worked ? misconfigurationGraceMs : 0))
+    ) {
+      this.stop();
       throw error;
     }
-    tell?.(error);
+    onRetry?.(error);
     if (kind !== "outage") {
-      this.#refused = true;
-      this.#health.fails(this, error); // each attempt already reports outages
+      this.#rejected = true;
+      this.#health.failed(this, error); // each attempt already reports outages
     }
     this.#failures++;
-    const pauseMs = (error.retryAfter ?? 0) + backoff(this.#failures, kind === "outage" ? outageMaxMs : refusalMaxMs, chance);
-    const end = either(this.#health.closed, signal);
+    const pauseMs = (error.retryAfter ?? 0) + backoff(this.#failures, kind === "outage" ? outageMaxMs : rejectionMaxMs, jitter);
+    const end = anySignal(this.#health.closed, signal);
     await pause(pauseMs, end.signal);
     end.leave();
   }
 
   /** Retries until the attempt succeeds, fails permanently, or the signal aborts. */
-  async persist<T>(signal: AbortSignal | undefined, attempt: () => Promise<T>): Promise<T> {
+  async retry<T>(signal: AbortSignal | undefined, attempt: () => Promise<T>): Promise<T> {
     try {
       for (;;) {
         try {
           const result = await attempt();
-          this.works();
+          this.succeeded();
           return result;
         } catch (failure) {
           signal?.throwIfAborted();
-          await this.outlast(failure, signal);
+          await this.backOff(failure, signal);
           signal?.throwIfAborted();
         }
       }
     } finally {
-      this.ends();
+      this.stop();
     }
   }
 }

@@ -1,13 +1,13 @@
 import type { Caller } from "../call.js";
 import { fromCall } from "../errors.js";
-import { Keeper, lostLease, type RenewableLease } from "../keeper.js";
+import { LeaseRenewer, lostLease, type RenewableLease } from "../lease-renewer.js";
 import type { Leases } from "./leases.js";
 
 /**
  * Keeps leases alive by pinning them in the in-memory server instead of renewing them. A lease survives however far
  * a test advances the clock, and its loss is reported immediately.
  */
-export class Link extends Keeper {
+export class PinningRenewer extends LeaseRenewer {
   readonly #leasesOf: (namespace: string) => Leases;
   /** The held leases, each with the lease table of its namespace. */
   readonly #held = new Map<RenewableLease, Leases>();

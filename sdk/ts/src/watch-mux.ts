@@ -1,8 +1,8 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
+import { anySignal } from "./abort.js";
 import type { Caller } from "./call.js";
 import type { ChangeBatch } from "./change.js";
-import { either } from "./ending.js";
 import { fromCall, fromMessage } from "./errors.js";
 import {
   type WatchCreate,
@@ -16,7 +16,7 @@ import { background } from "./time.js";
 /** A stream is closed after this long without a message. The server sends one every 10 to 15 s. */
 const silenceMs = 45_000;
 /** How long to collect new watches before opening a stream. */
-const gatherMs = 3;
+const collectMs = 3;
 /** The maximum time that new watches wait for the previous stream to start. */
 const beginMs = 1000;
 /** The server's request limits, with a margin for overhead. */
@@ -25,7 +25,7 @@ const bytesMax = 3 << 20;
 /** The buffer limit of a watch, not counting one batch. A watch that exceeds it leaves its stream. */
 const waitingBytesMax = 1 << 20;
 /** A stream is reopened after it has received this much data for watches that have left it. */
-const vainBytesMax = 1 << 20;
+const wastedBytesMax = 1 << 20;
 /** The approximate size of an event, excluding its keys and values. */
 const eventBytes = 200;
 
@@ -34,10 +34,10 @@ const noticeMs = 1000;
 const noticeMinMs = 25;
 
 /** Captured at load time, so that fake timers in tests do not affect it. */
-const later = setTimeout;
+const realSetTimeout = setTimeout;
 
-function rest(ms: number): Promise<void> {
-  return new Promise((resolve) => void later(resolve, ms));
+function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => void realSetTimeout(resolve, ms));
 }
 
 /** The tenant limits that can be reached only because of how streams are shared. See `WatchMux`. */
@@ -51,7 +51,7 @@ export interface Position {
    * Returns the batch that a response completes, or undefined if more fragments follow. Throws if the watch was
    * canceled.
    */
-  take(answer: WatchResponse): ChangeBatch | undefined;
+  take(response: WatchResponse): ChangeBatch | undefined;
 }
 
 /**
@@ -69,76 +69,76 @@ export interface Position {
  * The server counts a canceled watch until its stream closes. If a new watch hits a tenant limit, the streams that
  * waste quota are closed, and their watches restart before the new watches.
  */
-export class Watches {
+export class WatchMux {
   readonly #connection: Caller;
   /** Whether the server is known not to support shared streams. */
-  readonly #never: boolean;
+  readonly #neverShare: boolean;
   /** Whether each watch uses its own stream. It is reset after a disconnect, because the next server may differ. */
-  #apart: boolean;
-  readonly #joining = new Set<Seat>();
-  #gathering = false;
+  #unshared: boolean;
+  readonly #joining = new Set<Watcher>();
+  #collecting = false;
   readonly #streams = new Set<Stream>();
   /** The most recently opened stream. */
   #last: Stream | undefined;
   /** The number of watch starts on young streams since the last merge. */
   #begun = 0;
   /** The limit that rejected a watch which is now waiting for quota. */
-  #short: string | undefined;
+  #exceededLimit: string | undefined;
   /** When streams were last closed to free quota. */
-  #madeRoomAt = Number.NEGATIVE_INFINITY;
+  #freedQuotaAt = Number.NEGATIVE_INFINITY;
 
-  constructor(connection: Caller, apart = false) {
+  constructor(connection: Caller, unshared = false) {
     this.#connection = connection;
-    this.#never = apart;
-    this.#apart = apart;
+    this.#neverShare = unshared;
+    this.#unshared = unshared;
   }
 
   /** Starts a watch from its position. `bytes` is the size of its request. */
-  begin(position: Position, bytes: number): Seat {
-    const seat = new Seat(position, bytes);
-    this.#join([seat]);
-    return seat;
+  begin(position: Position, bytes: number): Watcher {
+    const watcher = new Watcher(position, bytes);
+    this.#join([watcher]);
+    return watcher;
   }
 
-  #join(seats: readonly Seat[]): void {
-    if (this.#apart) {
-      for (const seat of seats) {
-        this.#open([seat], false);
+  #join(watchers: readonly Watcher[]): void {
+    if (this.#unshared) {
+      for (const watcher of watchers) {
+        this.#open([watcher], false);
       }
       return;
     }
-    for (const seat of seats) {
-      this.#joining.add(seat);
+    for (const watcher of watchers) {
+      this.#joining.add(watcher);
     }
-    if (!this.#gathering) {
-      this.#gathering = true;
-      void this.#gather();
+    if (!this.#collecting) {
+      this.#collecting = true;
+      void this.#collect();
     }
   }
 
-  async #gather(): Promise<void> {
+  async #collect(): Promise<void> {
     while (this.#joining.size > 0) {
-      await rest(gatherMs);
+      await sleep(collectMs);
       await this.#last?.begun; // otherwise, a steady flow of new watches would prevent any from starting
-      if (this.#short !== undefined) {
-        await this.#makeRoom(this.#short);
+      if (this.#exceededLimit !== undefined) {
+        await this.#freeQuota(this.#exceededLimit);
         continue;
       }
-      const joining = [...this.#joining].filter((seat) => !seat.over);
+      const joining = [...this.#joining].filter((watcher) => !watcher.over);
       this.#joining.clear();
-      if (this.#apart) {
+      if (this.#unshared) {
         this.#join(joining);
       } else if (joining.length > 0) {
         this.#arrange(joining);
       }
     }
-    this.#gathering = false;
+    this.#collecting = false;
   }
 
-  #arrange(joining: readonly Seat[]): void {
-    const streams = [...this.#streams].map((stream) => ({ settled: stream.settled, seats: stream.seats() }));
-    const young = new Set([...streams.flatMap(({ settled, seats }) => (settled ? [] : seats)), ...joining]);
-    const settled = streams.flatMap((stream) => (stream.settled && stream.seats.length < watchesMax ? stream.seats : []));
+  #arrange(joining: readonly Watcher[]): void {
+    const streams = [...this.#streams].map((stream) => ({ settled: stream.settled, watchers: stream.watchers() }));
+    const young = new Set([...streams.flatMap(({ settled, watchers }) => (settled ? [] : watchers)), ...joining]);
+    const settled = streams.flatMap((stream) => (stream.settled && stream.watchers.length < watchesMax ? stream.watchers : []));
     this.#begun += young.size;
     const requests = requestsOf(young);
     if (this.#begun < settled.length && requests.length === 1) {
@@ -146,72 +146,72 @@ export class Watches {
       return;
     }
     this.#begun = 0;
-    for (const seats of requestsOf(new Set([...settled, ...young]))) {
-      this.#open(seats, true);
+    for (const watchers of requestsOf(new Set([...settled, ...young]))) {
+      this.#open(watchers, true);
     }
   }
 
   /** Retries a rejected watch if quota may become available soon, and fails it otherwise. */
-  #refuse(seat: Seat, failure: unknown): void {
+  #reject(watcher: Watcher, failure: unknown): void {
     const { limit } = fromCall(failure).metadata;
-    const full = !this.#apart && (limit === watchesLimit || limit === streamsLimit);
-    if (full && (this.#makingRoom || this.#vain(limit, [seat]).length > 0)) {
-      this.#short = limit;
-      this.#join([seat]);
+    const full = !this.#unshared && (limit === watchesLimit || limit === streamsLimit);
+    if (full && (this.#freeingQuota || this.#reclaimable(limit, [watcher]).length > 0)) {
+      this.#exceededLimit = limit;
+      this.#join([watcher]);
     } else {
-      seat.fail(failure);
+      watcher.fail(failure);
     }
   }
 
   /** Whether the server may still count streams that were closed to free quota. */
-  get #makingRoom(): boolean {
-    return performance.now() - this.#madeRoomAt < noticeMs;
+  get #freeingQuota(): boolean {
+    return performance.now() - this.#freedQuotaAt < noticeMs;
   }
 
   /** Returns the streams that can be closed to free quota. */
-  #vain(limit: string, joining: Iterable<Seat>): Stream[] {
+  #reclaimable(limit: string, joining: Iterable<Watcher>): Stream[] {
     const open = [...this.#streams].filter((stream) => stream.open);
     if (limit === watchesLimit) {
       return open.filter(({ left }) => left > 0);
     }
-    return requestsOf([...open.flatMap((stream) => stream.seats()), ...joining]).length <= open.length ? open : [];
+    return requestsOf([...open.flatMap((stream) => stream.watchers()), ...joining]).length <= open.length ? open : [];
   }
 
   /**
    * Frees quota and restarts watches, one request at a time. Established watches go first, so that new watches
    * cannot displace them.
    */
-  async #makeRoom(limit: string): Promise<void> {
-    if (!this.#makingRoom) {
-      for (const stream of this.#vain(limit, this.#joining)) {
+  async #freeQuota(limit: string): Promise<void> {
+    if (!this.#freeingQuota) {
+      for (const stream of this.#reclaimable(limit, this.#joining)) {
         this.#streams.delete(stream);
-        for (const seat of stream.close()) {
-          this.#joining.add(seat);
+        for (const watcher of stream.close()) {
+          this.#joining.add(watcher);
         }
       }
-      this.#madeRoomAt = performance.now();
+      this.#freedQuotaAt = performance.now();
     }
-    await rest(Math.max(noticeMinMs, performance.now() - this.#madeRoomAt));
-    const joining = [...this.#joining].filter((seat) => !seat.over).sort((a, b) => Number(b.heard) - Number(a.heard));
+    await sleep(Math.max(noticeMinMs, performance.now() - this.#freedQuotaAt));
+    const joining = [...this.#joining].filter((watcher) => !watcher.over).sort((a, b) => Number(b.hasStarted) - Number(a.hasStarted));
     this.#joining.clear();
-    this.#short = undefined;
+    this.#exceededLimit = undefined;
     for (const request of requestsOf(joining)) {
-      const seats = request.filter((seat) => !seat.over); // some may have been canceled in the meantime
-      if (this.#short !== undefined) {
-        this.#join(seats);
-      } else if (seats.length > 0) {
-        this.#open(seats, true);
+      const watchers = request.filter((watcher) => !watcher.over); // some may have been canceled in the meantime
+      if (this.#exceededLimit !== undefined) {
+        this.#join(watchers);
+      } else if (watchers.length > 0) {
+        this.#open(watchers, true);
         await this.#last?.begun;
       }
     }
   }
 
-  #open(seats: readonly Seat[], settled: boolean): void {
+  #open(watchers: readonly Watcher[], settled: boolean): void {
     const stream = new Stream(
-      seats,
+      watchers,
       settled,
       (left) => this.#join(left),
-      (seat, failure) => this.#refuse(seat, failure),
+      (watcher, failure) => this.#reject(watcher, failure),
     );
     this.#streams.add(stream);
     this.#last = stream;
@@ -220,40 +220,40 @@ export class Watches {
 
   #ended(stream: Stream, failure: unknown): void {
     this.#streams.delete(stream);
-    const seats = stream.close();
+    const watchers = stream.close();
     if (stream.shared && failure instanceof ConnectError && failure.code === Code.Unimplemented) {
-      this.#apart = true;
-      this.#join(seats);
+      this.#unshared = true;
+      this.#join(watchers);
       return;
     }
-    if (seats.length > 0 && fromCall(failure).reason === "UNREACHABLE") {
-      this.#apart = this.#never;
+    if (watchers.length > 0 && fromCall(failure).reason === "UNREACHABLE") {
+      this.#unshared = this.#neverShare;
     }
-    for (const seat of seats) {
-      this.#refuse(seat, failure);
+    for (const watcher of watchers) {
+      this.#reject(watcher, failure);
     }
   }
 }
 
 /** Splits watches into as few requests as possible. */
-function requestsOf(seats: Iterable<Seat>): Seat[][] {
-  const requests: Seat[][] = [];
-  let request: Seat[] = [];
+function requestsOf(watchers: Iterable<Watcher>): Watcher[][] {
+  const requests: Watcher[][] = [];
+  let request: Watcher[] = [];
   let bytes = 0;
-  for (const seat of seats) {
-    if (request.length === 0 || request.length === watchesMax || bytes + seat.bytes > bytesMax) {
+  for (const watcher of watchers) {
+    if (request.length === 0 || request.length === watchesMax || bytes + watcher.bytes > bytesMax) {
       request = [];
       requests.push(request);
       bytes = 0;
     }
-    request.push(seat);
-    bytes += seat.bytes;
+    request.push(watcher);
+    bytes += watcher.bytes;
   }
   return requests;
 }
 
 /** A watch's slot on a stream. */
-interface Place {
+interface Slot {
   readonly stream: Stream;
   readonly id: bigint;
   /** The requested start revision, or 0 for future changes only. */
@@ -261,24 +261,24 @@ interface Place {
 }
 
 /** Buffers a watch's batches and tracks its stream, until the next failure. A slow reader never blocks the stream. */
-export class Seat {
+export class Watcher {
   readonly position: Position;
   readonly bytes: number;
   /** Whether it has stopped accepting responses. */
   over = false;
   /** Shared by all watches on a stream, so that they reconnect together after a failure. */
-  chance = Math.random();
+  jitter = Math.random();
   #failure: { readonly error: unknown } | undefined;
   #waiting: { readonly batch: ChangeBatch; readonly bytes: number }[] = [];
   #waitingBytes = 0;
   /** The size of the partially received revision. */
   #partBytes = 0;
   /** The slot that currently delivers its responses. */
-  #place: Place | undefined;
+  #slot: Slot | undefined;
   /** The slot to switch to once the watch has started there. */
-  #next: Place | undefined;
+  #next: Slot | undefined;
   /** Whether the watch has started on any stream. */
-  heard = false;
+  hasStarted = false;
   #wake = () => {};
 
   constructor(position: Position, bytes: number) {
@@ -287,12 +287,12 @@ export class Seat {
   }
 
   /** Offers the watch a slot on another stream. */
-  offer(place: Place): void {
+  offer(slot: Slot): void {
     this.#decline();
-    if (this.#place === undefined) {
-      this.#place = place;
+    if (this.#slot === undefined) {
+      this.#slot = slot;
     } else {
-      this.#next = place;
+      this.#next = slot;
     }
   }
 
@@ -306,52 +306,52 @@ export class Seat {
   /** Removes the slot on a closed stream. */
   withdraw(stream: Stream): void {
     if (this.isOn(stream)) {
-      this.#place = undefined;
+      this.#slot = undefined;
     }
-    if (this.#place === undefined || this.#next?.stream === stream) {
+    if (this.#slot === undefined || this.#next?.stream === stream) {
       this.#decline();
     }
   }
 
   /** Whether it has a slot. */
-  get seated(): boolean {
-    return this.#place !== undefined;
+  get hasSlot(): boolean {
+    return this.#slot !== undefined;
   }
 
   isOn(stream: Stream): boolean {
-    return this.#place?.stream === stream;
+    return this.#slot?.stream === stream;
   }
 
   /** Handles a response from the current or the offered stream. */
-  hear(stream: Stream, answer: WatchResponse): void {
+  receive(stream: Stream, response: WatchResponse): void {
     if (this.#next?.stream === stream) {
       // Only the current stream can cancel the watch. Also stay there if the watch started after this slot was
       // requested.
-      if (answer.canceled || (this.#next.from === 0n && this.heard)) {
+      if (response.canceled || (this.#next.from === 0n && this.hasStarted)) {
         this.#decline();
         return;
       }
-      const left = this.#place;
-      this.#place = this.#next;
+      const left = this.#slot;
+      this.#slot = this.#next;
       this.#next = undefined;
       left?.stream.drop(left.id);
     }
-    this.heard = true;
-    this.#take(answer);
+    this.hasStarted = true;
+    this.#take(response);
   }
 
-  #take(answer: WatchResponse): void {
+  #take(response: WatchResponse): void {
     let batch: ChangeBatch | undefined;
-    if (answer.created) {
+    if (response.created) {
       this.#partBytes = 0; // discard fragments from the previous stream
     }
     try {
-      batch = this.position.take(answer);
+      batch = this.position.take(response);
     } catch (error) {
       this.fail(error);
       return;
     }
-    this.#partBytes += bytesOf(answer);
+    this.#partBytes += bytesOf(response);
     if (batch === undefined || this.over) {
       return;
     }
@@ -382,8 +382,8 @@ export class Seat {
   #end(): void {
     if (!this.over) {
       this.over = true;
-      for (const place of [this.#place, this.#next]) {
-        place?.stream.drop(place.id);
+      for (const slot of [this.#slot, this.#next]) {
+        slot?.stream.drop(slot.id);
       }
     }
     this.#wake();
@@ -423,43 +423,43 @@ class Stream {
   /** Resolves when every watch has a response, or after a timeout. */
   readonly begun: Promise<void>;
   /** The watches by ID, including those that are still moving from another stream. */
-  readonly #seats = new Map<bigint, Seat>();
+  readonly #watchers = new Map<bigint, Watcher>();
   readonly #creates: WatchCreate[];
-  readonly #unanswered: Set<bigint>;
+  readonly #starting: Set<bigint>;
   readonly #end = new AbortController();
-  readonly #renew: (seats: readonly Seat[]) => void;
-  readonly #refuse: (seat: Seat, failure: unknown) => void;
+  readonly #renew: (watchers: readonly Watcher[]) => void;
+  readonly #reject: (watcher: Watcher, failure: unknown) => void;
   /** The number of watches that the server counts. */
   #counted: number;
-  #taken = false;
+  #accepted = false;
   #allBegun = () => {};
-  #vainBytes = 0;
+  #wastedBytes = 0;
 
   /**
    * `renew` moves the watches to another stream when too much data arrives for watches that have left. `reject`
    * handles watches that the server rejects.
    */
   constructor(
-    seats: readonly Seat[],
+    watchers: readonly Watcher[],
     settled: boolean,
-    renew: (seats: readonly Seat[]) => void,
-    refuse: (seat: Seat, failure: unknown) => void,
+    renew: (watchers: readonly Watcher[]) => void,
+    reject: (watcher: Watcher, failure: unknown) => void,
   ) {
     this.settled = settled;
-    this.shared = seats.length > 1;
-    this.#counted = seats.length;
+    this.shared = watchers.length > 1;
+    this.#counted = watchers.length;
     this.#renew = renew;
-    this.#refuse = refuse;
-    const chance = Math.random();
-    this.#creates = seats.map((seat, i) => {
+    this.#reject = reject;
+    const jitter = Math.random();
+    this.#creates = watchers.map((watcher, i) => {
       const id = BigInt(i + 1);
-      const request = Object.assign(seat.position.request(), { watchId: id });
-      this.#seats.set(id, seat);
-      seat.offer({ stream: this, id, from: request.startRevision });
-      seat.chance = chance;
+      const request = Object.assign(watcher.position.request(), { watchId: id });
+      this.#watchers.set(id, watcher);
+      watcher.offer({ stream: this, id, from: request.startRevision });
+      watcher.jitter = jitter;
       return request;
     });
-    this.#unanswered = new Set(this.#seats.keys());
+    this.#starting = new Set(this.#watchers.keys());
     this.begun = new Promise((resolve) => {
       const late = background(resolve, beginMs);
       this.#allBegun = () => {
@@ -471,48 +471,48 @@ class Stream {
 
   /** Whether the server has accepted the stream and it still has watches. */
   get open(): boolean {
-    return this.#taken && this.#seats.size > 0;
+    return this.#accepted && this.#watchers.size > 0;
   }
 
   /** The number of watches that have left, but that the server still counts. */
   get left(): number {
-    return this.#counted - this.#seats.size;
+    return this.#counted - this.#watchers.size;
   }
 
   /** Returns the watches that currently receive from this stream. */
-  seats(): Seat[] {
-    return [...this.#seats.values()].filter((seat) => seat.isOn(this));
+  watchers(): Watcher[] {
+    return [...this.#watchers.values()].filter((watcher) => watcher.isOn(this));
   }
 
   /** Removes a watch, and closes the stream if it was the last. */
   drop(id: bigint): void {
-    this.#seats.delete(id);
-    this.#answered(id);
-    if (this.#seats.size === 0) {
+    this.#watchers.delete(id);
+    this.#markStarted(id);
+    if (this.#watchers.size === 0) {
       this.#end.abort();
     }
   }
 
   /** Closes the stream, and returns the watches that have no other stream. */
-  close(): Seat[] {
-    const seats = [...this.#seats.values()];
-    this.#seats.clear();
+  close(): Watcher[] {
+    const watchers = [...this.#watchers.values()];
+    this.#watchers.clear();
     this.#allBegun();
     this.#end.abort();
-    return seats.filter((seat) => {
-      seat.withdraw(this);
-      return !seat.seated;
+    return watchers.filter((watcher) => {
+      watcher.withdraw(this);
+      return !watcher.hasSlot;
     });
   }
 
   /** Runs the stream, and returns the error that ended it. */
   async run({ transport, closed }: Caller): Promise<unknown> {
-    const ending = either(closed, this.#end.signal);
+    const ending = anySignal(closed, this.#end.signal);
     try {
       const response = this.shared
         ? await transport.stream(WatchService.method.watchMany, ending.signal, undefined, undefined, once(this.#requestMany()))
         : await transport.stream(WatchService.method.watchOne, ending.signal, undefined, undefined, once(this.#requestOne()));
-      for await (const { watch } of heard<{ watch?: WatchResponse | undefined }>(response.message, this.#end)) {
+      for await (const { watch } of withIdleTimeout<{ watch?: WatchResponse | undefined }>(response.message, this.#end)) {
         if (watch !== undefined) {
           this.#take(watch);
         }
@@ -534,34 +534,34 @@ class Stream {
     return create(WatchOneRequestSchema, watch && { watch });
   }
 
-  #take(answer: WatchResponse): void {
-    const id = this.shared ? answer.watchId : 1n;
-    const seat = this.#seats.get(id);
-    if (answer.canceled) {
+  #take(response: WatchResponse): void {
+    const id = this.shared ? response.watchId : 1n;
+    const watcher = this.#watchers.get(id);
+    if (response.canceled) {
       this.#counted--;
     } else {
-      this.#taken = true;
+      this.#accepted = true;
     }
-    if (seat !== undefined) {
-      if (answer.error !== undefined && seat.isOn(this)) {
-        seat.withdraw(this);
+    if (watcher !== undefined) {
+      if (response.error !== undefined && watcher.isOn(this)) {
+        watcher.withdraw(this);
         this.drop(id);
-        this.#refuse(seat, fromMessage(answer.error));
+        this.#reject(watcher, fromMessage(response.error));
       } else {
-        seat.hear(this, answer);
-        this.#answered(id);
+        watcher.receive(this, response);
+        this.#markStarted(id);
       }
       return;
     }
-    this.#vainBytes += bytesOf(answer);
-    if (this.#vainBytes > vainBytesMax) {
-      this.#vainBytes = 0;
-      this.#renew(this.seats());
+    this.#wastedBytes += bytesOf(response);
+    if (this.#wastedBytes > wastedBytesMax) {
+      this.#wastedBytes = 0;
+      this.#renew(this.watchers());
     }
   }
 
-  #answered(id: bigint): void {
-    if (this.#unanswered.delete(id) && this.#unanswered.size === 0) {
+  #markStarted(id: bigint): void {
+    if (this.#starting.delete(id) && this.#starting.size === 0) {
       this.#allBegun();
     }
   }
@@ -572,7 +572,7 @@ async function* once<T>(message: T): AsyncGenerator<T> {
 }
 
 /** Forwards messages, and aborts the stream if it is silent for too long. */
-async function* heard<T>(messages: AsyncIterable<T>, end: AbortController): AsyncGenerator<T> {
+async function* withIdleTimeout<T>(messages: AsyncIterable<T>, end: AbortController): AsyncGenerator<T> {
   const next = messages[Symbol.asyncIterator]();
   for (;;) {
     const late = setTimeout(() => end.abort(new Error("the watch stream timed out waiting for the server")), silenceMs);

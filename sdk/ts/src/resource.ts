@@ -5,7 +5,7 @@ import type { FlotillaError } from "./errors.js";
  * A resource that is held until it is lost or released, such as a lease, lock or leadership. `await using` releases
  * it at the end of the block.
  */
-export abstract class Holding {
+export abstract class Resource {
   readonly #ended = new AbortController();
   #lost: FlotillaError | undefined;
 

@@ -3,15 +3,15 @@ import { it } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import type { ChangeBatch } from "@flotilla/client";
 import { WatchCreateSchema, WatchResponseSchema } from "../dist/gen/flotilla/v1/watch_pb.js";
-import { Seat } from "../dist/watches.js";
+import { Watcher } from "../dist/watch-mux.js";
 
 it("a watch keeps its stream however much comes again that it has shown", () => {
   const change = { type: "delete", key: "a", previous: undefined, revision: 1n } as const;
   const batches: ChangeBatch[] = [{ revision: 1n, changes: [change] }];
-  const seat = new Seat({ request: () => create(WatchCreateSchema), take: () => batches.pop() ?? { revision: 2n, changes: [] } }, 0);
+  const watcher = new Watcher({ request: () => create(WatchCreateSchema), take: () => batches.pop() ?? { revision: 2n, changes: [] } }, 0);
   const again = create(WatchResponseSchema, { created: true, events: [{ kv: { value: new Uint8Array(300_000) } }] });
   for (let i = 0; i < 10; i++) {
-    seat.hear({} as Parameters<Seat["hear"]>[0], again);
+    watcher.receive({} as Parameters<Watcher["receive"]>[0], again);
   }
-  assert.equal(seat.over, false);
+  assert.equal(watcher.over, false);
 });

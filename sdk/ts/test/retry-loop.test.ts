@@ -2,13 +2,13 @@ import assert from "node:assert/strict";
 import { it } from "node:test";
 import { FlotillaError } from "@flotilla/client";
 import { Health } from "../dist/health.js";
-import { Lasting } from "../dist/lasting.js";
+import { RetryLoop } from "../dist/retry-loop.js";
 import { pause } from "../dist/time.js";
 
 it("waits no longer for another try once its client is closed", { timeout: 10_000 }, async () => {
   const closed = new AbortController();
-  const lasting = new Lasting(new Health(closed.signal, async () => undefined), true);
-  const waits = lasting.outlast(new FlotillaError("later", { reason: "QUOTA_EXCEEDED", retryAfter: 60_000 }));
+  const retryLoop = new RetryLoop(new Health(closed.signal, async () => undefined), true);
+  const waits = retryLoop.backOff(new FlotillaError("later", { reason: "QUOTA_EXCEEDED", retryAfter: 60_000 }));
   closed.abort();
   await waits;
 });
@@ -27,9 +27,9 @@ it("can wait for as long as it takes", async () => {
 
 it("ends with the signal's reason if that is aborted between two attempts", async () => {
   const [ended, reason] = [new AbortController(), new Error("no longer needed")];
-  const lasting = new Lasting(new Health(new AbortController().signal, async () => undefined), true);
+  const retryLoop = new RetryLoop(new Health(new AbortController().signal, async () => undefined), true);
   let attempts = 0;
-  const persisting = lasting.persist(ended.signal, async () => {
+  const persisting = retryLoop.retry(ended.signal, async () => {
     if (attempts++ === 0) {
       setImmediate(() => ended.abort(reason));
       throw new FlotillaError("later", { reason: "NOT_LEADER", retryAfter: 60_000 });
