@@ -37,7 +37,7 @@ const (
 // errNotIndexed refuses what needs the index of tenants.
 var errNotIndexed = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
-	What: "the cluster is still indexing its tenants after an upgrade, which takes a few minutes for a million", Advice: "try again",
+	What: "the cluster is still indexing tenants after an upgrade, which takes a few minutes per million tenants", Advice: "try again",
 }
 
 // Index adds some namespaces or tenants to the index, once every node keeps it. It reports whether there is more to do now.

@@ -49,9 +49,9 @@ func ParseBackup(text string) (b Backup, err error) {
 }
 
 var (
-	errBackupOver = stateError("there is no such backup: it has ended, or was given up as nobody went on with it for a minute",
-		"begin another one")
-	errRestoreOver = stateError("there is no such restore: it has ended, or was given up as nobody went on with it for a minute",
+	errBackupOver = stateError("backup not found: it has finished, or was aborted after one minute of inactivity",
+		"start a new backup")
+	errRestoreOver = stateError("restore not found: it has finished, or was aborted after one minute of inactivity",
 		"begin again")
 )
 

@@ -98,7 +98,7 @@ func (c *backupCatalog) markShards(ctx context.Context, mark, since *internalv1.
 				mark.Shards[uint64(s.id)], known = mark.GetMark(), known && (earlier == nil || set.GetKnown())
 				return nil
 			}
-			c.log.Warn("a shard is left out of a backup", "shard_id", s.id, "err", err)
+			c.log.Warn("backup skipped an unreachable shard", "shard_id", s.id, "err", err)
 			if mark.Unreached = append(mark.Unreached, uint64(s.id)); earlier != nil { // the next backup catches up
 				mark.Shards[uint64(s.id)] = earlier
 			}
@@ -151,7 +151,7 @@ func (c *backupCatalog) Changed(ctx context.Context, since, mark *internalv1.Clu
 func (c *backupCatalog) changedOn(ctx context.Context, shard uint64, req *internalv1.ChangedRequest) (names []string, next *internalv1.ChangedPlace, err error) {
 	page, err := responseAs[*internalv1.ChangedResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
-		return nil, nil, fmt.Errorf("list what has changed on shard %d: %w", shard, err)
+		return nil, nil, fmt.Errorf("list changes on shard %d: %w", shard, err)
 	}
 	ids := make([]tenancy.NamespaceID, len(page.GetNamespaceIds()))
 	for i, id := range page.GetNamespaceIds() {

@@ -207,7 +207,7 @@ func TestUnknownMarkIsNotBuiltOn(t *testing.T) {
 	require.False(t, goesOn(func(since *internalv1.ClusterMark) { since.GetShards()[3].Token++ }))
 	_, err := m.PackTenants(t.Context(), &internalv1.ClusterMark{}, catalog.Selection{Limit: 1})
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
-	require.ErrorContains(t, err, "has not set this mark")
+	require.ErrorContains(t, err, "backup mark is unknown")
 }
 
 // TestIndexGetsWhatEarlierVersionsHaveMade, which is found meanwhile too.

@@ -23,7 +23,7 @@ const (
 	packedKeys = 5000
 )
 
-var errMarkUnknown = stateError("the cluster has not set this mark, or has forgotten it", "begin another backup")
+var errMarkUnknown = stateError("the backup mark is unknown or has expired", "start a new backup")
 
 // A Selection is some tenants, or TENANT/NAMESPACE: those that it names, or else up to Limit after a name.
 type Selection struct {

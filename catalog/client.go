@@ -49,7 +49,7 @@ func (c *shardClient) TakeMoveStep(ctx context.Context, at Route, step *internal
 // errNotYet says that the leader of a shard has yet to raise its level, as it does soon after the cluster.
 var errNotYet = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
-	What: "the shard takes no part in moves yet", Advice: "nothing was applied, try again", RetryAfter: 100 * time.Millisecond,
+	What: "the shard does not support moves yet", Advice: "nothing was applied, try again", RetryAfter: 100 * time.Millisecond,
 }
 
 func verbOf(step internalv1.MoveStep) string {
@@ -122,7 +122,7 @@ func (c *shardClient) checkEmpty(ctx context.Context, tenant tenancy.TenantID, n
 	}
 	leases, err := responseAs[*flotillav1.ListLeasesResponse](c.query(ctx, shard, id, &flotillav1.ListLeasesRequest{Limit: 1}))
 	if err != nil {
-		return fmt.Errorf("look whether namespace %d is empty: %w", id, err)
+		return fmt.Errorf("check whether namespace %d is empty: %w", id, err)
 	}
 	if stored.GetKeys() > 0 || len(leases.GetIds()) > 0 {
 		return inUse(tenant, name)

@@ -81,7 +81,7 @@ func (c *clusterCatalog) ShowLive(ctx context.Context, node, boot string, lease 
 		}
 		live, err := c.get(ctx, liveKey(node))
 		if err != nil {
-			return fmt.Errorf("read a sign of life from the catalog: %w", err)
+			return fmt.Errorf("read node liveness from the catalog: %w", err)
 		}
 		if string(live.GetKv().GetValue()) == boot && live.GetKv().GetLease() == lease {
 			return nil

@@ -17,13 +17,13 @@ const shardsMax = 1024
 
 var (
 	// ErrNoShard says that the cluster has no shard that a namespace could live on.
-	ErrNoShard = fmt.Errorf("none serves namespaces: %w", shards.ErrShardNotFound)
+	ErrNoShard = fmt.Errorf("no data shard is available: %w", shards.ErrShardNotFound)
 	// ErrNoNode says that no node could have a replica.
-	ErrNoNode = stateError("no node that hosts replicas is active and alive", "start one, or end its drain")
+	ErrNoNode = stateError("no node that hosts replicas is active and alive", "start a node, or cancel a drain")
 	// ErrLastShard refuses to take the last shard away.
-	ErrLastShard = stateError("it is the last shard for namespaces", "add another one first (`flotilla shard add`)")
+	ErrLastShard = stateError("cannot remove the last data shard", "add another shard first (`flotilla shard add`)")
 	// ErrTooManyShards refuses to add shards beyond 1,024.
-	ErrTooManyShards = stateError("a cluster has at most 1024 shards for namespaces", "add fewer")
+	ErrTooManyShards = stateError("a cluster can have at most 1024 data shards", "add fewer")
 )
 
 // shardRecord pairs a data shard with its record.
@@ -92,7 +92,7 @@ func (c *clusterCatalog) growShards(ctx context.Context, count int) error {
 	}
 	have := len(records.Directory.GetPlacements()) - 1 // the system shard is none of them
 	if count > shardsMax {
-		return fmt.Errorf("have %d shards: %w", count, ErrTooManyShards)
+		return fmt.Errorf("grow to %d shards: %w", count, ErrTooManyShards)
 	}
 	if count <= have {
 		return nil

@@ -27,7 +27,7 @@ var ErrShardNotFound = &refusal.Error{
 }
 
 // errSystemShard refuses to take the catalog's shard away.
-var errSystemShard = stateError("it is the shard that the cluster keeps its own records on", "choose one for namespaces: `flotilla shard list` shows them")
+var errSystemShard = stateError("cannot remove the system shard", "choose a data shard from `flotilla shard list`")
 
 // RemoveShard has a shard taken away, or, if it stays, keeps one that is on its way. It returns ErrShardNotFound or
 // ErrLastShard.

@@ -161,14 +161,14 @@ func (c *credentialCatalog) apiKeyIDs(ctx context.Context, tenant tenancy.Tenant
 // expire.
 var ErrLastAPIKey = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_LAST_API_KEY, Code: codes.FailedPrecondition,
-	What:   "it is the tenant's last API key that may administrate it and does not expire",
+	What:   "this is the tenant's last API key that has admin permission and does not expire",
 	Advice: "create another key first",
 }
 
 // ErrAPIKeyNotFound says that the tenant has no key of this id.
 var ErrAPIKeyNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_API_KEY_NOT_FOUND, Code: codes.NotFound,
-	What:   "the tenant has no API key of this id",
+	What:   "the tenant has no API key with this ID",
 	Advice: "`flotilla key list` lists the keys of the tenant",
 }
 

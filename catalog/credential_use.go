@@ -52,7 +52,7 @@ func (c *credentialCatalog) ForgetKeyUses(ctx context.Context) (more bool, err e
 		return false, err
 	}
 	if _, err = c.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: uses}}); err != nil {
-		return false, fmt.Errorf("forget uses of API keys: %w", err)
+		return false, fmt.Errorf("delete last-use times of API keys: %w", err)
 	}
 	return more, c.commit(ctx, &ended)
 }

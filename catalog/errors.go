@@ -12,7 +12,7 @@ var (
 	// ErrOperatorNotFound says that there is no operator of this name.
 	ErrOperatorNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_OPERATOR_NOT_FOUND, Code: codes.NotFound,
-		What:   "there is no operator of this name",
+		What:   "there is no operator with this name",
 		Advice: "`flotilla operator list` lists the operators",
 	}
 	// ErrNoOperator says that a call of the operators' port has no operator's
@@ -20,21 +20,21 @@ var (
 	ErrNoOperator = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNAUTHENTICATED, Code: codes.Unauthenticated,
 		What: "the operator's credential is missing or not valid",
-		Advice: "send \"Authorization: Bearer <operator's credential>\" with one that has neither expired nor been deleted; " +
-			"the command line takes it from FLOTILLA_OPERATOR_TOKEN",
+		Advice: "send \"Authorization: Bearer <operator's credential>\" with a credential that has not expired or been deleted; " +
+			"the CLI reads it from FLOTILLA_OPERATOR_TOKEN",
 	}
 	// ErrLastOwner refuses to end the last credential of an owner: nobody could make
 	// another.
 	ErrLastOwner = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_LAST_OWNER, Code: codes.FailedPrecondition,
-		What:   "it is the last credential of an owner",
+		What:   "cannot delete the last owner credential",
 		Advice: "create another owner first",
 	}
 	// ErrIssuerNotFound says that the tenant has no issuer of this name.
 	ErrIssuerNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ISSUER_NOT_FOUND, Code: codes.NotFound,
-		What:   "the tenant has no issuer of this name",
-		Advice: "list the issuers that the tenant has",
+		What:   "the tenant has no issuer with this name",
+		Advice: "list the tenant's issuers",
 	}
 )
 
@@ -45,14 +45,14 @@ type RoleError struct {
 }
 
 func (e *RoleError) Error() string {
-	return "the operator's role does not allow this, which takes the role " + RoleName(e.Least)
+	return "this operation requires the operator role " + RoleName(e.Least)
 }
 
 // Told is what callers are told of it.
 func (*RoleError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		Advice: "use the credential of an operator who may; an owner makes one with `flotilla operator create`",
+		Advice: "use a credential with that role; an owner can create one with `flotilla operator create`",
 	}
 }
 

@@ -79,7 +79,7 @@ func hasHome(user *internalv1.EtcdUser, home []byte) bool {
 
 func addHome(user *internalv1.EtcdUser, home []byte) error {
 	if len(user.GetHomes()) >= etcdHomesMax {
-		return etcdStateError("put its keys under fewer of them", "a user can have at most %d prefixes of the form /NAME/", etcdHomesMax)
+		return etcdStateError("use fewer prefixes", "a user can have at most %d prefixes of the form /NAME/", etcdHomesMax)
 	}
 	user.Homes = append(user.Homes, home)
 	return nil
@@ -101,7 +101,7 @@ func (e *etcdChange) claimHomes(ctx context.Context, owner *etcdOwner, role *int
 			owner, err = holder, e.moveUser(ctx, owner, holder)
 		default:
 			err = etcdStateError("give each user a prefix of its own",
-				"the keys under \"/%s/\" belong to the tenant %s, and users share no keys", home, holder.id)
+				"the keys under \"/%s/\" belong to the tenant %s, and users cannot share keys", home, holder.id)
 		}
 		if err != nil {
 			return nil, err

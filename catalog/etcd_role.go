@@ -156,7 +156,7 @@ func (c *etcdCatalog) GrantEtcdRole(ctx context.Context, user, name string) erro
 		}
 		if holder != nil && holder.id != owner.id {
 			return etcdStateError("give each user a role and a prefix of its own",
-				"the role %q belongs to the user %q, and users share no keys", name, holder.user.GetName())
+				"the role %q belongs to the user %q, and users cannot share keys", name, holder.user.GetName())
 		}
 		if at, found := findRole(owner.user, name); !found {
 			if len(owner.user.GetRoles()) >= etcdRolesMax {

@@ -45,9 +45,9 @@ const EtcdListedMax = 10_000
 // What etcd has errors of its own for.
 var (
 	ErrEtcdUserExists           = errors.New("the etcd user exists")
-	ErrEtcdUserNotFound         = errors.New("there is no etcd user of this name")
+	ErrEtcdUserNotFound         = errors.New("etcd user not found")
 	ErrEtcdRoleExists           = errors.New("the etcd role exists")
-	ErrEtcdRoleNotFound         = errors.New("there is no etcd role of this name")
+	ErrEtcdRoleNotFound         = errors.New("etcd role not found")
 	ErrEtcdRoleNotGranted       = errors.New("the etcd user does not have the role")
 	ErrEtcdPermissionNotGranted = errors.New("the etcd role does not have the permission")
 )
@@ -106,7 +106,7 @@ func (c *etcdCatalog) ListEtcdUsers(ctx context.Context) ([]string, error) {
 func (c *etcdCatalog) etcdNames(ctx context.Context, prefix, what string) ([]string, error) {
 	names, err := c.names(ctx, span{prefix: prefix, limit: EtcdListedMax + 1})
 	if len(names) > EtcdListedMax {
-		return nil, etcdStateError("`flotilla tenant list` lists their tenants in pages", "there are more than %d %s, which is too many for one answer", EtcdListedMax, what)
+		return nil, etcdStateError("`flotilla tenant list` lists their tenants in pages", "there are more than %d %s, which is too many for one response", EtcdListedMax, what)
 	}
 	return names, err
 }

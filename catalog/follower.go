@@ -44,7 +44,7 @@ func (f *follower) Run(ctx context.Context) error {
 		}
 		if w.begun != begun {
 			wait = rewatchDelayMin
-			f.log.Info("watch of the catalog ended, it begins again", "err", err)
+			f.log.Info("catalog watch ended, restarting it", "err", err)
 		}
 		// Not all nodes are to come at once.
 		pause(ctx, wait/2+rand.N(wait)) //nolint:gosec // chance, not secrecy
@@ -80,9 +80,9 @@ var (
 	errEnded = errors.New("the watch ended")
 	// errStalled says that a watch did not show what was committed. The replica that
 	// gave it may be cut off from its group, or not belong to it any more.
-	errStalled = errors.New("the watch does not show what has changed")
+	errStalled = errors.New("the watch is stalled")
 	// errRolledBack says that the catalog knows less than was known of it.
-	errRolledBack = errors.New("the catalog has gone back to an earlier state")
+	errRolledBack = errors.New("the catalog was rolled back to an earlier revision")
 )
 
 // endWatch ends the present watch, which hangs, or goes on from a history that was lost.
@@ -196,12 +196,12 @@ func (f *follower) probe(ctx context.Context) {
 	switch {
 	case err == nil:
 		if f.freshness.succeeded(started, response.GetRevision()) {
-			f.log.Info("system shard is reached again")
+			f.log.Info("system shard is reachable again")
 		}
 		if response.GetRevision() < known {
 			f.endWatch(errRolledBack) // the shard has lost what the directory knows
 		}
 	case ctx.Err() == nil && f.freshness.failed(started):
-		f.log.Warn("system shard cannot be reached, what is known of it stays in use", "err", err)
+		f.log.Warn("system shard is unreachable, using cached records", "err", err)
 	}
 }

@@ -51,7 +51,7 @@ func shardKey(id shards.ShardID) string { return fmt.Sprintf("%s%d", shardsPrefi
 func parseShard(name string) (shards.ShardID, error) {
 	id, err := strconv.ParseUint(name, 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("the catalog has a shard without a number: %w", err)
+		return 0, fmt.Errorf("invalid shard number in the catalog: %w", err)
 	}
 	return shards.ShardID(id), nil
 }

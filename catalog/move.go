@@ -72,11 +72,11 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 		case err != nil:
 			return err
 		case !target.exists():
-			return cannotMove(fmt.Sprintf("there is no shard %d for namespaces", to))
+			return cannotMove(fmt.Sprintf("there is no data shard %d", to))
 		case target.message.GetRemoval() != nil:
 			return cannotMove(fmt.Sprintf("shard %d is taken away", to))
 		case r.message.GetShardId() == uint64(to):
-			return cannotMove(fmt.Sprintf("it is on shard %d already", to))
+			return cannotMove(fmt.Sprintf("it is already on shard %d", to))
 		case present.exists():
 			return occupied("the namespace cannot be moved", present.message)
 		}
@@ -112,14 +112,14 @@ func (c *moveCatalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, n
 		err = c.GiveMoveUp(ctx, &Move{Namespace: id, Record: move.message}, "canceled by "+ActorOf(ctx))
 	}
 	if errors.Is(err, ErrMoveOver) {
-		return stateError("the namespace is not moving, or has moved already", "nothing was changed")
+		return stateError("the namespace is not moving, or has already moved", "nothing was changed")
 	}
 	if err != nil {
 		return err
 	}
 	// Whoever moves it does so too, but its callers wait for it.
 	if err := c.LetStay(ctx, &Move{Namespace: id, Record: move.message}, cancelRowsMax); err != nil {
-		c.log.Info("a namespace stays where it is a little later", "namespace_id", uint64(id), "err", err)
+		c.log.Info("cleanup of a canceled move failed, will retry", "namespace_id", uint64(id), "err", err)
 	}
 	return c.Note(ctx, refOf(tenant, owner.message), name, fmt.Sprintf("stays on shard %d", move.message.GetFromShardId()))
 }
@@ -144,7 +144,7 @@ func (c *moveCatalog) Moves(ctx context.Context) ([]Move, error) {
 	_, err := listAs(ctx, c.store, span{prefix: movesPrefix}, func(name string, r record[*internalv1.NamespaceMoveRecord]) error {
 		id, err := strconv.ParseUint(name, 10, 64)
 		if err != nil {
-			return fmt.Errorf("the catalog has a move without a number: %w", err)
+			return fmt.Errorf("invalid move key in the catalog: %w", err)
 		}
 		list = append(list, Move{Namespace: tenancy.NamespaceID(id), Record: r.message})
 		return nil
@@ -364,12 +364,12 @@ func (c *moveCatalog) settle(ctx context.Context, m *Move, at Route, kinds ...in
 
 // occupied refuses what a namespace cannot do while something else is done with it.
 func occupied(cannot string, present *internalv1.NamespaceMoveRecord) error {
-	why, advice := fmt.Sprintf("it is moving to shard %d", present.GetToShardId()), "try again when `flotilla placement operations` does not show it any more"
+	why, advice := fmt.Sprintf("it is moving to shard %d", present.GetToShardId()), "try again when `flotilla placement operations` no longer lists it"
 	switch {
 	case present.GetDeparture() >= departureCopying:
 		why = "it is moving to another cluster"
 	case present.GetToShardId() == 0 && present.GetState() == moveCopying:
-		why, advice = "it is being backed up by "+present.GetBy(), "wait for that, or end it with `flotilla placement cancel-move`"
+		why, advice = "it is being backed up by "+present.GetBy(), "wait for the backup, or cancel it with `flotilla placement cancel-move`"
 	case present.GetToShardId() == 0:
 		why = "a backup of it is being ended"
 	case present.GetFromShardId() == 0:

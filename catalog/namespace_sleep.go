@@ -155,7 +155,7 @@ func (w *wakeLimiter) acquire(ctx context.Context, tenant tenancy.TenantID) (lea
 			taken = append(taken, slots)
 		case <-ctx.Done():
 			leave()
-			return nil, fmt.Errorf("wait for the turn to wake a namespace: %w", context.Cause(ctx))
+			return nil, fmt.Errorf("wait for a slot to wake a namespace: %w", context.Cause(ctx))
 		}
 	}
 	return leave, nil

@@ -16,7 +16,7 @@ import (
 const removedOfTenantMax = 100
 
 // errNotDue says that a tenant's data is not to be removed.
-var errNotDue = errors.New("the tenant is not to be removed now")
+var errNotDue = errors.New("the tenant is not due for removal")
 
 // DueTenants lists tenants that were deleted and whose grace period is over, at most
 // limit of them.

@@ -48,7 +48,7 @@ var ErrRestoring = errors.New("it is being restored")
 func inUse(tenant tenancy.TenantID, name string) error {
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		What:   fmt.Sprintf("the namespace %s/%s is there already, and is not empty", tenant, name),
+		What:   fmt.Sprintf("the namespace %s/%s already exists and is not empty", tenant, name),
 		Advice: "restore under another name, or delete it first",
 	}
 }
@@ -306,7 +306,7 @@ func (c *restoreCatalog) open(ctx context.Context, at Route, tenant tenancy.Tena
 	}
 	settling := &Move{Namespace: at.Namespace, Record: &internalv1.NamespaceMoveRecord{}}
 	if err := c.moves.settle(ctx, settling, at, internalv1.MoveStep_MOVE_STEP_SETTLE); err != nil {
-		c.log.Debug("the mover settles a namespace that was restored", "namespace_id", uint64(at.Namespace), "err", err)
+		c.log.Debug("cleanup after a restore failed, will retry", "namespace_id", uint64(at.Namespace), "err", err)
 	}
 	return nil
 }
@@ -417,7 +417,7 @@ func (c *restoreCatalog) vacate(
 	var rejected error
 	switch state := left.GetState(); {
 	case how.replaces && state.GetRevision() >= how.highest:
-		rejected = stateError("the namespace has come to a higher revision than its restore", "nothing was changed, check the clocks of the nodes")
+		rejected = stateError("the namespace has reached a higher revision than its restored copy", "nothing was changed, check the clocks of the nodes")
 	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // since the first look
 		rejected = inUse(tenant, name)
 	case how.replaces:

@@ -214,7 +214,7 @@ func (a *aligner) commit(ctx context.Context) error {
 		Operation: &internalv1.Command_Txn{Txn: &flotillav1.TxnRequest{RequestId: rand.Text(), Success: a.writes}},
 	})
 	if err != nil {
-		return fmt.Errorf("bring keys of namespace %d back: %w", a.at.Namespace, err)
+		return fmt.Errorf("rewind the keys of namespace %d: %w", a.at.Namespace, err)
 	}
 	a.writes, a.bytes = nil, 0
 	return nil

@@ -19,26 +19,26 @@ import (
 const keysOfChangeMax = 400
 
 // errTenantRestoreOver says that a tenant is not being restored, or from another backup.
-var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: somebody has resumed, deleted or restored it meanwhile",
-	"look at it with `flotilla tenant get`, and restore it again if it is not as it should be")
+var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: it has since been resumed, deleted or restored",
+	"check it with `flotilla tenant get`, and restore it again if necessary")
 
 // errTenantDeleting refuses to restore a tenant whose data is to be removed.
 func errTenantDeleting(id tenancy.TenantID) error {
-	return stateError(fmt.Sprintf("the tenant %s is there already, and is being deleted", id),
-		"get it back with `flotilla tenant resume`, restore it under another name, or wait until it is gone")
+	return stateError(fmt.Sprintf("the tenant %s already exists and is being deleted", id),
+		"recover it with `flotilla tenant resume`, restore it under another name, or wait until it is removed")
 }
 
 // errTenantIncomplete refuses to back a tenant up whose namespaces may be missing.
 func errTenantIncomplete(id tenancy.TenantID) error {
 	return stateError(fmt.Sprintf("the tenant %s is being restored, and may lack namespaces", id),
-		"run the restore again until it is done, or let the tenant in as it is with `flotilla tenant resume`")
+		"run the restore again until it completes, or activate the incomplete tenant with `flotilla tenant resume`")
 }
 
 // errKeyTaken refuses to let an API key work again whose id somebody else has.
 func errKeyTaken(id, tenant string) error {
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		What:   fmt.Sprintf("the API key %s of the backup is there already, and is the tenant %s's", id, tenant),
+		What:   fmt.Sprintf("the API key %s of the backup already exists and belongs to the tenant %s", id, tenant),
 		Advice: "restore with a new key in place of the old ones (`--api-keys new`)",
 	}
 }

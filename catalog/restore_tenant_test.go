@@ -111,7 +111,7 @@ func TestTenantsThatAreNotRestored(t *testing.T) {
 		_, err := c.BeginTenantRestore(ctx, one, false)
 		require.ErrorContains(t, err, want)
 	}
-	refused("is there already, and is the tenant acme's", func(r *catalog.TenantRestore) { r.ID = "copy" })
+	refused("already exists and belongs to the tenant acme", func(r *catalog.TenantRestore) { r.ID = "copy" })
 	refused("flotilla-", func(r *catalog.TenantRestore) { r.ID = "flotilla-x" })
 	refused("gold", func(r *catalog.TenantRestore) { r.Backup.Record.Plan = "gold" })
 	refused("feature level", func(r *catalog.TenantRestore) { r.Backup.Level = 1000 })

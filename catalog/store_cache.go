@@ -48,7 +48,7 @@ type entry struct {
 func newCache(max int) (*cache, error) {
 	records, err := simplelru.NewLRU[string, entry](max, nil)
 	if err != nil {
-		return nil, fmt.Errorf("make a cache of %d catalog records: %w", max, err)
+		return nil, fmt.Errorf("create a cache of %d catalog records: %w", max, err)
 	}
 	return &cache{seed: maphash.MakeSeed(), records: records, awaited: make(map[string]*awaited)}, nil
 }

@@ -157,7 +157,7 @@ func queryAs[A proto.Message](ctx context.Context, st *store, as shards.Consiste
 func responseAs[A proto.Message](response proto.Message, err error) (A, error) {
 	typed, ok := response.(A)
 	if err == nil && !ok {
-		err = fmt.Errorf("the answer is a %T, and not a %T", response, typed)
+		err = fmt.Errorf("unexpected response type %T, expected %T", response, typed)
 	}
 	return typed, err
 }
@@ -196,7 +196,7 @@ func (st *store) readAll(
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("read many records of the catalog: %w", err)
+			return fmt.Errorf("read a batch of catalog records: %w", err)
 		}
 		for i, response := range txn.GetResponses() {
 			if err := visit(done+i, response); err != nil {

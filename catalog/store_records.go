@@ -88,7 +88,7 @@ func (st *store) eachPurge(ctx context.Context, s span, visit func(Purge)) error
 	_, err := listAs(ctx, st, s, func(name string, found record[*internalv1.PurgeRecord]) error {
 		id, err := strconv.ParseUint(name, 10, 64)
 		if err != nil {
-			return fmt.Errorf("the catalog has a purge without a number: %w", err)
+			return fmt.Errorf("invalid purge key in the catalog: %w", err)
 		}
 		r := found.message
 		purge := Purge{

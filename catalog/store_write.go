@@ -26,8 +26,8 @@ import (
 // a change, and that nothing was changed.
 var ErrConflict = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted,
-	What:       "the catalog was changed by somebody else at the same time",
-	Advice:     "nothing was applied, try again more slowly",
+	What:       "the change conflicts with a concurrent catalog update",
+	Advice:     "nothing was applied, retry with backoff",
 	RetryAfter: 100 * time.Millisecond,
 }
 

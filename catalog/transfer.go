@@ -69,7 +69,7 @@ func (e *ElsewhereError) Told() refusal.Error {
 }
 
 var (
-	errDepartureOver = stateError("the move was given up, or undone", "run `flotilla namespace move` again")
+	errDepartureOver = stateError("the move was aborted or undone", "run `flotilla namespace move` again")
 	errUnfinished    = stateError("a move of the namespace to another cluster is not finished", "run `flotilla namespace move` again, or with --undo")
 )
 

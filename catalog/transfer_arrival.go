@@ -17,7 +17,7 @@ var (
 	errTicketUsed = stateError("the other cluster may have served the namespace since the move began",
 		"finish the move by running it again without --undo, and then move the namespace back")
 	errNameGone = stateError("the namespace was deleted in the other cluster, which may have served it before that",
-		"add --force to go on with what the old cluster has")
+		"add --force to continue with the old cluster's data")
 )
 
 // Expect reserves the name of a namespace that another cluster serves, and returns the ticket with which it can come from there.
@@ -38,7 +38,7 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 		away := present.message.GetElsewhere()
 		switch ticket = away.GetTicket(); {
 		case present.exists() && away == nil:
-			return stateError(fmt.Sprintf("the other cluster already has a namespace %s/%s", tenant, name), "if that is not the same one, delete it first")
+			return stateError(fmt.Sprintf("the other cluster already has a namespace %s/%s", tenant, name), "if it is a different namespace, delete it first")
 		case away.GetDepartureTicket() != "":
 			return errUnfinished
 		case ticket != "" && away.GetClusterId() == from:
@@ -69,7 +69,7 @@ func (c *transferCatalog) Arrive(
 ) (revision uint64, err error) {
 	state, err := machine.ArrivedState(what.Backup.GetState(), c.now())
 	if err != nil {
-		return 0, fmt.Errorf("take a namespace over: %w", err)
+		return 0, fmt.Errorf("receive a namespace: %w", err)
 	}
 	present, err := c.namespaces.NamespaceRecord(ctx, tenant, name)
 	if err != nil || present.GetId() == uint64(id) {

@@ -195,7 +195,7 @@ func usageHourOf(name string) (uint64, error) {
 	text, _, _ := strings.Cut(name, "/")
 	hour, err := strconv.ParseUint(text, 16, 64)
 	if err != nil {
-		return 0, fmt.Errorf("the ledger has usage without an hour: %w", err)
+		return 0, fmt.Errorf("invalid hour in a usage key: %w", err)
 	}
 	return hour, nil
 }

@@ -41,7 +41,7 @@ func (c *usageCatalog) keepStoredUsage(ctx context.Context, p Purge) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("read what namespace %d has stored: %w", p.Namespace, err)
+		return fmt.Errorf("read the storage usage of namespace %d: %w", p.Namespace, err)
 	}
 	rowsOf, runs := rowsByHour, machine.StoredRuns(stored)
 	if p.byMonth {

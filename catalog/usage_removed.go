@@ -31,8 +31,8 @@ type RemovedTenant struct {
 // usage is not kept any more.
 var ErrRemovedTenantNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND, Code: codes.NotFound,
-	What:   "no tenant of this number was removed within 400 days",
-	Advice: "`flotilla tenant list --removed` lists them; one that exists is asked for by its name",
+	What:   "no tenant with this number was removed within 400 days",
+	Advice: "`flotilla tenant list --removed` lists removed tenants; specify an existing tenant by name",
 }
 
 func removedTenantOf(number tenancy.TenantNumber, r *internalv1.RemovedTenantRecord) *RemovedTenant {
@@ -65,7 +65,7 @@ func (c *usageCatalog) ListRemovedTenants(ctx context.Context, after tenancy.Ten
 	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.RemovedTenantRecord]) error {
 		number, err := strconv.ParseUint(name, 16, 64)
 		if err != nil {
-			return fmt.Errorf("the catalog has a removed tenant without a number: %w", err)
+			return fmt.Errorf("invalid removed-tenant key in the catalog: %w", err)
 		}
 		list = append(list, removedTenantOf(tenancy.TenantNumber(number), r.message))
 		return nil
@@ -87,7 +87,7 @@ func (c *usageCatalog) ForgetUsage(ctx context.Context) (more bool, err error) {
 	_, text, _ := strings.Cut(first[0], "-")
 	number, err := strconv.ParseUint(text, 16, 64)
 	if err != nil {
-		return false, fmt.Errorf("the catalog has an end of usage without a tenant: %w", err)
+		return false, fmt.Errorf("invalid usage expiry key in the catalog: %w", err)
 	}
 	removed, err := c.RemovedTenant(ctx, tenancy.TenantNumber(number))
 	if err == nil {

@@ -25,11 +25,11 @@ const (
 )
 
 var (
-	errEnoughRows = errors.New("enough rows are summed up")
+	errEnoughRows = errors.New("row limit reached")
 	// errMovedMeanwhile says that a namespace is not where it was a moment ago.
 	errMovedMeanwhile = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
-		What: "a namespace has moved, or was deleted, while usage was summed up", Advice: "try again",
+		What: "a namespace was moved or deleted while usage was being calculated", Advice: "try again",
 	}
 )
 
@@ -232,7 +232,7 @@ func (t *partTotals) addStored(ctx context.Context, shard shards.ShardID, list [
 	}
 	stored, err := responseAs[*internalv1.StoredTotalsResponse](t.client.query(ctx, shard, 0, req))
 	if err != nil {
-		return fmt.Errorf("read what the namespaces of shard %d have stored: %w", shard, err)
+		return fmt.Errorf("read the storage usage of shard %d: %w", shard, err)
 	}
 	for i, byteSeconds := range stored.GetByteSeconds() {
 		one := list[i]

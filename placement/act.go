@@ -89,7 +89,7 @@ func (a *Agent) do(ctx context.Context, act action, placed *internalv1.Placement
 		}
 		return a.strike(ctx, act)
 	default:
-		return fmt.Errorf("%q is no action", act.verb)
+		return fmt.Errorf("unknown action %q", act.verb)
 	}
 }
 
@@ -146,7 +146,7 @@ func (a *Agent) forget(ctx context.Context, id shards.ShardID, placed *internalv
 			continue
 		}
 		if err := a.host.DropReplica(ctx, id, lost); err != nil {
-			return false, fmt.Errorf("shard %d: drop what is left of replica %d: %w", id, lost, err)
+			return false, fmt.Errorf("shard %d: drop the remaining data of replica %d: %w", id, lost, err)
 		}
 		a.found(id, lost)
 		return true, nil
@@ -241,7 +241,7 @@ func (a *Agent) compare(ctx context.Context, id shards.ShardID, here shards.Repl
 		if hasReplica(placed, m.Replica) {
 			continue
 		}
-		a.log.Warn("replica that no record knows is removed from its group", "shard_id", uint64(id), "replica_id", m.Replica, "node", m.Node)
+		a.log.Warn("removing an unknown replica from its Raft group", "shard_id", uint64(id), "replica_id", m.Replica, "node", m.Node)
 		if err := a.host.RemoveReplica(ctx, id, m.Replica); err != nil {
 			return err
 		}

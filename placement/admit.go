@@ -53,7 +53,7 @@ func checkJoin(req *Joining) error {
 		}
 	}
 	if strings.Contains(req.NodeID, "/") {
-		return rejectJoin("node_id has a slash")
+		return rejectJoin("node_id must not contain a slash")
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 		return nil, rejectJoin("this is cluster %s; the node's data directory belongs to cluster %s: use an empty directory, or join the other cluster",
 			cluster.GetClusterId(), req.ClusterID)
 	case req.Node.GetLevel() < cluster.GetLevel():
-		return nil, rejectJoin("the cluster uses feature level %d, and version %s of the node knows no more than %d: upgrade the node",
+		return nil, rejectJoin("the cluster uses feature level %d, but node version %s supports only level %d: upgrade the node",
 			cluster.GetLevel(), cmp.Or(req.Node.GetVersion(), "?"), req.Node.GetLevel())
 	}
 	known := records.Directory.GetNodes()[req.NodeID]
@@ -82,7 +82,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 	}
 	gone := gone(records.Directory)
 	if known == nil && len(records.Directory.GetNodes())-len(gone) >= nodesMax {
-		return nil, rejectJoin("the cluster has %d nodes on record, and no more are allowed", nodesMax)
+		return nil, rejectJoin("the cluster has reached the limit of %d node records", nodesMax)
 	}
 	node := joined(known, req.Node, m.now())
 	catalog.SetSupportedLevel(node, req.Node.GetLevel(), cluster)
@@ -96,7 +96,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 		old.State = internalv1.NodeState_NODE_STATE_REMOVED
 		old.DeadSinceMs = uint64(m.now().UnixMilli()) // its sign of life may last for some seconds yet
 		change.PutNode(id, old)
-		m.log.Info("node is replaced by one of the same name", "node", id, "name", old.GetName(), "by", req.NodeID)
+		m.log.Info("node replaced by a new node with the same name", "node", id, "name", old.GetName(), "by", req.NodeID)
 	}
 	for _, id := range gone[:max(0, len(gone)-goneMax)] {
 		change.ForgetNode(id)
@@ -150,7 +150,7 @@ func (m *Membership) admitKnown(ctx context.Context, known *internalv1.NodeRecor
 	}
 	there := bell.ring(ctx, known.GetPeerAddress())
 	if there.GetNodeId() == req.NodeID && there.GetBootId() != req.Node.GetBootId() {
-		return rejectJoin("node %s runs already, at %s: the data directory was copied; stop one of the two, and give the other an empty directory",
+		return rejectJoin("node %s is already running at %s: the data directory was copied; stop one of the two, and give the other an empty directory",
 			req.NodeID, known.GetPeerAddress())
 	}
 	return nil
@@ -173,7 +173,7 @@ func (m *Membership) replaces(ctx context.Context, records *catalog.Records, req
 		case there.GetBootId() == req.Node.GetBootId():
 			// It came with an empty directory, and has the old one's address.
 		case records.Live[id] != "":
-			return nil, fmt.Errorf("the name %q is taken by node %s, which showed signs of life within the last seconds, but does not answer at %s: try again, or choose another name",
+			return nil, fmt.Errorf("the name %q is taken by node %s, which was alive seconds ago but does not respond at %s: try again, or choose another name",
 				other.GetName(), id, other.GetPeerAddress())
 		}
 		list = append(list, id)
@@ -196,7 +196,7 @@ func (b *doorbell) ring(ctx context.Context, address string) *internalv1.HelloRe
 	if answer, ok := b.answers[address]; ok || address == "" {
 		return answer
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, ringTimeout, fmt.Errorf("nobody answers at %s", address))
+	ctx, cancel := context.WithTimeoutCause(ctx, ringTimeout, fmt.Errorf("no response from %s", address))
 	defer cancel()
 	answer, err := b.hello(ctx, address, &internalv1.HelloRequest{
 		ClusterId: b.self.ClusterID, NodeId: b.self.NodeID, BootId: b.self.BootID,

@@ -270,9 +270,9 @@ func (a *Agent) end(id shards.ShardID, acted bool, err error) {
 	switch {
 	case err == nil, errors.Is(err, context.Canceled):
 	case failures == failuresBeforeLog:
-		a.log.Warn("placement is not carried out", "shard_id", uint64(id), "err", err)
+		a.log.Warn("cannot apply placement", "shard_id", uint64(id), "err", err)
 	default:
-		a.log.Debug("placement is not carried out", "shard_id", uint64(id), "err", err)
+		a.log.Debug("cannot apply placement", "shard_id", uint64(id), "err", err)
 	}
 	select {
 	case a.wake <- struct{}{}:

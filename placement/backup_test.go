@@ -168,7 +168,7 @@ func TestBackupsThatNobodyGoesOnWith(t *testing.T) {
 	}
 	_, _, err = b.ReadBackup(ctx, backup, part.GetTo(), nil, 1)
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
-	require.ErrorContains(t, err, "there is no such backup")
+	require.ErrorContains(t, err, "backup not found")
 	require.NoError(t, b.EndBackup(ctx, backup))
 	b.write("another")
 	require.EqualValues(t, 2, b.countOf("live"))
@@ -189,10 +189,10 @@ func TestBackupsThatNobodyGoesOnWith(t *testing.T) {
 	b.reap(1)
 	err = b.WriteRestore(ctx, id, 1, nil)
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
-	require.ErrorContains(t, err, "there is no such restore")
+	require.ErrorContains(t, err, "restore not found")
 	_, err = b.EndRestore(ctx, id, "acme", "copy", limits, saved.whole())
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
-	require.ErrorContains(t, err, "there is no such restore")
+	require.ErrorContains(t, err, "restore not found")
 
 	// One that is deleted while it is backed up leaves nothing.
 	backup, err = b.BeginBackup(ctx, "acme", "live", "one")
@@ -202,7 +202,7 @@ func TestBackupsThatNobodyGoesOnWith(t *testing.T) {
 	require.NoError(t, b.DeleteNamespaces(ctx, "acme", []string{"live"}))
 	_, _, err = b.ReadBackup(ctx, backup, part.GetTo(), nil, 1)
 	requireReason(t, err, flotillav1.Reason_REASON_WRONG_STATE)
-	require.ErrorContains(t, err, "there is no such backup")
+	require.ErrorContains(t, err, "backup not found")
 	b.reap(1)
 }
 

@@ -67,10 +67,10 @@ func (l *Life) Run(ctx context.Context) error {
 		}
 		switch failed := err != nil && ctx.Err() == nil; {
 		case failed && !failing:
-			l.log.Warn("sign of life cannot be renewed", "err", err)
+			l.log.Warn("cannot renew the liveness lease", "err", err)
 			failing = true
 		case !failed && failing:
-			l.log.Info("sign of life is renewed again")
+			l.log.Info("liveness lease renewal recovered")
 			failing = false
 		}
 		wait := liveEvery
@@ -86,7 +86,7 @@ func (l *Life) Run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), liveEndAfter)
 	defer cancel()
 	if err := l.signs.EndLive(ctx, lease); err != nil {
-		l.log.Info("sign of life is left to its end", "err", err)
+		l.log.Info("cannot revoke the liveness lease, leaving it to expire", "err", err)
 	}
 	return nil
 }

@@ -75,13 +75,13 @@ func (l *Loop) Run(ctx context.Context) error {
 		switch {
 		case leader != l.self:
 			if seen != nil {
-				l.log.Info("placement loop rests", "leader", leader)
+				l.log.Info("placement loop stopped", "leader", leader)
 				l.metrics.leads.Set(0)
 				l.metrics.underReplicated.Set(0)
 			}
 			seen = nil
 		case seen == nil || seen.term != term:
-			l.log.Info("placement loop works", "term", term)
+			l.log.Info("placement loop started", "term", term)
 			l.metrics.leads.Set(1)
 			seen = &sightings{term: term}
 			l.runOnce(ctx, seen)
@@ -104,12 +104,12 @@ func (l *Loop) runOnce(ctx context.Context, seen *sightings) {
 	defer cancel()
 	records, err := l.records.Records(ctx)
 	if err != nil {
-		l.log.Debug("placement cannot look", "err", err)
+		l.log.Debug("placement cannot read the cluster state", "err", err)
 		return
 	}
 	if seen.nodes == nil {
 		if _, seen.place, err = l.records.Steps(ctx); err != nil {
-			l.log.Debug("placement cannot read what was done", "err", err)
+			l.log.Debug("placement cannot read its history", "err", err)
 		}
 	}
 	view := seen.view(records, l.now())

@@ -96,9 +96,9 @@ func (m *Membership) Join(ctx context.Context, node Joining) (*internalv1.Direct
 		}
 		err = m.catalog.Commit(ctx, change)
 		if err != nil && !errors.Is(err, catalog.ErrConflict) {
-			return nil, fmt.Errorf("the node cannot be written down: %w", err)
+			return nil, fmt.Errorf("cannot register the node: %w", err)
 		}
 		committed = err == nil
 	}
-	return nil, errors.New("others change the cluster at the same time: try again")
+	return nil, errors.New("the join conflicts with a concurrent cluster change: try again")
 }

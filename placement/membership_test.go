@@ -154,7 +154,7 @@ func TestJoinInPlaceOfAnother(t *testing.T) {
 	moved := joining("c", "n2", "boot-c")
 	moved.Node.PeerAddress = "moved:1"
 	delete(j.doors, "n2:1")
-	j.refused(moved, false, "signs of life")
+	j.refused(moved, false, "was alive seconds ago")
 	// The one that comes is at its address: it was started again.
 	j.doors["n2:1"] = &internalv1.HelloResponse{BootId: "boot-c"}
 	d := j.join(joining("c", "n2", "boot-c"))

@@ -20,17 +20,17 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	with := promauto.With(reg)
 	steps := with.NewCounterVec(prometheus.CounterOpts{
 		Name: "flotilla_placement_steps_total",
-		Help: "Steps that placement has taken on this node, by kind.",
+		Help: "Placement steps taken by this node, by kind.",
 	}, []string{"kind"})
 	m := &metrics{
 		steps: make(map[plan.Kind]prometheus.Counter),
 		underReplicated: with.NewGauge(prometheus.GaugeOpts{
 			Name: "flotilla_placement_under_replicated_shards",
-			Help: "Shards with fewer voters on living nodes than they should have; 0 on nodes that do not run the loop.",
+			Help: "Shards with too few voters on live nodes; 0 on nodes that do not run the placement loop.",
 		}),
 		lastLoop: with.NewGauge(prometheus.GaugeOpts{
 			Name: "flotilla_placement_last_loop_timestamp_seconds",
-			Help: "When placement last looked at the whole cluster from this node, in seconds since 1970.",
+			Help: "Unix time at which this node's placement loop last checked the whole cluster.",
 		}),
 		leads: with.NewGauge(prometheus.GaugeOpts{
 			Name: "flotilla_placement_loop_runs",

@@ -108,7 +108,7 @@ func (m *Mover) Run(ctx context.Context) error {
 		if m.leads() {
 			moves, err := bounded(ctx, m.moves.Moves)
 			if err != nil {
-				m.log.Debug("moves cannot be listed now", "err", err)
+				m.log.Debug("cannot list namespace moves", "err", err)
 			}
 			moves = slices.DeleteFunc(moves, m.isBackup)
 			for _, move := range m.next(moves) {
@@ -211,7 +211,7 @@ func (m *Mover) work(ctx context.Context, move *catalog.Move) {
 	}()
 	if move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING {
 		if err = w.copy(ctx); err != nil && ctx.Err() == nil && m.leads() && !errors.Is(err, catalog.ErrMoveOver) {
-			m.log.Info("a namespace does not move on", "namespace_id", uint64(move.Namespace), "err", err)
+			m.log.Info("namespace move is not making progress", "namespace_id", uint64(move.Namespace), "err", err)
 			err = w.handleFailure(ctx, err)
 		}
 	}
@@ -219,7 +219,7 @@ func (m *Mover) work(ctx context.Context, move *catalog.Move) {
 		err = w.tidy(ctx)
 	}
 	if err != nil {
-		m.log.Debug("a move is tried again", "namespace_id", uint64(move.Namespace), "err", err)
+		m.log.Debug("retrying a namespace move", "namespace_id", uint64(move.Namespace), "err", err)
 	}
 }
 
@@ -388,7 +388,7 @@ func (w *moving) change(ctx context.Context, place []byte, arrived bool) error {
 		}
 	}
 	if err := finish(ctx); err != nil {
-		return fmt.Errorf("say where namespace %d is: %w", w.Namespace, err)
+		return fmt.Errorf("record the new location of namespace %d: %w", w.Namespace, err)
 	}
 	w.log.Info("a namespace has moved", "namespace_id", uint64(w.Namespace), "shard_id", w.Record.GetToShardId(), "pause", time.Since(began))
 	return nil

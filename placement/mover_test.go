@@ -184,10 +184,10 @@ func TestNamespacesThatDoNotMove(t *testing.T) {
 	require.NoError(t, err)
 	to := 5 - route.Shard
 	for want, err := range map[string]error{
-		"there is no shard 9":          b.BeginMove(ctx, "acme", "live", 9, ""),
-		"it is on shard":               b.BeginMove(ctx, "acme", "live", route.Shard, ""),
-		"the namespace does not exist": b.BeginMove(ctx, "acme", "other", to, ""),
-		"is not moving, or has moved":  b.CancelMove(ctx, "acme", "live"),
+		"there is no data shard 9":            b.BeginMove(ctx, "acme", "live", 9, ""),
+		"it is already on shard":              b.BeginMove(ctx, "acme", "live", route.Shard, ""),
+		"the namespace does not exist":        b.BeginMove(ctx, "acme", "other", to, ""),
+		"is not moving, or has already moved": b.CancelMove(ctx, "acme", "live"),
 	} {
 		require.ErrorContains(t, err, want)
 	}

@@ -78,7 +78,7 @@ func (r *Reaper) Run(ctx context.Context) error {
 func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 	purges, err := bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) { return r.deletions.Purges(ctx, purgesSeen) })
 	if err != nil {
-		r.log.Debug("deleted namespaces cannot be listed now", "err", err)
+		r.log.Debug("cannot list deleted namespaces", "err", err)
 		return false
 	}
 	emptied, busy := r.purge(ctx, purges)
@@ -86,19 +86,19 @@ func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 	if len(purges) < purgesSeen || emptied < purgesSeen/2 {
 		erased, err := r.erase(ctx)
 		if busy = busy || erased; err != nil {
-			r.log.Debug("deleted tenants cannot be removed now", "err", err)
+			r.log.Debug("cannot remove deleted tenants", "err", err)
 		}
 	}
 	for what, slice := range map[string]func(context.Context) (bool, error){
-		"uses of API keys that are gone": r.deletions.ForgetKeyUses,
-		"usage of tenants that are gone": r.deletions.ForgetUsage,
-		"numbers of tenants":             r.deletions.NumberTenants,
-		"the index of numbers":           r.deletions.Index,
+		"last-use times of deleted API keys": r.deletions.ForgetKeyUses,
+		"usage of removed tenants": r.deletions.ForgetUsage,
+		"tenant numbers":             r.deletions.NumberTenants,
+		"number index":           r.deletions.Index,
 		"changes before old backups":     r.deletions.ForgetChanges,
 	} {
 		more, err := bounded(ctx, slice)
 		if err != nil {
-			r.log.Debug("records of the catalog cannot be tidied now", "of", what, "err", err)
+			r.log.Debug("catalog cleanup failed", "of", what, "err", err)
 		}
 		busy = busy || more
 	}
@@ -163,7 +163,7 @@ func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (e
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				r.log.Debug("data of a deleted namespace cannot be removed now", "namespace_id", p.Namespace, "shard_id", p.Shard, "err", err)
+				r.log.Debug("cannot remove the data of a deleted namespace", "namespace_id", p.Namespace, "shard_id", p.Shard, "err", err)
 			case left:
 				more = append(more, p)
 			default:
@@ -183,7 +183,7 @@ func (r *Reaper) forget(ctx context.Context, list []catalog.Purge) bool {
 	}
 	err := inTime(ctx, func(ctx context.Context) error { return r.deletions.PurgedAll(ctx, list) })
 	if err != nil {
-		r.log.Debug("deleted namespaces cannot be forgotten now", "err", err)
+		r.log.Debug("cannot remove the records of purged namespaces", "err", err)
 	}
 	return err == nil
 }

@@ -53,6 +53,6 @@ func (m *Mover) relieve(ctx context.Context, moves []catalog.Move) {
 		return err
 	})
 	if err != nil {
-		m.log.Info("a busy shard is not relieved", "shard_id", relief.From, "namespace_id", relief.Namespace, "err", err)
+		m.log.Info("cannot move load off a busy shard", "shard_id", relief.From, "namespace_id", relief.Namespace, "err", err)
 	}
 }

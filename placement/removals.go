@@ -53,7 +53,7 @@ func (m *Mover) empty(ctx context.Context, moves []catalog.Move) {
 		if removal.Record.GetNamespaces() == 0 {
 			var done bool
 			if done, err = bounded(ctx, func(ctx context.Context) (bool, error) { return m.moves.DropShard(ctx, id) }); done {
-				m.log.Info("a shard was taken away", "shard_id", uint64(id))
+				m.log.Info("shard removed", "shard_id", uint64(id))
 			}
 			continue
 		}
@@ -70,7 +70,7 @@ func (m *Mover) empty(ctx context.Context, moves []catalog.Move) {
 		}
 	}
 	if err != nil {
-		m.log.Debug("shards cannot be taken away now", "err", err)
+		m.log.Debug("cannot process shard removals", "err", err)
 	}
 }
 

@@ -88,7 +88,7 @@ func (s *Steering) Apply(ctx context.Context) error {
 		return "applied"
 	})
 	if err == nil && !paused {
-		return refused("there is nothing to apply", errors.New("placement is not paused, and does what there is to do by itself"))
+		return refused("there is nothing to apply", errors.New("placement is not paused, so it applies its steps automatically"))
 	}
 	return err
 }

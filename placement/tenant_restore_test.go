@@ -22,7 +22,7 @@ func TestTenantRestoreGoesOn(t *testing.T) {
 	restore := catalog.TenantRestore{ID: "acme", Backup: backup, Digest: []byte("one"), Keys: backup.GetApiKeys()}
 	_, err = b.BeginTenantRestore(ctx, restore, false)
 	requireReason(t, err, flotillav1.Reason_REASON_ALREADY_EXISTS)
-	require.ErrorContains(t, err, "acme/live is there already, and is not empty")
+	require.ErrorContains(t, err, "acme/live already exists and is not empty")
 
 	_, err = b.DeleteTenant(ctx, "acme", 0)
 	require.NoError(t, err)
@@ -57,5 +57,5 @@ func TestTenantRestoreGoesOn(t *testing.T) {
 	other.Digest = []byte("two")
 	_, err = b.BeginTenantRestore(ctx, other, false)
 	requireReason(t, err, flotillav1.Reason_REASON_ALREADY_EXISTS)
-	require.ErrorContains(t, err, "acme/live is there already, and is not empty")
+	require.ErrorContains(t, err, "acme/live already exists and is not empty")
 }

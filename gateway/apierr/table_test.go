@@ -178,7 +178,7 @@ func samples() []sample {
 			name: "busy catalog", err: fmt.Errorf("create a namespace: %w", catalog.ErrConflict),
 			code: connect.CodeResourceExhausted, status: http.StatusTooManyRequests, reason: flotillav1.Reason_REASON_SHARD_BUSY,
 			retryAfter: 100 * time.Millisecond,
-			message:    "the catalog was changed by somebody else at the same time: nothing was applied",
+			message:    "the change conflicts with a concurrent catalog update: nothing was applied",
 		},
 		{
 			name: "busy", err: &shards.BusyError{Shard: 3, Queue: "tenant", RetryAfter: 2 * time.Second},
@@ -254,7 +254,7 @@ func samples() []sample {
 		{
 			name: "removed tenant not found", err: catalog.ErrRemovedTenantNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND,
-			message: "no tenant of this number was removed within 400 days",
+			message: "no tenant with this number was removed within 400 days",
 		},
 		{
 			name: "namespace not found", err: tenancy.ErrNamespaceNotFound,
@@ -284,7 +284,7 @@ func samples() []sample {
 		{
 			name: "API key not found", err: catalog.ErrAPIKeyNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_API_KEY_NOT_FOUND,
-			message: "no API key of this id",
+			message: "no API key with this ID",
 		},
 		{
 			name: "no such path", err: ErrNoSuchPath,
@@ -332,7 +332,7 @@ func samples() []sample {
 		{
 			name: "role", err: &catalog.RoleError{Least: catalog.RoleOwner},
 			code: connect.CodePermissionDenied, status: 403, reason: flotillav1.Reason_REASON_PERMISSION_DENIED,
-			message: "takes the role owner: use the credential of an operator who may",
+			message: "requires the operator role owner: use a credential with that role",
 		},
 		{
 			name: "failed logins", err: &tenancy.QuotaError{Limit: tenancy.LimitFailedLogins, Value: 60, RetryAfter: time.Second},

@@ -36,11 +36,11 @@ func MayDrain(v View, id string, fewerZones bool) error {
 	case others < most:
 		return fmt.Errorf("its shards have %d replicas, and %s could take them: start another node first", most, count(others, "other node"))
 	case !fewerZones && len(zones) < most && !zones[n.Record.GetZone()]:
-		return fmt.Errorf("it is the last node of zone %q, and its shards' %d replicas would be in %s: start another node there first, or say that fewer zones will do",
+		return fmt.Errorf("it is the last node of zone %q, and its shards' %d replicas would be in %s: start another node there first, or allow fewer zones",
 			n.Record.GetZone(), most, count(len(zones), "zone"))
 	}
 	if why := b.drainProblem(n); why != "" {
-		return fmt.Errorf("%s: make room there, or start another node first", why)
+		return fmt.Errorf("%s: free up capacity there, or start another node first", why)
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func MayMove(v View, shard uint64, from, to string) error {
 	case !on(source):
 		return fmt.Errorf("%s has no replica of it", source.name())
 	case on(target):
-		return fmt.Errorf("%s has a replica of it already", target.name())
+		return fmt.Errorf("%s already has a replica of it", target.name())
 	case target.lost || !target.Alive || target.Record.GetState() != active || !target.hasCapacity(g.load.Bytes):
 		return errors.New(b.whyNot(target, g, true))
 	case g.record.GetMove() != nil && g.record.GetMove().GetUntilMs() > now:
@@ -78,7 +78,7 @@ func MayHave(v View, shard uint64, replicas int) error {
 	}
 	switch {
 	case replicas < 1:
-		return errors.New("a shard has one replica at least")
+		return errors.New("a shard needs at least one replica")
 	case replicas%2 == 0:
 		return fmt.Errorf("%d replicas survive no more failures than %d: choose an odd number", replicas, replicas-1)
 	}
@@ -87,7 +87,7 @@ func MayHave(v View, shard uint64, replicas int) error {
 		able += one(!n.lost && !n.dead())
 	}
 	if replicas > able {
-		return fmt.Errorf("%s could have a replica, and it is to have %d", count(able, "node"), replicas)
+		return fmt.Errorf("%s could have a replica, but the shard needs %d", count(able, "node"), replicas)
 	}
 	return nil
 }
@@ -106,7 +106,7 @@ func MayLead(v View, shard uint64, id string) error {
 	case g.members[i].state != voter:
 		return fmt.Errorf("the replica on %s does not vote yet", n.name())
 	case !mayLead(g.members[i]) || !n.Alive:
-		return fmt.Errorf("%s leads nothing: it is drained, about to stop, short of room, or does not run", n.name())
+		return fmt.Errorf("%s cannot lead: it is drained, about to stop, low on disk space, or not running", n.name())
 	}
 	if v.Paused {
 		return nil
@@ -116,7 +116,7 @@ func MayLead(v View, shard uint64, id string) error {
 	best, _, ok := b.bestLeader(g)
 	b.give(g, n)
 	if ok && best.node != n && b.gains(g, n, best.node.bears()) {
-		return fmt.Errorf("%s leads %s besides and %s leads %s, so placement would give it back: pause placement first", n.name(), besides, best.node.name(), b.duty(best.node, strconv.Itoa(best.node.leads)))
+		return fmt.Errorf("%s otherwise leads %s and %s leads %s, so placement would undo the transfer: pause placement first", n.name(), besides, best.node.name(), b.duty(best.node, strconv.Itoa(best.node.leads)))
 	}
 	return nil
 }

@@ -56,13 +56,13 @@ func (b *board) waitsOf(g *group, reason string) []Wait {
 // waitsFor says why there is no next step for a shard that is not as it should be.
 func (b *board) waitsFor(g *group, system bool) string {
 	if !g.quorate() {
-		return fmt.Sprintf("%d of the shard's %d voters live, which is no quorum: start the other nodes again", g.living(), g.voters())
+		return fmt.Sprintf("%d of the shard's %d voters are alive, so it has no quorum: start the other nodes again", g.living(), g.voters())
 	}
 	for _, m := range g.members {
 		switch m.state {
 		case first, adding, catchingUp, promoting:
 			if !m.node.Alive {
-				return fmt.Sprintf("%s, which is to have the new replica, does not answer", m.node.name())
+				return fmt.Sprintf("%s, the target of the new replica, does not respond", m.node.name())
 			}
 			return fmt.Sprintf("the new replica on %s is not ready yet", m.node.name())
 		case removing:
@@ -78,7 +78,7 @@ func (b *board) waitsFor(g *group, system bool) string {
 	}
 	for _, m := range g.where(in(voter)) {
 		if !m.node.Alive {
-			return fmt.Sprintf("%s does not answer, and a replica that works is removed only while all others do: start it again", m.node.name())
+			return fmt.Sprintf("%s does not respond, and a healthy replica is removed only while all others are healthy: start it again", m.node.name())
 		}
 	}
 	if move := g.record.GetMove(); move != nil {
@@ -124,11 +124,11 @@ func (b *board) whyNot(n *node, g *group, system bool) string {
 	case n.Record.GetDrain() != nil:
 		return n.name() + " is drained"
 	case !n.Alive || n.lost:
-		return n.name() + " does not answer"
+		return n.name() + " does not respond"
 	case n.damaged():
 		return n.name() + " has a damaged store"
 	case n.Record.GetState() == full:
-		return n.name() + " has no room: its disk is nearly full"
+		return n.name() + " has no capacity: its disk is nearly full"
 	case n.Record.GetState() != active:
 		return n.name() + " is about to stop"
 	case !n.hasCapacity(g.load.Bytes):
@@ -143,9 +143,9 @@ func (b *board) whyNot(n *node, g *group, system bool) string {
 // capacityProblem says what a node lacks for a replica of this size.
 func (n *node) capacityProblem(bytes uint64) string {
 	if n.Load.Memory >= memoryShort-shortMargin {
-		return fmt.Sprintf("%s has no room: it uses %s of its memory, and takes replicas below %s", n.name(), percent(n.Load.Memory), percent(memoryShort-shortMargin))
+		return fmt.Sprintf("%s has no capacity: it uses %s of its memory, and accepts replicas only below %s", n.name(), percent(n.Load.Memory), percent(memoryShort-shortMargin))
 	}
-	return fmt.Sprintf("%s has no room: with the replica's %d MiB %s of its disk would be used, and it takes replicas below %s",
+	return fmt.Sprintf("%s has no capacity: with the replica's %d MiB %s of its disk would be used, and it accepts replicas only below %s",
 		n.name(), (bytes+1<<20-1)>>20, percent(n.disk(bytes)), percent(diskShort-shortMargin))
 }
 
@@ -168,7 +168,7 @@ func (b *board) drainProblem(n *node) string {
 			switch {
 			case other == n || other.lost || other.dead() || g.isOn(other):
 			case other.Record.GetState() == full:
-				why = append(why, other.name()+" has no room: its disk is nearly full")
+				why = append(why, other.name()+" has no capacity: its disk is nearly full")
 			case !other.hasCapacity(g.load.Bytes):
 				why = append(why, other.capacityProblem(g.load.Bytes))
 			case to == nil || cmp.Or(cmp.Compare(inZone(g, other), inZone(g, to)), cmp.Compare(other.replicas, to.replicas)) < 0:

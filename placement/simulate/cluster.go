@@ -49,15 +49,15 @@ func beginning() time.Time { return time.Unix(1_000_000_000, 0) }
 func Make(shape Shape, draw func(n int) int) (plan.View, error) {
 	switch {
 	case shape.Nodes < 1 || shape.Nodes > nodesMax:
-		return plan.View{}, fmt.Errorf("a cluster of %d nodes cannot be made: take 1 to %d", shape.Nodes, nodesMax)
+		return plan.View{}, fmt.Errorf("cannot simulate %d nodes: use 1 to %d", shape.Nodes, nodesMax)
 	case shape.Shards < 1 || shape.Shards > shardsMax:
-		return plan.View{}, fmt.Errorf("a cluster of %d shards cannot be made: take 1 to %d", shape.Shards, shardsMax)
+		return plan.View{}, fmt.Errorf("cannot simulate %d shards: use 1 to %d", shape.Shards, shardsMax)
 	case shape.Zones < 1 || shape.Zones > shape.Nodes:
-		return plan.View{}, fmt.Errorf("%d nodes cannot be in %d zones: take 1 to %d zones", shape.Nodes, shape.Zones, shape.Nodes)
+		return plan.View{}, fmt.Errorf("%d nodes cannot be in %d zones: use 1 to %d zones", shape.Nodes, shape.Zones, shape.Nodes)
 	case shape.Replication < 1 || shape.Replication%2 == 0:
-		return plan.View{}, fmt.Errorf("%d replicas survive no more failures than %d: take an odd number", shape.Replication, max(1, shape.Replication-1))
+		return plan.View{}, fmt.Errorf("%d replicas survive no more failures than %d: use an odd number", shape.Replication, max(1, shape.Replication-1))
 	case shape.Replication > shape.Nodes:
-		return plan.View{}, fmt.Errorf("%d nodes cannot have %d replicas of a shard: take more nodes or fewer replicas", shape.Nodes, shape.Replication)
+		return plan.View{}, fmt.Errorf("%d nodes cannot have %d replicas of a shard: use more nodes or fewer replicas", shape.Nodes, shape.Replication)
 	}
 	v := plan.View{Now: beginning(), Replication: shape.Replication}
 	zones := make([]*zone, shape.Zones)
@@ -184,7 +184,7 @@ func shareLeaders(on [][]int, leads []int) {
 }
 
 // ErrNotRecorded says that there is no cluster in what was given.
-var ErrNotRecorded = errors.New("it has no nodes or no shards: give what `flotilla placement status -o json` prints")
+var ErrNotRecorded = errors.New("it has no nodes or no shards: pass the output of `flotilla placement status -o json`")
 
 // Recorded is a cluster as AdminService tells of it. Its time is that of the last thing that it tells of.
 func Recorded(told *adminv1.GetPlacementResponse) (plan.View, error) {
@@ -220,7 +220,7 @@ func Recorded(told *adminv1.GetPlacementResponse) (plan.View, error) {
 		ids[s.ID] = true
 	}
 	if len(ids) != len(v.Nodes)+len(v.Shards) {
-		return plan.View{}, errors.New("it has a node or a shard twice: give the answer of one `flotilla placement status -o json`")
+		return plan.View{}, errors.New("it has a node or a shard twice: pass the output of a single `flotilla placement status -o json`")
 	}
 	return v, nil
 }

@@ -66,21 +66,21 @@ func ParseEvent(at time.Duration, what string) (Event, error) {
 	_, notNumber := strconv.ParseUint(which, 10, 32)
 	switch {
 	case at < 0:
-		return Event{}, fmt.Errorf("%s is before the beginning", e)
+		return Event{}, fmt.Errorf("%s is before the start of the simulation", e)
 	case !slices.Contains(verbs(), e.Verb):
 		names := make([]string, 0, len(verbs()))
 		for _, v := range verbs() {
 			names = append(names, string(v))
 		}
-		return Event{}, fmt.Errorf("%q is no event: there are %s", verb, strings.Join(names, ", "))
+		return Event{}, fmt.Errorf("unknown event %q: valid events are %s", verb, strings.Join(names, ", "))
 	case valued && (e.Verb == Pause || e.Verb == Resume):
-		return Event{}, fmt.Errorf("%q: %s takes nothing behind it", what, verb)
+		return Event{}, fmt.Errorf("%q: %s takes no argument", what, verb)
 	case valued && which == "" || !valued && (e.Verb == Kill || e.Verb == Drain):
-		return Event{}, fmt.Errorf("%q does not say which: write how many nodes, or the name of a node or a zone, as in %s=3 or %s=n7", what, verb, verb)
+		return Event{}, fmt.Errorf("%q needs a target: specify a node count, a node name or a zone, as in %s=3 or %s=n7", what, verb, verb)
 	case (e.Verb == Grow || e.Verb == Hot) && notNumber != nil || valued && e.Verb == Join && notNumber != nil:
-		return Event{}, fmt.Errorf("%q does not say how many: write it as in %s=5", what, verb)
+		return Event{}, fmt.Errorf("%q needs a count, as in %s=5", what, verb)
 	case which == "0":
-		return Event{}, fmt.Errorf("%q changes nothing: take 1 or more", what)
+		return Event{}, fmt.Errorf("%q changes nothing: use 1 or more", what)
 	}
 	return e, nil
 }
@@ -129,7 +129,7 @@ func settle(v plan.View, events []Event, draw func(n int) int) ([]happening, err
 		case Grow:
 			h.count, err = strconv.Atoi(e.Which)
 			if shards += h.count; shards > shardsMax {
-				err = fmt.Errorf("these would be %d shards, and %d can be simulated", shards, shardsMax)
+				err = fmt.Errorf("the cluster would have %d shards, but at most %d can be simulated", shards, shardsMax)
 			}
 		case Hot:
 			h.hot, err = someShards(e, shards, draw)
@@ -155,7 +155,7 @@ func settle(v plan.View, events []Event, draw func(n int) int) ([]happening, err
 func someShards(e Event, shards int, draw func(n int) int) ([]int, error) {
 	count, err := strconv.Atoi(e.Which)
 	if err != nil || count >= shards {
-		return nil, fmt.Errorf("there are only %d shards for namespaces", shards-1)
+		return nil, fmt.Errorf("there are only %d data shards", shards-1)
 	}
 	chosen := make(map[int]bool)
 	for len(chosen) < count {
@@ -209,10 +209,10 @@ func (c *crowd) find(e Event, are string, fits func(int) bool) ([]int, error) {
 func (c *crowd) join(e Event, since time.Time) ([]plan.Node, error) {
 	count, err := strconv.Atoi(cmp.Or(e.Which, "1"))
 	if err != nil {
-		return nil, errors.New("this is no number of nodes")
+		return nil, errors.New("invalid number of nodes")
 	}
 	if len(c.nodes)+count > nodesMax {
-		return nil, fmt.Errorf("these would be %d nodes, and %d can be simulated", len(c.nodes)+count, nodesMax)
+		return nil, fmt.Errorf("the cluster would have %d nodes, but at most %d can be simulated", len(c.nodes)+count, nodesMax)
 	}
 	var zones []string // in the order of their first nodes
 	has, taken := make(map[string]int), make(map[string]bool)

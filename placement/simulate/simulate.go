@@ -45,11 +45,11 @@ type Config struct {
 
 func (c Config) validate() error {
 	if c.ShardBytes > 1<<50 || c.BytesPerSecond == 0 || c.copyTime() > 365*24*time.Hour {
-		return errors.New("a replica would take more than a year to come: take smaller shards or a higher rate")
+		return errors.New("copying a replica would take more than a year: use smaller shards or a higher rate")
 	}
 	for _, e := range c.Events {
 		if c.Duration > 0 && e.At >= c.Duration {
-			return fmt.Errorf("%s is not within the %v that are simulated: take a longer duration or an earlier time", e, c.Duration)
+			return fmt.Errorf("%s is not within the %v that are simulated: use a longer duration or an earlier time", e, c.Duration)
 		}
 	}
 	return nil
@@ -325,7 +325,7 @@ func (c *cluster) drain(i int) {
 			c.remark("%s is not drained: %v", n.Record.GetName(), err)
 			return
 		}
-		c.remark("the drain of %s takes --fewer-zones: %v", n.Record.GetName(), err)
+		c.remark("the drain of %s requires --fewer-zones: %v", n.Record.GetName(), err)
 	}
 	n.Record.Drain = &internalv1.NodeDrain{SinceMs: uint64(c.time().UnixMilli())}
 }

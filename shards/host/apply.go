@@ -104,11 +104,11 @@ func (l *applyListener) Halted(err error) {
 	if l.shard.rows.NoteDamage(err) || l.shard.offline && errors.Is(err, store.ErrClosed) {
 		return // see Host.halt and Host.ReplaceStore
 	}
-	l.host.log.Error("replica cannot go on", "shard_id", uint64(l.shard.id), "err", err)
+	l.host.log.Error("replica cannot continue", "shard_id", uint64(l.shard.id), "err", err)
 	l.host.onHalt(fmt.Errorf("shard %d: %w", l.shard.id, err))
 }
 
 // Unsent implements replica.Listener.
 func (l *applyListener) Unsent(err error) {
-	l.host.log.Error("a snapshot was not sent to another replica, and is sent again", "shard_id", uint64(l.shard.id), "err", err)
+	l.host.log.Error("sending a snapshot failed, will retry", "shard_id", uint64(l.shard.id), "err", err)
 }

@@ -150,7 +150,7 @@ func (h *Host) Current(ctx context.Context, id shards.ShardID) error {
 	return s.makeCurrent(ctx)
 }
 
-var errTransferLate = errors.New("it does not lead in time")
+var errTransferLate = errors.New("the replica did not become leader in time")
 
 // TransferLeader has another voter lead a shard that this node leads. The engine
 // only tries, and drops commands meanwhile, so this returns once the replica
@@ -206,7 +206,7 @@ func (h *Host) HandOver(ctx context.Context, candidates []string) (left int) {
 func (h *Host) handOver(ctx context.Context, s *shard, candidates []string) bool {
 	members, err := h.Membership(ctx, s.id)
 	if err != nil {
-		h.log.Warn("leadership is not handed over", "shard_id", uint64(s.id), "err", err)
+		h.log.Warn("leadership transfer failed", "shard_id", uint64(s.id), "err", err)
 		return !s.leads()
 	}
 	for _, node := range candidates {
@@ -220,7 +220,7 @@ func (h *Host) handOver(ctx context.Context, s *shard, candidates []string) bool
 		}
 	}
 	if err != nil {
-		h.log.Warn("leadership is not handed over", "shard_id", uint64(s.id), "err", err)
+		h.log.Warn("leadership transfer failed", "shard_id", uint64(s.id), "err", err)
 	}
 	return !s.leads()
 }

@@ -119,7 +119,7 @@ func (h *Host) proposeExpiry(
 	if err != nil {
 		s.expiring.Store(false)
 		if _, moved := errors.AsType[*shards.NotLeaderError](err); !moved && !errors.Is(err, shards.ErrStopping) {
-			h.log.Warn("end of leases put off", "shard_id", uint64(s.id), "err", err)
+			h.log.Warn("lease expiry postponed", "shard_id", uint64(s.id), "err", err)
 		}
 	}
 }

@@ -77,7 +77,7 @@ func (h *Host) retire(s *shard) {
 		h.stopReplica(s)
 		return
 	}
-	h.log.Error("replica lacks entries that it has acknowledged, as after its disk was put back to an older copy: it is stopped, and has to be replaced",
+	h.log.Error("replica lacks entries that it has acknowledged, possibly because its disk was restored from an older copy: it was stopped and must be replaced",
 		"shard_id", uint64(s.id), "replica_id", s.replicaID)
 	h.distrust(s.id, s.replicaID)
 }
@@ -98,7 +98,7 @@ func (h *Host) distrust(shard shards.ShardID, replica uint64) {
 	h.mu.Unlock()
 	// It is to be known after a restart too: the next leader may not notice.
 	if err := h.markers.DistrustReplica(shard, replica); err != nil {
-		h.log.Error("it is not kept that a replica must not start again", "shard_id", uint64(shard), "replica_id", replica, "err", err)
+		h.log.Error("cannot record that a replica must not restart", "shard_id", uint64(shard), "replica_id", replica, "err", err)
 	}
 	if s, err := h.shard(shard); err == nil && s.replicaID == replica {
 		h.stopReplica(s)
@@ -111,7 +111,7 @@ func (h *Host) stopReplica(s *shard) {
 	err := h.node.StopReplica(uint64(s.id), s.replicaID)
 	h.forget(s, shards.ErrShardNotFound)
 	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) && !errors.Is(err, dragonboat.ErrClosed) {
-		h.log.Error("replica is not stopped", "shard_id", uint64(s.id), "replica_id", s.replicaID, "err", err)
+		h.log.Error("cannot stop replica", "shard_id", uint64(s.id), "replica_id", s.replicaID, "err", err)
 	}
 }
 

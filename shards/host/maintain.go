@@ -30,7 +30,7 @@ func (h *Host) maintain(ctx context.Context) {
 		}
 		if h.agreed.Load() >= machine.LevelValuesApart && h.Store().Damage() == nil {
 			if err := h.Store().KeepValuesApart(); err != nil && ctx.Err() == nil {
-				h.log.Warn("values are not kept apart from keys: tried again", "err", err)
+				h.log.Warn("cannot enable value separation, will retry", "err", err)
 			}
 		}
 		for _, s := range h.running() {
@@ -63,7 +63,7 @@ func (h *Host) reclaimSpace(ctx context.Context) {
 		urgent, began := h.ReadOnly(), time.Now()
 		worked, err := h.Store().Reclaim(ctx, urgent)
 		if err != nil && ctx.Err() == nil {
-			h.log.Warn("room of what was deleted is not given back: tried again", "err", err)
+			h.log.Warn("cannot reclaim disk space, will retry", "err", err)
 		}
 		if (worked || err != nil) && !urgent {
 			wait = max(wait, reclaimBackoff*time.Since(began))
@@ -123,7 +123,7 @@ func (h *Host) boundLog(ctx context.Context, s *shard) {
 		option.CompactionOverhead, option.CompactionIndex = 0, first
 	}
 	if _, err := h.shorten(ctx, s, option); err != nil && ctx.Err() == nil {
-		h.log.Warn("log is not shortened: tried again", "shard_id", uint64(s.id), "err", err)
+		h.log.Warn("log compaction failed, will retry", "shard_id", uint64(s.id), "err", err)
 	}
 }
 
@@ -151,7 +151,7 @@ func (h *Host) ShortenLog(ctx context.Context, id shards.ShardID) (Shortened, er
 	return h.shorten(ctx, s, option)
 }
 
-var errNotShortened = errors.New("the engine has put it off")
+var errNotShortened = errors.New("the Raft engine postponed the request")
 
 // shorten flushes the state and drops the log before it, but for what the option keeps.
 func (h *Host) shorten(ctx context.Context, s *shard, option dragonboat.SnapshotOption) (Shortened, error) {
@@ -165,7 +165,7 @@ func (h *Host) shorten(ctx context.Context, s *shard, option dragonboat.Snapshot
 	}
 	request, err := h.node.RequestSnapshot(uint64(s.id), option, h.cfg.ProposeTimeout)
 	if err != nil {
-		return done, fmt.Errorf("shorten the log of shard %d: %w", s.id, err)
+		return done, fmt.Errorf("compact the log of shard %d: %w", s.id, err)
 	}
 	defer request.Release()
 	select {
@@ -239,7 +239,7 @@ func (h *Host) proposeMaintenance(ctx context.Context, s *shard, command *intern
 	answer, err := h.Propose(ctx, s.id, tenancy.SystemTenant, command)
 	if err != nil {
 		if ctx.Err() == nil && !errors.Is(err, shards.ErrStopping) {
-			h.log.Warn("shard maintenance put off", "shard_id", uint64(s.id), "err", err)
+			h.log.Warn("shard maintenance postponed", "shard_id", uint64(s.id), "err", err)
 		}
 		return nil
 	}

@@ -49,7 +49,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		return h
 	}
 	leaseDelay := prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "flotilla_lease_end_delay_seconds", Help: "How long after their time leases ended on the shards that this node leads; of those that ended at once, the first.",
+		Name: "flotilla_lease_end_delay_seconds", Help: "Delay between a lease's deadline and its expiry on shards that this node leads, for the first lease of each batch.",
 		Buckets: []float64{0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 30},
 	})
 	tornTails := prometheus.NewCounter(prometheus.CounterOpts{
@@ -66,20 +66,20 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		tornTails:     tornTails,
 		logRepairs:    logRepairs,
 		rowMismatches: rowMismatches,
-		queries:       counter("flotilla_shard_queries_total", "Reads that this node's replica was asked for."),
-		queued:        histogram("flotilla_shard_queue_seconds", "Time that commands waited in line for their log entry, on the node that leads."),
-		logged:        histogram("flotilla_shard_log_seconds", "Time until a log entry was written, synced and committed, and came to its turn to be applied, on the node that leads."),
-		applied:       histogram("flotilla_shard_apply_seconds", "Time to apply the entries that came at once, on each replica. The rate of the sum is how busy the shard is."),
-		readWait:      histogram("flotilla_shard_read_wait_seconds", "Time that linearizable reads waited until the replica was current; those that came together count once."),
+		queries:       counter("flotilla_shard_queries_total", "Reads sent to this node's replica."),
+		queued:        histogram("flotilla_shard_queue_seconds", "Time that commands were queued on the leader before being proposed."),
+		logged:        histogram("flotilla_shard_log_seconds", "Time until a log entry was written, synced, committed and ready to apply, on the leader."),
+		applied:       histogram("flotilla_shard_apply_seconds", "Time to apply one batch of entries, on each replica. The rate of the sum is the shard's utilization."),
+		readWait:      histogram("flotilla_shard_read_wait_seconds", "Time that linearizable reads waited for the replica to catch up. A batch of reads counts once."),
 		leaseDelay:    leaseDelay,
 		entries:       counter("flotilla_shard_proposed_entries_total", "Log entries proposed by this node."),
-		commands:      counter("flotilla_shard_proposed_commands_total", "Commands in these entries; divided by the entries, the size of a group commit."),
-		refused:       counter("flotilla_shard_refused_commands_total", "Commands refused because a queue was full."),
+		commands:      counter("flotilla_shard_proposed_commands_total", "Commands proposed by this node. Divide by proposed entries for the group commit size."),
+		refused:       counter("flotilla_shard_refused_commands_total", "Commands rejected because a queue was full."),
 		failed:        counter("flotilla_shard_failed_entries_total", "Entries that were dropped, or whose outcome is unknown."),
-		readRounds:    counter("flotilla_shard_read_rounds_total", "ReadIndex rounds; each serves all reads that wait."),
-		snapshots:     counter("flotilla_shard_bounded_logs_total", "Times that the log was shortened because of its bytes."),
-		expiredLeases: counter("flotilla_shard_expired_leases_total", "Leases that ended because they were not kept alive, by this node's commands."),
-		purged:        counter("flotilla_shard_purged_versions_total", "Compacted versions of keys that were removed, by this node's commands."),
+		readRounds:    counter("flotilla_shard_read_rounds_total", "ReadIndex rounds. Each round serves all waiting reads."),
+		snapshots:     counter("flotilla_shard_bounded_logs_total", "Log compactions triggered by the log's size."),
+		expiredLeases: counter("flotilla_shard_expired_leases_total", "Leases expired by this node's commands."),
+		purged:        counter("flotilla_shard_purged_versions_total", "Compacted key versions removed by this node's commands."),
 		reg:           reg,
 		leader:        gauge("flotilla_shard_is_leader", "1 on the node that leads the shard."),
 	}
@@ -137,9 +137,9 @@ func (m *metrics) watchReadSlots(t *turns.Turns) {
 		m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
 			func() float64 { return float64(value(t.Count())) }))
 	}
-	gauge("flotilla_shard_running_long_reads", "Reads of many keys that have a turn on this node.",
+	gauge("flotilla_shard_running_long_reads", "Long reads running on this node.",
 		func(running, _ int) int { return running })
-	gauge("flotilla_shard_waiting_long_reads", "Reads of many keys that wait for a turn.",
+	gauge("flotilla_shard_waiting_long_reads", "Long reads waiting for a slot.",
 		func(_, waiting int) int { return waiting })
 }
 

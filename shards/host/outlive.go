@@ -210,7 +210,7 @@ func (h *Host) Outlive(ctx context.Context, id shards.ShardID) error {
 		}
 	}
 	if err := h.waitReady(ctx, s); err != nil {
-		return fmt.Errorf("have the replica of shard %d lead: %w", id, err)
+		return fmt.Errorf("make the replica of shard %d the leader: %w", id, err)
 	}
 	for {
 		err := h.removeOthers(ctx, s)

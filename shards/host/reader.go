@@ -85,7 +85,7 @@ func (r *reader) current(ctx context.Context) error {
 	case <-joined.done:
 		return joined.err
 	case <-ctx.Done():
-		return fmt.Errorf("wait for shard %d to be current: %w", r.shard, context.Cause(ctx))
+		return fmt.Errorf("wait for shard %d to catch up: %w", r.shard, context.Cause(ctx))
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 // and shards.ReplicaStatus says so.
 
 // errNoQuorum ends the waiting for a leader.
-var errNoQuorum = errors.New("no quorum has answered")
+var errNoQuorum = errors.New("no quorum has responded")
 
 // makeCurrent returns once the replica has applied all that was committed before the
 // call.

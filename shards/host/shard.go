@@ -139,7 +139,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 		if s.replicaID == spec.Replica {
 			return nil
 		}
-		return fmt.Errorf("start replica %d of shard %d: replica %d of it runs here", spec.Replica, spec.Shard, s.replicaID)
+		return fmt.Errorf("start replica %d of shard %d: replica %d is already running on this node", spec.Replica, spec.Shard, s.replicaID)
 	}
 	if h.isRetired(spec.Shard, spec.Replica) {
 		return &shards.LogMissingError{Shard: spec.Shard, Replica: spec.Replica, Partly: true}
@@ -156,7 +156,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 			return nil
 		}
 		if spec.First != (spec.Replica == shards.FirstReplica) {
-			return fmt.Errorf("start replica %d of shard %d: replica %d alone is the first of its shard", spec.Replica, spec.Shard, shards.FirstReplica)
+			return fmt.Errorf("start replica %d of shard %d: only replica %d can bootstrap a shard", spec.Replica, spec.Shard, shards.FirstReplica)
 		}
 		// An earlier replica's state, whose removal was not completed, is none
 		// of this one's.
@@ -166,7 +166,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 		}
 		if spec.First {
 			if err := h.forgetRemoval(spec); err != nil {
-				return fmt.Errorf("begin shard %d anew: %w", spec.Shard, err)
+				return fmt.Errorf("reinitialize shard %d: %w", spec.Shard, err)
 			}
 		}
 	}
@@ -226,11 +226,11 @@ func (h *Host) loadState(s *shard) (uint64, error) {
 func (h *Host) forgetRemoval(spec shards.ReplicaSpec) error {
 	marked, err := fs.Glob(os.DirFS(h.cfg.Dir), snapshotsPattern(spec))
 	if err != nil {
-		return fmt.Errorf("look for what was removed: %w", err)
+		return fmt.Errorf("find the files of removed replicas: %w", err)
 	}
 	for _, dir := range marked {
 		if err := os.RemoveAll(filepath.Join(h.cfg.Dir, filepath.FromSlash(dir))); err != nil {
-			return fmt.Errorf("forget what was removed: %w", err)
+			return fmt.Errorf("delete the files of removed replicas: %w", err)
 		}
 	}
 	return nil

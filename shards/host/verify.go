@@ -40,7 +40,7 @@ func Verify(cfg Config, replicas []shards.ReplicaSpec, state store.Stored, damag
 	cfg = cfg.WithDefaults()
 	logs, err := engine.FindLogs(cfg.WithDefaults().FS, cfg.Dir, nil)
 	if err != nil {
-		return fmt.Errorf("look at the Raft logs: %w", err)
+		return fmt.Errorf("inspect the Raft logs: %w", err)
 	}
 	// A shard's state belongs to its newest replica. An earlier one may still be marked if dropping it has failed.
 	replicas = slices.DeleteFunc(slices.Clone(replicas), func(r shards.ReplicaSpec) bool {

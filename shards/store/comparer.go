@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-var errInvalidKey = errors.New("the key's last byte does not tell its suffix")
+var errInvalidKey = errors.New("the key's last byte is not a valid suffix length")
 
 // newComparer orders keys by prefix and then by suffix, both bytewise. Its
 // name is stored with the database: an order that differs needs another name.

@@ -126,17 +126,17 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("the store's directory is not set"))
 	}
 	if c.CacheBytes < 0 {
-		errs = append(errs, fmt.Errorf("the store's cache of %d bytes is less than nothing", c.CacheBytes))
+		errs = append(errs, fmt.Errorf("the store's cache of %d bytes must not be negative", c.CacheBytes))
 	}
 	if c.HeadBytes < 0 {
-		errs = append(errs, fmt.Errorf("the store's memory for heads of %d bytes is less than nothing", c.HeadBytes))
+		errs = append(errs, fmt.Errorf("the store's memory for heads of %d bytes must not be negative", c.HeadBytes))
 	}
 	if c.MemTableBytes < memTableBytesMin || c.MemTableBytes > memTableBytesMax {
 		errs = append(errs, fmt.Errorf("the store's memtable of %d bytes is not between %d and %d",
 			c.MemTableBytes, memTableBytesMin, memTableBytesMax))
 	}
 	if c.SnapshotBytesPerSecond < 0 {
-		errs = append(errs, fmt.Errorf("the store's snapshot rate of %d bytes a second is less than nothing",
+		errs = append(errs, fmt.Errorf("the store's snapshot rate of %d bytes per second must not be negative",
 			c.SnapshotBytesPerSecond))
 	}
 	return errors.Join(errs...)

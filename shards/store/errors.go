@@ -93,4 +93,4 @@ type FatalError struct {
 	Reason string
 }
 
-func (e *FatalError) Error() string { return "the database cannot go on: " + e.Reason }
+func (e *FatalError) Error() string { return "the database cannot continue: " + e.Reason }

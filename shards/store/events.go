@@ -38,7 +38,7 @@ func (e *eventIterator) Next() bool {
 	return true
 }
 
-var errNotAnEvent = errors.New("a row among events is not one")
+var errNotAnEvent = errors.New("invalid row in the events table")
 
 // Revision implements mvcc.EventIterator.
 func (e *eventIterator) Revision() mvcc.Revision { return e.rev }

@@ -39,7 +39,7 @@ func (s *Store) fail(err error) {
 			s.unopened <- err
 			return
 		}
-		s.log.Error("the database cannot go on", slog.Any("err", err))
+		s.log.Error("the database cannot continue", slog.Any("err", err))
 		s.cfg.OnFatal(err)
 	})
 }
@@ -64,14 +64,14 @@ func (s *Store) eventListener(compactions *scheduler) *pebble.EventListener {
 				compactions.backOff()
 				return
 			}
-			s.log.Error("background work of the storage engine", slog.String("err", err.Error())) // the error itself prints a stack trace
+			s.log.Error("storage engine background work failed", slog.String("err", err.Error())) // the error itself prints a stack trace
 		},
 		DiskSlow: func(info pebble.DiskSlowInfo) {
 			s.log.Warn("slow disk", slog.String("text", info.String()))
 		},
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
 			s.stalls.Add(1)
-			s.log.Warn("writes wait for the storage engine", slog.String("reason", info.Reason))
+			s.log.Warn("storage engine is stalling writes", slog.String("reason", info.Reason))
 		},
 	}
 }

@@ -277,7 +277,7 @@ func (s *Store) reclaimOne(ctx context.Context, urgent bool) (worked bool, err e
 	for i := range list {
 		usage, err := s.db.EstimateDiskUsage(list[i].bounds())
 		if err != nil {
-			return false, fmt.Errorf("measure what takes room: %w", err)
+			return false, fmt.Errorf("measure disk usage: %w", err)
 		}
 		s.garbage.measured(&list[i], int64(usage), now)
 	}
@@ -326,16 +326,16 @@ func (s *Store) reclaim(ctx context.Context, c *candidate) error {
 	}
 	for _, step := range steps {
 		if err := s.db.Compact(ctx, step.Start, step.End, false); err != nil {
-			return fmt.Errorf("give room back: %w", err)
+			return fmt.Errorf("reclaim disk space: %w", err)
 		}
 	}
 	usage, err := s.db.EstimateDiskUsage(start, end)
 	if err != nil {
-		return fmt.Errorf("measure what takes room: %w", err)
+		return fmt.Errorf("measure disk usage: %w", err)
 	}
 	given := max(0, c.usage-int64(usage))
 	s.reclaimed.Add(uint64(given))
-	s.log.Info("room of what was deleted is given back", slog.Uint64("shard_id", uint64(c.shard)),
+	s.log.Info("reclaimed the disk space of deleted data", slog.Uint64("shard_id", uint64(c.shard)),
 		slog.Int64("bytes", given), slog.Int64("left_bytes", int64(usage)), slog.Duration("took", time.Since(began)))
 	if given < min(c.bytes, c.usage)/2 && len(s.openSnapshots()) > 0 {
 		s.garbage.putOff(c.garbageRange, time.Now().Add(reclaimPinned))

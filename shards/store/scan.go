@@ -129,4 +129,4 @@ func (s *scan) value() ([]byte, error) {
 	return s.it.ValueAndErr()
 }
 
-var errNotPositioned = errors.New("the iterator is at no row")
+var errNotPositioned = errors.New("the iterator is not positioned at a row")

@@ -48,7 +48,7 @@ func (sh *Shard) DiskBytes() (uint64, error) {
 	defer sh.store.release()
 	size, err := sh.store.db.EstimateDiskUsage(sh.lower, sh.upper)
 	if err != nil {
-		return 0, fmt.Errorf("estimate what shard %d takes on disk: %w", sh.id, err)
+		return 0, fmt.Errorf("estimate the disk usage of shard %d: %w", sh.id, err)
 	}
 	return size, nil
 }

@@ -106,7 +106,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	s.intact, s.markDamaged = context.WithCancelCause(context.Background()) //nolint:forbidigo // it belongs to no call
 	s.pace = &pace{commits: &s.flusher.commits, depth: s.depth}
 	if err := makeDir(cfg.FS, cfg.Dir); err != nil {
-		return nil, fmt.Errorf("make the data directory: %w", err)
+		return nil, fmt.Errorf("create the data directory: %w", err)
 	}
 	if s.lock, err = cfg.FS.Lock(cfg.FS.PathJoin(cfg.Dir, lockName)); err != nil {
 		if errors.Is(err, fs.ErrPermission) {
@@ -129,14 +129,14 @@ func (s *Store) open() error {
 		return err
 	}
 	if err := makeDir(s.cfg.FS, dir); err != nil {
-		return fmt.Errorf("make the database's directory: %w", err)
+		return fmt.Errorf("create the database directory: %w", err)
 	}
 	if err := rewriteMarkers(s.cfg.FS, dir); err != nil {
 		return fmt.Errorf("rewrite the database's markers: %w", err)
 	}
 	// Left by a crash; what was ingested is in db already.
 	if err := s.cfg.FS.RemoveAll(s.cfg.FS.PathJoin(s.cfg.Dir, incomingName)); err != nil {
-		return fmt.Errorf("empty the directory of restores: %w", err)
+		return fmt.Errorf("clear the restore directory: %w", err)
 	}
 	if s.cfg.Exit != nil { // Pebble writes a table again if that fails
 		s.cfg.FS = &failstop.FS{FS: s.cfg.FS, Exit: s.cfg.Exit, Except: func(name string) bool { return filepath.Ext(name) == ".sst" }}
@@ -201,7 +201,7 @@ func (s *Store) KeepValuesApart() error {
 		return nil
 	}
 	if err := s.db.RatchetFormatMajorVersion(formatBlobs); err != nil {
-		return fmt.Errorf("keep values apart: %w", err)
+		return fmt.Errorf("enable value separation: %w", err)
 	}
 	return nil
 }
@@ -214,7 +214,7 @@ func rejectNewer(files vfs.FS, dir string, newest pebble.FormatMajorVersion) err
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("look at the database's format: %w", err)
+		return fmt.Errorf("read the database format: %w", err)
 	}
 	found, err := findMarker(files, dir, names, formatMarker)
 	if err != nil || found.file == "" {

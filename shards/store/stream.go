@@ -63,7 +63,7 @@ func newStreamWriter(w io.Writer, admit func(bytes int) error) (*streamWriter, e
 	encoder, err := zstd.NewWriter(nil, zstd.WithWindowSize(rowsBytes),
 		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false))
 	if err != nil {
-		return nil, fmt.Errorf("make a compressor: %w", err)
+		return nil, fmt.Errorf("create a compressor: %w", err)
 	}
 	return &streamWriter{w: w, admit: admit, encoder: encoder, digest: newDigest()}, nil
 }

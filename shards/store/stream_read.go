@@ -28,7 +28,7 @@ func newStreamReader(r io.Reader, stop <-chan struct{}) (*streamReader, error) {
 	decoder, err := zstd.NewReader(nil,
 		zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(uint64(rowsBytesMax)))
 	if err != nil {
-		return nil, fmt.Errorf("make a decompressor: %w", err)
+		return nil, fmt.Errorf("create a decompressor: %w", err)
 	}
 	return &streamReader{r: r, stop: stop, decoder: decoder, digest: newDigest()}, nil
 }
@@ -73,11 +73,11 @@ func (s *streamReader) next() (key, value []byte, err error) {
 	row := s.rest
 	key, rest, ok := cutBytes(row)
 	if !ok {
-		return nil, nil, corrupt("a key is cut short", nil)
+		return nil, nil, corrupt("a key is truncated", nil)
 	}
 	value, rest, ok = cutBytes(rest)
 	if !ok {
-		return nil, nil, corrupt("a value is cut short", nil)
+		return nil, nil, corrupt("a value is truncated", nil)
 	}
 	s.digest.add(row[:len(row)-len(rest)])
 	s.rest = rest
@@ -142,7 +142,7 @@ func (s *streamReader) checkEnd(payload []byte) error {
 		return corrupt(fmt.Sprintf("it has %d rows instead of %d", s.digest.rows, rows), nil)
 	}
 	if s.digest.sum() != Hash(payload[9:]) {
-		return corrupt("its rows are not those that were written", nil)
+		return corrupt("its rows do not match the checksum", nil)
 	}
 	return errStreamEnd
 }
@@ -152,7 +152,7 @@ func (s *streamReader) read(n int) error {
 	s.frame.Reset()
 	if _, err := io.CopyN(&s.frame, s.r, int64(n)); err != nil {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return corrupt("it is cut short", nil)
+			return corrupt("it is truncated", nil)
 		}
 		return fmt.Errorf("read a snapshot: %w", err)
 	}

@@ -52,13 +52,13 @@ func (t *tableBuilder) begin() error {
 	files := t.store.cfg.FS
 	if len(t.paths) == 0 {
 		if err := files.MkdirAll(t.dir, 0o750); err != nil {
-			return fmt.Errorf("make a directory for tables: %w", err)
+			return fmt.Errorf("create a directory for tables: %w", err)
 		}
 	}
 	path := files.PathJoin(t.dir, strconv.Itoa(len(t.paths))+".sst")
 	file, err := files.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
-		return fmt.Errorf("make a table: %w", err)
+		return fmt.Errorf("create a table: %w", err)
 	}
 	t.paths = append(t.paths, path)
 	options := t.store.opts.MakeWriterOptions(lowestLevel, t.store.db.TableFormat())

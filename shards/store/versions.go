@@ -23,7 +23,7 @@ func findVersion(it *pebble.Iterator, key []byte) (rev mvcc.Revision, ok bool, e
 	return rev, true, nil
 }
 
-var errNotAVersion = errors.New("a row among versions is not one")
+var errNotAVersion = errors.New("invalid row in the versions table")
 
 // stepsBeforeSeek is how many versions of a key are stepped over before it is
 // cheaper to seek. A key with thousands costs one seek.

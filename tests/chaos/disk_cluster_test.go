@@ -121,7 +121,7 @@ func (c *faultyCluster) launch(node int) {
 
 var (
 	damageAlarm     = regexp.MustCompile(`.*level=(WARN|ERROR).*(damaged|lacks entries|has to be replaced).*`)
-	divergenceAlarm = regexp.MustCompile(`.*(set aside|another history|rows differ).*`)
+	divergenceAlarm = regexp.MustCompile(`.*(set aside|another history|diverged from a quorum|rows differ).*`)
 )
 
 func (c *faultyCluster) requireNoFalseAlarm(node int) {

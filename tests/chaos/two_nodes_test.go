@@ -127,5 +127,5 @@ func TestTwoNodesAgreeOverPowerFailures(t *testing.T) {
 	require.NotEmpty(t, happened)
 	require.Equal(t, "last", happened[len(happened)-1].key)
 	require.Equal(t, happened, shown)
-	require.NotContains(t, c.Nodes[1].Output(), "another history")
+	require.NotRegexp(t, "another history|diverged from a quorum", c.Nodes[1].Output())
 }

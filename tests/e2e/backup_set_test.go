@@ -114,7 +114,7 @@ func TestTenantIsBackedUp(t *testing.T) {
 		var made madeBackup
 		require.NoError(t, json.Unmarshal([]byte(created.Stdout), &made))
 
-		run(node, failed, "acme/default is there already, and is not empty", "backup restore "+place+" acme")
+		run(node, failed, "acme/default already exists and is not empty", "backup restore "+place+" acme")
 		run(node, failed, "--api-keys new", "backup restore "+place+" copy --from acme")
 		run(node, done, "acme is deleted", "tenant delete acme --grace 1h")
 		run(node, failed, "flotilla tenant resume", "backup restore "+place+" acme")
@@ -144,7 +144,7 @@ func TestTenantIsBackedUp(t *testing.T) {
 			require.Contains(t, seen.Stdout, `"act":"AdminService.`+act+`"`)
 		}
 		run(other, failed, "was restored from this backup before", "backup restore "+place+" --all")
-		run(node, failed, "acme/default is there already", "backup restore "+place+" --all")
+		run(node, failed, "acme/default already exists", "backup restore "+place+" --all")
 		run(node, done, "whole", "backup verify "+place)
 
 		for _, tt := range []struct{ args, want string }{

@@ -68,7 +68,7 @@ func TestOperatorCommands(t *testing.T) {
 			{args: "operator create late --expires -1h", code: usage, want: "--expires is -1h0m0s"},
 			{args: "operator create mallory --role king", code: usage, want: "viewer, operator or owner"},
 			{args: "operator list", want: "bootstrap  owner"},
-			{args: "operator delete bootstrap", code: failed, want: "last credential of an owner"},
+			{args: "operator delete bootstrap", code: failed, want: "last owner credential"},
 			{args: "operator delete nobody", code: notFound, want: "no operator"},
 			{args: "operator delete eve", want: "eve is deleted"},
 			{args: "audit list --tenant acme", want: "operator:bootstrap"},

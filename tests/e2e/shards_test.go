@@ -32,14 +32,14 @@ func TestShardsComeAndGo(t *testing.T) {
 			want string
 		}{
 			{args: "shard remove 99", code: notFound, want: "no such shard"},
-			{args: "shard remove 1", code: failed, want: "its own records"},
+			{args: "shard remove 1", code: failed, want: "cannot remove the system shard"},
 			{args: "shard remove x", code: usage, want: "no number of a shard"},
 			{args: "shard add 0", code: usage, want: "greater than 0"},
 			{args: "shard add 2000", code: failed, want: "at most 1024"},
 			{args: "shard remove " + other + " --wait", want: "is taken away then"},
-			{args: "shard remove " + home, code: failed, want: "the last shard"},
+			{args: "shard remove " + home, code: failed, want: "the last data shard"},
 			{args: "shard add", want: "added: 4"},
-			{args: "placement move-namespace " + c.Info.Tenant + "/default " + other, code: failed, want: "there is no shard"},
+			{args: "placement move-namespace " + c.Info.Tenant + "/default " + other, code: failed, want: "there is no data shard"},
 			{args: "placement move-namespace nonsense 4", code: usage, want: "TENANT/NAMESPACE"},
 			{args: "placement cancel-move " + c.Info.Tenant + "/default", code: failed, want: "is not moving"},
 			{args: "shard remove " + home + " --wait", want: "is taken away"},

@@ -14,7 +14,7 @@ import (
 const scrubContinuously = "FLOTILLA_SCRUB_INTERVAL=10s"
 
 // alarms matches the log lines that report damage or a mismatch, even an unconfirmed one.
-var alarms = regexp.MustCompile(`.*(damaged|row hash does not match|rows differ|set aside|another history|different histories).*`)
+var alarms = regexp.MustCompile(`.*(damaged|row hash does not match|rows differ|set aside|another history|diverged from a quorum|different histories).*`)
 
 // requireNoAlarm reads the nodes' logs since their last start, so it must be called before each restart.
 func (r *run) requireNoAlarm(t *testing.T) {

@@ -66,7 +66,7 @@ func Start(cfg Config, log *slog.Logger) (Engine, error) {
 		err = removeDamagedFlags(cfg.Dir, log)
 	}
 	if err != nil {
-		return Engine{}, fmt.Errorf("look at the Raft logs: %w", err)
+		return Engine{}, fmt.Errorf("inspect the Raft logs: %w", err)
 	}
 	e := Engine{
 		Log:      &SafeLog{damaged: make(chan struct{}, 1), frozen: make(map[replicaKey]raftpb.Snapshot)},

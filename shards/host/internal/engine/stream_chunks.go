@@ -28,7 +28,7 @@ const (
 	streamChunkBytes = 256 << 10
 )
 
-var errEngineFormat = errors.New("the engine's snapshots are of an unknown form")
+var errEngineFormat = errors.New("the Raft engine uses an unknown snapshot format")
 
 // cutPromise splits the engine's first chunk in what it begins with and the promise's number.
 func cutPromise(data []byte) (head []byte, number uint64, ok bool) {

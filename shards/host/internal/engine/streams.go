@@ -30,7 +30,7 @@ const (
 	CatchUpLogs = 4
 )
 
-var errUnknownSnapshot = errors.New("the engine sends a snapshot that no replica has made")
+var errUnknownSnapshot = errors.New("the Raft engine tried to send an unknown snapshot")
 
 // Streams are the snapshots that this node's replicas send to others.
 //
@@ -81,7 +81,7 @@ const promiseBytes = 8
 func (s *Streams) Promise(r *replica.Replica, prepared any, w io.Writer) error {
 	snapshot, ok := prepared.(*store.Snapshot)
 	if !ok {
-		return fmt.Errorf("send a snapshot: %T is not one", prepared)
+		return fmt.Errorf("send a snapshot: unexpected type %T", prepared)
 	}
 	s.mu.Lock()
 	s.promises++
