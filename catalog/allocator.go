@@ -20,16 +20,15 @@ type allocator struct {
 	mu waitlock.Mutex
 }
 
-// placer puts new namespaces on the shards that have the fewest, and gives out the
-// numbers of namespaces and tenants.
+// placer makes the allocations of one transaction. It puts each new namespace on the shard with the fewest.
 type placer struct {
 	cluster record[*internalv1.ClusterRecord]
 	shards  []shardRecord
-	// changed reports whether a number was given out.
+	// changed is true once a number has been allocated.
 	changed bool
 }
 
-// newPlacer needs placing to be held.
+// newPlacer reads the cluster and shard records. The caller must hold mu.
 func (a *allocator) newPlacer(ctx context.Context) (*placer, error) {
 	cluster, err := a.readCluster(ctx)
 	if err != nil {
@@ -39,7 +38,7 @@ func (a *allocator) newPlacer(ctx context.Context) (*placer, error) {
 	return &placer{cluster: cluster, shards: staying(shards)}, err
 }
 
-// place adds a namespace that must not exist to a change, or returns ErrNoShard.
+// place adds the creation of a namespace to t, or returns ErrNoShard.
 func (p *placer) place(t *change, tenant tenancy.TenantID, name string, now time.Time) error {
 	r, err := p.allocate(now)
 	if err == nil {
@@ -61,20 +60,20 @@ func (p *placer) allocate(now time.Time) (*internalv1.NamespaceRecord, error) {
 	}, nil
 }
 
-// number gives a new tenant its number.
+// number assigns a number to a new tenant.
 func (p *placer) number(r *internalv1.TenantRecord) {
 	p.cluster.message.LastTenantNumber++
 	r.Number = p.cluster.message.GetLastTenantNumber()
 	if p.cluster.message.GetLevel() < machine.LevelTenantNumbers {
-		// Nodes of before write its usage under its name. What is there of the present
-		// hour may be of the one that had the name before.
+		// Older nodes write usage under the tenant's name. The rows of the current hour may belong to a previous
+		// tenant with that name.
 		r.NamedUsageHour = r.GetCreateTimeMs()/hourMS + 1
 	}
 	p.changed = true
 }
 
-// finish adds what was counted. What changes a shard's record changes the
-// cluster's too, so those that stay as they are need not be looked at.
+// finish adds the updated counters to t. Changing a shard's record also changes the cluster's record, so the
+// commit does not have to compare the unchanged shards.
 func (p *placer) finish(t *change) {
 	if !p.changed {
 		return
@@ -87,7 +86,7 @@ func (p *placer) finish(t *change) {
 	}
 }
 
-// reserve adds to a change that there is one more namespace, and returns its record. It needs placing to be held.
+// reserve allocates a namespace in t and returns its record, which the caller writes. The caller must hold mu.
 func (a *allocator) reserve(ctx context.Context, t *change) (*internalv1.NamespaceRecord, error) {
 	placer, err := a.newPlacer(ctx)
 	if err != nil {
@@ -98,18 +97,19 @@ func (a *allocator) reserve(ctx context.Context, t *change) (*internalv1.Namespa
 	return r, err
 }
 
-// Programs may still have revisions and fencing tokens of a namespace that is gone, and would find them to be good for one
-// that has its name. So a namespace begins above all that are gone, and its number says where (machine.BeginsAt). Only how numbers
-// are given out sees to that: once anything is gone, the next one is a moment that is later than whatever those namespaces came to.
+// Applications may still hold revisions and fencing tokens of a deleted namespace, which must not be valid in a
+// new namespace with the same name. A namespace's first revision is derived from its number (machine.BeginsAt), so
+// number allocation alone ensures this. After any deletion, the next number is a timestamp above every revision
+// that the deleted namespaces can have reached.
 
-// numbersSkipped is how many numbers are passed over where it is not known which ones were given out, or how far
-// namespaces came. They are also 17 minutes, by which clocks may differ.
+// numbersSkipped is the gap to leave when the allocated numbers or reached revisions are unknown. As a timestamp
+// it equals 17 minutes, which allows for clock skew.
 const numbersSkipped = 1 << 20
 
-// PassOver has the namespaces that are made from now on begin above all that there can have been.
+// PassOver makes future namespaces start above every revision that can have existed.
 func PassOver(cluster *internalv1.ClusterRecord, now time.Time) {
 	cluster.NextNamespaceId += numbersSkipped
-	if cluster.GetLevel() >= machine.LevelBeginnings { // replicas of before have all begin at 1
+	if cluster.GetLevel() >= machine.LevelBeginnings { // older replicas start every namespace at 1
 		cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now)+numbersSkipped)
 	}
 }
@@ -142,7 +142,8 @@ func (a *allocator) SkipLost(ctx context.Context) (floor uint64, namespaces map[
 	return floor, namespaces, a.commitOne(ctx, clusterKey, cluster.revision, cluster.message)
 }
 
-// RaiseLevel raises the feature level of a cluster. Of what was deleted before LevelBeginnings nothing is known.
+// RaiseLevel raises a cluster's feature level. It skips numbers on reaching LevelBeginnings, because earlier
+// deletions were not tracked.
 func RaiseLevel(cluster *internalv1.ClusterRecord, level uint32, now time.Time) {
 	before := cluster.GetLevel()
 	if cluster.Level = level; before < machine.LevelBeginnings && level >= machine.LevelBeginnings {
@@ -150,13 +151,13 @@ func RaiseLevel(cluster *internalv1.ClusterRecord, level uint32, now time.Time) 
 	}
 }
 
-// clockSlackMS is by how much the clocks of nodes may differ where it is known how far a namespace can have come.
+// clockSlackMS is the tolerated clock skew when a namespace's highest possible revision is known.
 const clockSlackMS = 10_000
 
-// aheadMaxMS is by how much namespaces can be ahead of the calendar, by clocks that were wrong.
+// aheadMaxMS limits how far incorrect clocks can have put a namespace ahead of real time.
 const aheadMaxMS = 10 * 365 * 24 * 60 * 60 * 1000
 
-// beginAbove has the namespaces that are made from now on begin above one that is taken away.
+// beginAbove makes future namespaces start above the revisions of a deleted namespace.
 func beginAbove(cluster *internalv1.ClusterRecord, gone *internalv1.NamespaceRecord, now time.Time) {
 	if cluster.GetLevel() < machine.LevelBeginnings {
 		return
@@ -164,17 +165,17 @@ func beginAbove(cluster *internalv1.ClusterRecord, gone *internalv1.NamespaceRec
 	cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now), reachedAtMost(gone, now)+clockSlackMS)
 }
 
-// reachedAtMost returns a moment that is above the revisions of a namespace.
+// reachedAtMost returns an upper bound for a namespace's revisions, as a timestamp.
 func reachedAtMost(ns *internalv1.NamespaceRecord, now time.Time) uint64 {
-	// No namespace has a thousand writes in a millisecond.
+	// No namespace sustains 1,000 writes per millisecond.
 	began := max(ns.GetId(), ns.GetRestoredRevision()/machine.RevisionsPerMS+1)
-	began = min(began, momentOf(now)+aheadMaxMS) // else one backup that was tampered with would move all
+	began = min(began, momentOf(now)+aheadMaxMS) // a tampered backup must not shift all later namespaces
 	lived := momentOf(now) - min(ns.GetCreateTimeMs(), momentOf(now))
 	return began + lived
 }
 
-// nextNumber gives out the number of a namespace. Once these are moments it is the present one, and not that at which
-// the last namespace was deleted, which may be another tenant's.
+// nextNumber allocates a namespace number. Once numbers are timestamps, it uses the current time, so that the
+// number does not reveal when another tenant deleted a namespace.
 func nextNumber(cluster *internalv1.ClusterRecord, now time.Time) uint64 {
 	if cluster.GetNextNamespaceId() >= machine.FirstMoment {
 		cluster.NextNamespaceId = max(cluster.GetNextNamespaceId(), momentOf(now))
@@ -183,5 +184,5 @@ func nextNumber(cluster *internalv1.ClusterRecord, now time.Time) uint64 {
 	return cluster.GetNextNamespaceId() - 1
 }
 
-// momentOf is the number that stands for a moment.
+// momentOf converts a time to a namespace number.
 func momentOf(now time.Time) uint64 { return max(uint64(max(now.UnixMilli(), 0)), machine.FirstMoment) }

@@ -20,50 +20,47 @@ type auditCatalog struct {
 	*store
 }
 
-// Act is an administrative call: who makes it, from where, and what it is.
+// Act describes an administrative action for the audit log.
 type Act struct {
-	// Actor is who, such as "operator:eve" or "key:acme/abcdefghijklmnop".
+	// Actor is the caller, such as "operator:eve" or "key:acme/abcdefghijklmnop".
 	Actor string
-	// Address is where the call came from; empty for a program of the platform.
+	// Address is the caller's address. It is empty for the platform's own actions.
 	Address string
-	// Procedure is what was called, such as "AdminService.SuspendTenant".
+	// Procedure is the RPC, such as "AdminService.SuspendTenant".
 	Procedure string
-	// RequestID is the id of the call in logs and errors.
+	// RequestID identifies the call in logs and errors.
 	RequestID string
 }
 
-// ActorPlatform is the actor of what the platform does by itself, such as removing a
-// tenant's data when its grace period is over.
+// ActorPlatform is the actor of automatic actions, such as removing a tenant's data after its grace period.
 const ActorPlatform = "flotilla"
 
 type actKey struct{}
 
-// WithAct returns a context whose changes of the catalog are noted in the audit log
-// as part of an act.
+// WithAct returns a context whose catalog changes are attributed to act in the audit log.
 func WithAct(ctx context.Context, act Act) context.Context {
 	return context.WithValue(ctx, actKey{}, act)
 }
 
-// ActorOf is who acts, as the audit log has it.
+// ActorOf returns the actor that the audit log records for ctx.
 func ActorOf(ctx context.Context) string {
 	act, _ := ctx.Value(actKey{}).(Act)
 	return cmp.Or(act.Actor, ActorPlatform)
 }
 
-// AuditFilter says which acts to list.
+// AuditFilter selects audit log entries. An unset filter matches all entries.
 type AuditFilter struct {
-	// Tenant is the name of those that they are about; empty is all.
+	// Tenant filters by tenant name.
 	Tenant tenancy.TenantID
-	// Number is the number of the tenant that they are about; 0 is all.
+	// Number filters by tenant number.
 	Number tenancy.TenantNumber
-	// Actor is who has acted; empty is all.
+	// Actor filters by actor.
 	Actor string
-	// Since is the earliest moment; zero is the beginning.
+	// Since excludes older entries.
 	Since time.Time
-	// Before is the id of an entry; only older ones are listed. Empty is from the
-	// newest on.
+	// Before selects entries that are older than the entry with this ID.
 	Before string
-	// Limit is how many are listed at most.
+	// Limit is the maximum number of entries to return.
 	Limit int
 }
 
@@ -73,17 +70,15 @@ func (f *AuditFilter) passes(entry *adminv1.AuditEntry) bool {
 		(f.Actor == "" || entry.GetActor() == f.Actor)
 }
 
-// auditVisitedMax bounds the entries that one listing looks at, of which a filter
-// may leave few.
+// auditVisitedMax limits the entries that one call scans, because a filter may match few of them.
 const auditVisitedMax = 10_000
 
-// ListAudit lists acts, the newest first. next is the id to go on before, "" at the
-// end: with a filter, a page may have fewer entries than the limit, even none,
-// before the end.
+// ListAudit returns a page of entries, newest first. next is the Before of the next page, or "" at the end. With a
+// filter, any page can be short or empty.
 func (c *auditCatalog) ListAudit(ctx context.Context, f AuditFilter) (list []*adminv1.AuditEntry, next string, err error) {
 	part := span{prefix: auditPrefix, before: f.Before, newestFirst: true, limit: uint64(f.Limit)}
 	if !f.Since.IsZero() {
-		part.after = fmt.Sprintf("%016x", max(f.Since.UnixMilli(), 1)-1) + "~" // after all of the millisecond before
+		part.after = fmt.Sprintf("%016x", max(f.Since.UnixMilli(), 1)-1) + "~" // after all entries of the previous millisecond
 	}
 	for visited := 0; ; {
 		var last string
@@ -108,7 +103,7 @@ func (c *auditCatalog) ListAudit(ctx context.Context, f AuditFilter) (list []*ad
 	}
 }
 
-// auditTime is the time of an entry by its id; the zero time if it has none.
+// auditTime returns the time in an entry's ID, or the zero time if the ID is invalid.
 func auditTime(id string) time.Time {
 	moment, _, _ := strings.Cut(id, "-")
 	ms, err := strconv.ParseInt(moment, 16, 64)
@@ -118,8 +113,8 @@ func auditTime(id string) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// ValidAuditID reports whether a text may be the id of an entry.
+// ValidAuditID reports whether id is a well-formed entry ID.
 func ValidAuditID(id string) bool {
-	moment, chance, ok := strings.Cut(id, "-")
-	return ok && len(moment) == 16 && len(chance) > 0 && len(id) <= 64
+	moment, suffix, ok := strings.Cut(id, "-")
+	return ok && len(moment) == 16 && len(suffix) > 0 && len(id) <= 64
 }

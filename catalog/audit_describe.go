@@ -14,21 +14,20 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// What the audit log tells of a record, short enough for an entry: of a long list the
-// beginning, and how much more there is.
+// This file summarizes records for audit log entries. Long lists are truncated, with a count of the omitted items.
 
 const (
-	// describedListBytesMax bounds a list, in bytes.
+	// describedListBytesMax limits the size of a list.
 	describedListBytesMax = 512
-	// describedItemBytesMax bounds one of its items, or a field, in bytes.
+	// describedItemBytesMax limits the size of a list item or a field.
 	describedItemBytesMax = 200
-	// everything is what permissions are called that leave nothing out.
+	// everything describes unrestricted permissions.
 	everything = "everything"
-	// keeping is added for credentials that keep namespaces.
+	// keeping is appended for credentials that may not delete namespaces.
 	keeping = " but to delete namespaces"
 )
 
-// describeKey is what the audit log tells of a key.
+// describeKey summarizes an API key's permissions and expiry.
 func describeKey(key *APIKey) string {
 	text := "allows " + describePermissions(key.Permissions)
 	if key.KeepsNamespaces && key.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys()) {
@@ -60,9 +59,8 @@ func describePermissions(permissions tenancy.Permissions) string {
 	return joinTruncated(allowed, ", ", describedListBytesMax)
 }
 
-// describeIssuer is what the audit log tells of an issuer: whom it lets in, and what
-// they may. What a caller has chosen freely is quoted. The error is that of
-// tenancy.ParsePermissions.
+// describeIssuer summarizes which tokens an issuer admits, and their permissions. Free-form input is quoted.
+// Errors come from tenancy.ParsePermissions.
 func describeIssuer(issuer *flotillav1.Issuer) (string, error) {
 	rules := make([]string, len(issuer.GetRules()))
 	for i, rule := range issuer.GetRules() {
@@ -74,7 +72,7 @@ func describeIssuer(issuer *flotillav1.Issuer) (string, error) {
 		for _, name := range slices.Sorted(maps.Keys(rule.GetClaims())) {
 			claims = append(claims, fmt.Sprintf("%q=%q", name, rule.GetClaims()[name]))
 		}
-		// Each half has its part of the item, so that neither hides the other.
+		// Truncate claims and permissions separately, so that neither can hide the other.
 		const half = describedItemBytesMax / 2
 		rules[i] = joinTruncated(claims, " and ", half) + " allows " + truncate(describePermissions(permissions), half)
 	}
@@ -87,8 +85,8 @@ func describeIssuer(issuer *flotillav1.Issuer) (string, error) {
 		keys, joinTruncated(rules, "; ", describedListBytesMax)), nil
 }
 
-// joinTruncated is the first items of a list, each shortened to describedItemBytesMax, as
-// many as take bytesMax but at least one, and how many more there are.
+// joinTruncated joins as many items as fit in bytesMax, but at least one, and appends the number of omitted items.
+// Each item is truncated to describedItemBytesMax.
 func joinTruncated(items []string, separator string, bytesMax int) string {
 	var text strings.Builder
 	for i, item := range items {
@@ -105,7 +103,7 @@ func joinTruncated(items []string, separator string, bytesMax int) string {
 	return text.String()
 }
 
-// truncate is the beginning of a text that is longer than bytesMax.
+// truncate shortens text to at most bytesMax bytes.
 func truncate(text string, bytesMax int) string {
 	const more = "..."
 	if len(text) <= bytesMax {
@@ -114,7 +112,7 @@ func truncate(text string, bytesMax int) string {
 	return strings.ToValidUTF8(text[:bytesMax-len(more)], "") + more
 }
 
-// limitsText is limits as the audit log tells them.
+// limitsText formats limits for the audit log.
 func limitsText(l *flotillav1.Limits) string {
 	return prototext.MarshalOptions{}.Format(l)
 }

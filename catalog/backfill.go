@@ -23,24 +23,25 @@ type backfillCatalog struct {
 	indexed   string
 }
 
-// Shards know namespaces only by their numbers. The index has the name for each number: it is written with the namespace's record, and
-// removed with its data. Earlier versions wrote none, so Index adds what is missing, once. Until then all names are searched.
-// Tenants have such an index too, for bills.
+// Shards know namespaces only by number, so an index maps numbers to names. An entry is written with the
+// namespace's record and removed with its data. Older versions wrote no entries, so Index backfills them once.
+// Until then, lookups scan all names. Billing uses a similar index of tenants.
 
 const (
-	// firstEpoch is the epoch of a namespace that is new.
+	// firstEpoch is the epoch of a new namespace.
 	firstEpoch = 1
-	// indexedMax is how many records one Index looks at.
+	// indexedMax limits the records that one call of Index processes.
 	indexedMax = 500
 )
 
-// errNotIndexed refuses what needs the index of tenants.
+// errNotIndexed rejects requests that need the tenant index before it is complete.
 var errNotIndexed = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
 	What: "the cluster is still indexing tenants after an upgrade, which takes a few minutes per million tenants", Advice: "try again",
 }
 
-// Index adds some namespaces or tenants to the index, once every node keeps it. It reports whether there is more to do now.
+// Index backfills a batch of index entries, once every node maintains the index. It reports whether more work is
+// ready.
 func (c *backfillCatalog) Index(ctx context.Context) (more bool, err error) {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()

@@ -13,31 +13,28 @@ import (
 
 const (
 	hourMS = 3600 * 1000
-	// usageHourMax is after all hours whose usage is kept.
+	// usageHourMax is an upper bound for the hours of usage rows.
 	usageHourMax = 1<<32 - 2
-	// numberedMax is how many tenants one NumberTenants looks at.
+	// numberedMax limits the tenants that one call of NumberTenants processes.
 	numberedMax = 100
 )
 
-// Once tenants had no numbers, and their usage was written under their names. There it
-// stays until it is as old as usage gets, and what is known of a tenant says which hours
-// of it are its own (UsageSource). Tenants that had been removed by then left nothing but
-// their usage, which NumberTenants finds: what is under a name from before the hours that
-// are known to be somebody's. Of one that was removed and one that got its name within the
-// same hour, the rows of that hour cannot be told apart, and are the later one's.
+// Older versions did not number tenants, and stored usage under the tenant's name. These rows stay until they
+// expire, and UsageSource records which hours belong to which tenant. Tenants that were already removed left only
+// their usage. NumberTenants detects them by rows that precede the hours of every known tenant with that name. If
+// a name was reused within one hour, that hour's rows are attributed to the later tenant.
 
-// numbering is how far NumberTenants has come. A node that begins to work goes over all
-// again: what has a number is left as it is.
+// numbering tracks the progress of NumberTenants. A node that takes over starts again, and skips numbered tenants.
 type numbering struct {
 	done bool
-	// tenant is the last one that was looked at, and searched that there are no more.
+	// tenant is the last tenant processed, and tenants is true after all of them. searched is the position in the
+	// ledger.
 	tenant   string
 	tenants  bool
 	searched string
 }
 
-// namedUsageHour is the first hour whose usage may be under a tenant's name; 0 if there
-// is none.
+// namedUsageHour returns the first hour whose usage may be stored under the tenant's name, or 0 if there is none.
 func namedUsageHour(r *internalv1.TenantRecord) uint64 {
 	if r.GetNumber() == 0 {
 		return max(r.GetCreateTimeMs()/hourMS, 1)
@@ -45,8 +42,8 @@ func namedUsageHour(r *internalv1.TenantRecord) uint64 {
 	return r.GetNamedUsageHour()
 }
 
-// NumberTenants gives numbers to some tenants of before tenants had any, once every node
-// knows numbers. It reports whether there may be more to do now.
+// NumberTenants numbers a batch of tenants that older versions created, once every node supports numbers. It
+// reports whether more work may be ready.
 func (c *backfillCatalog) NumberTenants(ctx context.Context) (more bool, err error) {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
@@ -100,8 +97,8 @@ func (c *backfillCatalog) numberSome(ctx context.Context, cluster record[*intern
 	return nil
 }
 
-// searchUsage looks under the next names for usage of tenants that are gone, and numbers
-// these. It rests while something may still be written under the name of one.
+// searchUsage scans the next names in the ledger for removed tenants, and numbers them. It does nothing while a
+// purge can still write usage under a name.
 func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*internalv1.ClusterRecord]) (more bool, err error) {
 	purges, err := c.Purges(ctx, pageMax)
 	if err != nil {
@@ -133,7 +130,7 @@ func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*inter
 			return false, err
 		}
 		if end != 0 && found.GetNamedUsageHour() >= end {
-			continue // all that is there is known to be somebody's
+			continue // all rows belong to known tenants
 		}
 		last, err := c.lastNamedUsage(ctx, found.GetName(), end)
 		if err != nil {
@@ -153,8 +150,7 @@ func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*inter
 	return !next.done, nil
 }
 
-// removedNames are the names of tenants that are gone and have usage under them, and
-// from which hour on.
+// removedNames returns, for each name of a removed tenant, the first hour of usage stored under that name.
 func (c *backfillCatalog) removedNames(ctx context.Context) (map[string]uint64, error) {
 	known := make(map[string]uint64)
 	_, err := listAs(ctx, c.store, span{prefix: removedPrefix}, func(_ string, r record[*internalv1.RemovedTenantRecord]) error {
@@ -167,8 +163,8 @@ func (c *backfillCatalog) removedNames(ctx context.Context) (map[string]uint64, 
 	return known, err
 }
 
-// namedUsageEnd is the hour from which on usage under a name is known to be somebody's;
-// 0 if there is none.
+// namedUsageEnd returns the first hour in which usage under a name belongs to a known tenant, or 0 if there is
+// none.
 func (c *backfillCatalog) namedUsageEnd(ctx context.Context, name string, known map[string]uint64) (uint64, error) {
 	end := known[name]
 	r, err := c.readTenant(ctx, tenancy.TenantID(name))
@@ -178,8 +174,7 @@ func (c *backfillCatalog) namedUsageEnd(ctx context.Context, name string, known 
 	return end, err
 }
 
-// nextNamedUsage is the next name under which there is usage, and the first hour of it;
-// nil at the end.
+// nextNamedUsage returns the next name that has usage, with its first hour. It returns nil at the end.
 func (c *backfillCatalog) nextNamedUsage(ctx context.Context, after string) (found *internalv1.RemovedTenantRecord, err error) {
 	if after == "" {
 		after = "$" // after all numbers
@@ -194,7 +189,7 @@ func (c *backfillCatalog) nextNamedUsage(ctx context.Context, after string) (fou
 	return found, err
 }
 
-// lastNamedUsage is the last hour before end that has usage under a name.
+// lastNamedUsage returns the last hour before end that has usage under a name.
 func (c *backfillCatalog) lastNamedUsage(ctx context.Context, name string, end uint64) (last uint64, err error) {
 	part := span{in: tenancy.LedgerNamespace, prefix: usagePrefix(tenancy.TenantRef{ID: tenancy.TenantID(name)}), newestFirst: true, limit: 1}
 	if end != 0 {

@@ -20,27 +20,27 @@ type backupCatalog struct {
 	namespaces *namespaceCatalog
 }
 
-// A namespace that is backed up is followed by its shard as one that moves is, and has the same record, with no
-// shard to go to. So it does not move meanwhile. Whoever makes the backup reads it part by part, on whichever node;
-// when it is over, or nobody goes on with it, it ends as a move that is given up does.
+// A backup is a move without a target shard. The shard tracks the namespace's changes, and the move record
+// prevents a concurrent move. The client reads the backup in parts, through any node. A finished or abandoned
+// backup is cleaned up like an aborted move.
 
 const (
-	// backupIdle is for how long nobody may go on with a backup, or a restore.
+	// backupIdle is the inactivity timeout of backups and restores.
 	backupIdle = time.Minute
-	// settleTime is how long a call works on what the mover would do else.
+	// settleTime limits how long a call spends on cleanup before leaving it to the mover.
 	settleTime = 2 * time.Second
 )
 
-// Backup names a backup that is being made.
+// Backup identifies a running backup.
 type Backup struct {
 	namespace    tenancy.NamespaceID
 	epoch, since uint64
 }
 
-// String is the backup as its callers spell it.
+// String returns the ID that clients use for the backup.
 func (b Backup) String() string { return fmt.Sprintf("%d-%d-%d", b.namespace, b.epoch, b.since) }
 
-// ParseBackup reads what String has written.
+// ParseBackup parses the result of Backup.String.
 func ParseBackup(text string) (b Backup, err error) {
 	if _, err := fmt.Sscanf(text, "%d-%d-%d", &b.namespace, &b.epoch, &b.since); err != nil || b.String() != text {
 		return b, errBackupOver
@@ -55,8 +55,8 @@ var (
 		"begin again")
 )
 
-// BeginBackup begins to back a namespace up; asked again with the same id of the request it returns the same backup. Its
-// error is tenancy.ErrNamespaceNotFound, or why it cannot.
+// BeginBackup starts a backup of a namespace. A retry with the same request ID returns the same backup. Its errors
+// include tenancy.ErrNamespaceNotFound.
 func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name, requestID string) (b Backup, err error) {
 	err = retryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
@@ -90,7 +90,7 @@ func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID
 	return b, err
 }
 
-// backup finds the record of a backup that is being made.
+// backup reads the record of a running backup.
 func (c *backupCatalog) backup(ctx context.Context, b Backup) (*Move, error) {
 	r, err := c.readMove(ctx, b.namespace)
 	if err != nil {
@@ -103,8 +103,8 @@ func (c *backupCatalog) backup(ctx context.Context, b Backup) (*Move, error) {
 	return &Move{Namespace: b.namespace, Record: r.message}, nil
 }
 
-// ReadBackup reads the part of a backup that begins at a place; nil is the first one. The last part has a state too.
-// The first one says whether the backup goes on with an earlier one.
+// ReadBackup reads the part of a backup that starts at from, which is nil for the first part. The first part
+// indicates whether the backup is incremental. The last part comes with a state.
 func (c *backupCatalog) ReadBackup(
 	ctx context.Context, b Backup, from []byte, since *internalv1.BackupState, bytesMax uint32,
 ) (*internalv1.ExportNamespaceResponse, *internalv1.BackupState, error) {
@@ -128,7 +128,7 @@ func (c *backupCatalog) ReadBackup(
 			export.Since, export.SinceBackup = since.GetState().GetRevision(), since.GetId()
 		}
 	}
-	now := c.nowMS() // what it has is newer
+	now := c.nowMS() // the exported data is at least this recent
 	part, err := c.client.Export(ctx, at, export)
 	if _, over := errors.AsType[*machine.WrongEpochError](err); over {
 		return nil, nil, errBackupOver
@@ -138,7 +138,7 @@ func (c *backupCatalog) ReadBackup(
 	}
 	if until := now + uint64(backupIdle.Milliseconds()); m.Record.GetUntilMs()+uint64(backupIdle.Milliseconds())/4 < until {
 		m.Record.UntilMs, m.Record.KeysDone, m.Record.Keys = until, part.GetKeysDone(), part.GetKeys()
-		if err := c.moves.KeepMove(ctx, m); err != nil && !errors.Is(err, ErrMoveOver) { // then the next part is refused
+		if err := c.moves.KeepMove(ctx, m); err != nil && !errors.Is(err, ErrMoveOver) { // in that case, the next read fails
 			return nil, nil, err
 		}
 	}
@@ -152,7 +152,7 @@ func (c *backupCatalog) ReadBackup(
 	}, err
 }
 
-// EndBackup ends a backup that is being made, of which all was read or not. One that has ended is left as it is.
+// EndBackup stops a backup, whether or not it was read completely. It is idempotent.
 func (c *backupCatalog) EndBackup(ctx context.Context, b Backup) error {
 	m, err := c.backup(ctx, b)
 	if err == nil {
@@ -164,7 +164,7 @@ func (c *backupCatalog) EndBackup(ctx context.Context, b Backup) error {
 	if err != nil {
 		return err
 	}
-	// At once: the shard would not know the new epoch until the mover comes, and refuse reads under it.
+	// Send the new epoch to the shard now. Otherwise it would reject reads until the mover runs.
 	if _, err := c.client.TakeMoveStep(ctx, stayAt(m), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY, Backup: b.since}); err != nil {
 		return err
 	}

@@ -19,35 +19,38 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A backup of a large cluster costs what has changed since the one before. It begins with a mark. Under the newest mark the shards list
-// the namespaces that are written to (shards/machine/mark.go), and the catalog lists the tenants and namespaces whose records change.
+// The cost of an incremental cluster backup is proportional to the changes since the previous backup. Each backup
+// starts by setting a mark. Under the newest mark, shards list the namespaces that are written
+// (shards/machine/mark.go), and the catalog lists the tenants and namespaces whose records change.
 //
-// K2: a change is listed in its own transaction, which commits only while that mark is the newest. And a backup reads nothing before
-// all its marks are set. So each change is in the backup, or listed under its mark or a later one.
+// K2: a change is listed in its own transaction, which commits only if the mark is still the newest. A backup
+// reads nothing until all its marks are set. Each change is therefore either in the backup, or listed under its
+// mark or a later mark.
 //
-// K3: a tenant that is created after the mark is left to the next backup, with its namespaces. Tenants and namespaces are read minutes
-// apart, so one that has taken the name of another would else be backed up with the other's API keys, or its data.
+// K3: a tenant created after the mark is left to the next backup, with its namespaces. Tenants and namespaces are
+// read minutes apart, so a tenant that reuses a name could otherwise be backed up with its predecessor's API keys
+// or data.
 
 const (
-	// markTime is how long a shard has to take a mark: longer than its leader's change takes.
+	// markTime is the timeout for marking a shard. It allows for a leader election.
 	markTime = 5 * time.Second
-	// marksAtOnce is how many shards are marked at the same time.
+	// marksAtOnce limits how many shards are marked concurrently.
 	marksAtOnce = 256
 )
 
-// hasMark reports whether a mark is one of the last ones.
+// hasMark reports whether a mark is among the retained marks.
 func hasMark(marks *internalv1.MarksRecord, mark *internalv1.Mark) bool {
 	back, tokens := marks.GetNumber()-mark.GetNumber(), marks.GetTokens()
 	return back < uint64(len(tokens)) && tokens[uint64(len(tokens))-1-back] == mark.GetToken()
 }
 
-// SetMark begins a backup of the whole cluster. goesOn says that Changed can list all that has changed since an earlier mark.
+// SetMark starts a cluster backup. incremental is true if Changed can list all changes since the earlier mark.
 func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMark) (mark *internalv1.ClusterMark, incremental bool, err error) {
 	cluster, err := c.clusterAtLevel(ctx, machine.LevelPacks)
 	if err != nil {
 		return nil, false, err
 	}
-	mark = &internalv1.ClusterMark{Mark: &internalv1.Mark{Token: rand.Uint64()}, Shards: make(map[uint64]*internalv1.Mark)} //nolint:gosec // chance, not secrecy
+	mark = &internalv1.ClusterMark{Mark: &internalv1.Mark{Token: rand.Uint64()}, Shards: make(map[uint64]*internalv1.Mark)} //nolint:gosec // not security-sensitive
 	err = retryConflicts(ctx, func() error {
 		r, err := read(ctx, c.store, marksKey, &internalv1.MarksRecord{})
 		if err != nil {
@@ -63,7 +66,7 @@ func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMa
 	if err != nil {
 		return nil, false, err
 	}
-	if cluster, err = c.clusterAtLevel(ctx, 0); err != nil { // after the mark, so that all that is left out is listed under it
+	if cluster, err = c.clusterAtLevel(ctx, 0); err != nil { // after the mark, so that skipped tenants are listed under it
 		return nil, false, err
 	}
 	if mark.NextNamespaceId = cluster.GetNextNamespaceId(); cluster.GetTenantsNumbered() {
@@ -73,8 +76,8 @@ func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMa
 	return mark, incremental && known, err
 }
 
-// markShards has the shards take a mark, and reports whether they all know their earlier ones. A shard that had none is new: what it
-// has was created or has moved since, which the catalog lists.
+// markShards sets a mark on the data shards, and reports whether they all still have their earlier marks. A shard
+// without an earlier mark is new. Its namespaces were created or moved since then, so the catalog lists them.
 func (c *backupCatalog) markShards(ctx context.Context, mark, since *internalv1.ClusterMark) (known bool, err error) {
 	list, err := c.dataShards(ctx)
 	if err != nil {
@@ -110,7 +113,7 @@ func (c *backupCatalog) markShards(ctx context.Context, mark, since *internalv1.
 	return known, err //nolint:wrapcheck // the context's
 }
 
-// checkMark refuses a mark that the cluster has not set, or has forgotten. So whoever reads with one is in the audit log.
+// checkMark rejects an unknown or expired mark. This ensures that every backup appears in the audit log.
 func (c *backupCatalog) checkMark(ctx context.Context, mark *internalv1.ClusterMark) error {
 	r, err := read(ctx, c.store, marksKey, &internalv1.MarksRecord{})
 	if err == nil && !hasMark(r.message, mark.GetMark()) {
@@ -119,8 +122,9 @@ func (c *backupCatalog) checkMark(ctx context.Context, mark *internalv1.ClusterM
 	return err
 }
 
-// Changed lists a page of the tenants, and TENANT/NAMESPACE, that have changed between two marks, or after them. next is nil at the end.
-// The catalog comes after the shards: a namespace that leaves a shard meanwhile takes its row along, and is found there.
+// Changed returns a page of the TENANT and TENANT/NAMESPACE names that changed between two marks or later. next is
+// nil at the end. The catalog is listed after the shards, because a namespace that moves during the listing
+// disappears from its shard's list and appears in the catalog's.
 func (c *backupCatalog) Changed(ctx context.Context, since, mark *internalv1.ClusterMark, from *internalv1.ChangedPlace) (names []string, next *internalv1.ChangedPlace, err error) {
 	if err := c.checkMark(ctx, since); err != nil {
 		return nil, nil, err
@@ -147,7 +151,7 @@ func (c *backupCatalog) Changed(ctx context.Context, since, mark *internalv1.Clu
 	return names, next, err
 }
 
-// changedOn lists a page of what has changed on a shard.
+// changedOn returns a page of one shard's changes.
 func (c *backupCatalog) changedOn(ctx context.Context, shard uint64, req *internalv1.ChangedRequest) (names []string, next *internalv1.ChangedPlace, err error) {
 	page, err := responseAs[*internalv1.ChangedResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
@@ -164,7 +168,7 @@ func (c *backupCatalog) changedOn(ctx context.Context, shard uint64, req *intern
 	return slices.Collect(maps.Values(found)), next, err
 }
 
-// ForgetChanges removes some of what is listed under marks that are forgotten. It reports whether there may be more.
+// ForgetChanges deletes a batch of the changes listed under expired marks. It reports whether there may be more.
 func (c *backupCatalog) ForgetChanges(ctx context.Context) (more bool, err error) {
 	marks, err := read(ctx, c.store, marksKey, &internalv1.MarksRecord{})
 	if err != nil || marks.message.GetNumber() <= machine.MarksKept {

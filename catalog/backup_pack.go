@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// packedBytes is how many bytes of rows are read for one answer, about.
+	// packedBytes is the approximate size limit for the rows of one response.
 	packedBytes = 16 << 20
-	// exportsAtOnce is how many shards are read side by side. One would mostly wait for its round between replicas, or for the disk.
+	// exportsAtOnce limits concurrent shard reads, which mostly wait for a ReadIndex round or the disk.
 	exportsAtOnce = 3
-	// packedKeys is how many API keys the tenants of one answer have, about.
+	// packedKeys is the approximate limit for the API keys in one response.
 	packedKeys = 5000
 )
 
 var errMarkUnknown = stateError("the backup mark is unknown or has expired", "start a new backup")
 
-// A Selection is some tenants, or TENANT/NAMESPACE: those that it names, or else up to Limit after a name.
+// A Selection selects TENANT or TENANT/NAMESPACE names: either Names, or up to Limit names after After.
 type Selection struct {
 	Names []string
 	After string
 	Limit uint64
 }
 
-// selected reads the records of a selection, for the backup that has begun with a mark.
+// selected validates a backup's mark and reads the records of a selection.
 func selected[R any, M pointer[R]](ctx context.Context, c *backupCatalog, mark *internalv1.ClusterMark, prefix string, s Selection) (names []string, records []record[M], err error) {
 	if err := c.checkMark(ctx, mark); err != nil {
 		return nil, nil, err
@@ -53,15 +53,15 @@ func isAfter(mark *internalv1.ClusterMark, r *internalv1.TenantRecord) bool {
 	return mark.GetNextTenantNumber() != 0 && r.GetNumber() >= mark.GetNextTenantNumber()
 }
 
-// PackedTenant is what a backup has of a tenant, besides its namespaces.
+// PackedTenant is the backup of a tenant, without its namespaces.
 type PackedTenant struct {
 	Name string
-	// State is nil if there is no such tenant, it is being deleted or restored, or was created after the mark.
+	// State is nil if the tenant does not exist, is being deleted or restored, or was created after the mark.
 	State     *internalv1.TenantBackupState
 	Restoring bool
 }
 
-// PackTenants reads the first tenants of a selection, as many as fit.
+// PackTenants reads as many tenants of a selection as fit in one response.
 func (c *backupCatalog) PackTenants(ctx context.Context, mark *internalv1.ClusterMark, s Selection) (list []PackedTenant, err error) {
 	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
@@ -85,21 +85,22 @@ func (c *backupCatalog) PackTenants(ctx context.Context, mark *internalv1.Cluste
 	return list, c.addCredentials(ctx, states)
 }
 
-// PackedNamespace is what a backup has of a namespace.
+// PackedNamespace is the backup of a namespace.
 type PackedNamespace struct {
 	// Name is TENANT/NAMESPACE.
 	Name string
-	// State is nil if there is no such namespace here. It lacks the counters if the namespace is too large, moves, or is unreached.
+	// State is nil if this cluster does not have the namespace. It lacks the counters if the namespace is too
+	// large, moving or unreachable.
 	State *internalv1.BackupState
-	// Rows are all its rows, each after its length.
+	// Rows has all rows of the namespace, each prefixed with its length.
 	Rows []byte
-	// Ages are those of them that tell when it had which revision.
+	// Ages are the rows that map times to revisions.
 	Ages []*internalv1.MovedRow
-	// Unreached says that its shard has not taken the mark.
+	// Unreached is true if the namespace's shard could not be marked.
 	Unreached bool
 }
 
-// PackNamespaces reads the first namespaces of a selection, as many as fit. Each shard is asked once.
+// PackNamespaces reads as many namespaces of a selection as fit in one response. It queries each shard once.
 func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.ClusterMark, s Selection) ([]PackedNamespace, error) {
 	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
@@ -112,7 +113,7 @@ func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.Clu
 	if err := c.leaveOut(ctx, mark, names, records); err != nil {
 		return nil, err
 	}
-	exported, err := c.exportAll(ctx, mark, records) // what is left of each shard's answer
+	exported, err := c.exportAll(ctx, mark, records) // consumed by the loop below
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +161,7 @@ func (c *backupCatalog) leaveOut(ctx context.Context, mark *internalv1.ClusterMa
 	return nil
 }
 
-// exportAll asks the shards of some namespaces for them, in the order in which they are needed, until the answers have packedBytes.
+// exportAll queries the shards of the namespaces in order, until the responses total packedBytes.
 func (c *backupCatalog) exportAll(
 	ctx context.Context, mark *internalv1.ClusterMark, records []record[*internalv1.NamespaceRecord],
 ) (map[uint64][]*internalv1.SmallNamespace, error) {
@@ -191,7 +192,7 @@ func (c *backupCatalog) exportAll(
 	return exported, asking.Wait() //nolint:wrapcheck // that of exportSmall
 }
 
-// exportSmall asks a shard for those of some namespaces that it has.
+// exportSmall exports the given namespaces that are on one shard.
 func (c *backupCatalog) exportSmall(ctx context.Context, shard uint64, records []record[*internalv1.NamespaceRecord]) ([]*internalv1.SmallNamespace, error) {
 	req := &internalv1.ExportSmall{}
 	for _, r := range records {

@@ -9,13 +9,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A backup of a tenant is what the catalog knows of it, and backups of its namespaces. Restored, it is suspended until all
-// of its namespaces are there: whoever restores them can stop at any moment and go on later, and nobody sees a part.
-// What is counted for it begins anew, and so do the numbers that the cluster gives out.
+// A tenant backup consists of the tenant's catalog records and the backups of its namespaces. A restored tenant is
+// suspended until all its namespaces are restored, so a restore can be resumed and clients never see partial data.
+// The tenant's counters start again, and the cluster assigns new numbers.
 
-// ExportTenant reads what a backup of a tenant needs besides its namespaces, whose names it returns too. It returns
-// tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being deleted. One that is being restored is refused: a
-// backup of it would lack what is still missing, and nobody could tell.
+// ExportTenant reads a tenant's records and the names of its namespaces for a backup. It returns
+// tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being deleted. It rejects a tenant
+// that is being restored, because the backup would be silently incomplete.
 func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (state *internalv1.TenantBackupState, namespaces []string, err error) {
 	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {
@@ -47,7 +47,7 @@ func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (
 	return state, namespaces, c.Note(ctx, refOf(id, owner.message), string(id), fmt.Sprintf("backed up, with %d API keys", len(state.GetApiKeys())))
 }
 
-// settingsOf is what operators and the tenant itself have set of it, as a record.
+// settingsOf returns a record with only the tenant's configurable fields.
 func settingsOf(r *internalv1.TenantRecord) *internalv1.TenantRecord {
 	settings := &internalv1.TenantRecord{
 		Plan: r.GetPlan(), Limits: r.GetLimits(), Weight: r.GetWeight(), Description: r.GetDescription(), Origins: r.GetOrigins(),
@@ -59,7 +59,7 @@ func settingsOf(r *internalv1.TenantRecord) *internalv1.TenantRecord {
 	return settings
 }
 
-// tenantState is the backup of a tenant without its credentials.
+// tenantState returns the backup of a tenant without its credentials.
 func (c *backupCatalog) tenantState(cluster *internalv1.ClusterRecord, name string, r *internalv1.TenantRecord) *internalv1.TenantBackupState {
 	return &internalv1.TenantBackupState{
 		Tenant: name, TimeMs: c.nowMS(), ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), Record: settingsOf(r),

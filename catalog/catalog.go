@@ -1,6 +1,5 @@
-// Package catalog keeps what the platform knows of itself in its own key space:
-// the system namespace on the system shard. Its records are typed here; nobody
-// else spells their keys.
+// Package catalog stores the cluster's metadata as typed records in the system namespace on the system shard. No
+// other package constructs their keys.
 //
 //	cluster                      ClusterRecord
 //	nodes/<node>                 NodeRecord
@@ -21,12 +20,13 @@
 //	operators/<name>             OperatorRecord
 //	etcd-users/<user>            EtcdNameRecord, as are etcd-roles/<role> and etcd-homes/<name>
 //
-// Names are of [a-z0-9-], key ids of letters and digits, and node ids are UUIDs,
-// so the slashes separate.
+// Names consist of [a-z0-9-], key IDs are alphanumeric and node IDs are UUIDs, so none of them contains a slash.
 //
-// Every record is changed by compare-and-set on what was read. A node follows the
-// records by one watch, which keeps two memories true: the cache of those that
-// requests need, and the Directory of nodes and placements.
+// Every write is a compare-and-set against the records that were read. Each node runs one watch on the records,
+// which keeps the record cache and the Directory of nodes and placements up to date.
+//
+// A Catalog consists of one component per concern, and each file name starts with the name of its component. The
+// components share a record store (store.go). New shows their other dependencies.
 package catalog
 
 import (
@@ -44,28 +44,26 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Host reaches the shards, wherever their replicas are.
+// Host sends requests to shards, on any node.
 type Host interface {
-	// Propose applies a command and returns its answer.
+	// Propose applies a command and returns its response.
 	Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (proto.Message, error)
-	// Query answers a read: a GetRequest by a GetResponse, a RangeRequest by a
-	// RangeResponse.
+	// Query performs a read, such as a GetRequest or a RangeRequest, and returns the matching response.
 	Query(ctx context.Context, shard shards.ShardID, ns tenancy.NamespaceID, c shards.Consistency, request proto.Message) (proto.Message, error)
-	// Watch yields the answers of one watch until it ends, and then why.
+	// Watch yields the responses of a watch, followed by the error that ended it.
 	Watch(ctx context.Context, shard shards.ShardID, owner watch.Owner, spec watch.Spec) iter.Seq2[watch.Answer, error]
 }
 
-// Config is how the catalog is kept. Zero fields take the defaults.
+// Config configures a Catalog. Zero fields use the defaults.
 type Config struct {
-	// FreshFor is for how long the records in memory are used after they were
-	// last known to be all that there is, while the system shard can be reached: longer
-	// than its leader's change takes, which is to make nobody wait. Default 5 s.
+	// FreshFor is how long cached records are used after they were last confirmed to be current, while the system
+	// shard is reachable. It should exceed a leader election, so that elections do not delay requests. Default 5
+	// s.
 	FreshFor time.Duration
 }
 
-// A Catalog reads and changes the records. Look-ups that every request makes
-// are answered from a bounded cache; Run keeps it true. Safe for concurrent
-// use.
+// A Catalog reads and changes the records. Per-request lookups use a bounded cache, which Run keeps up to date. A
+// Catalog is safe for concurrent use.
 type Catalog struct {
 	*store
 	*follower
@@ -88,9 +86,8 @@ type Catalog struct {
 	*backfillCatalog
 }
 
-// New makes a catalog. Run keeps the directory true as well; the host may need
-// it to find the system shard. now is the clock of times that are written, and
-// of how long ago something was known.
+// New creates a catalog. Run also updates directory, which host may need to find the system shard. now is the
+// clock for stored timestamps and cache freshness.
 func New(host Host, directory *Directory, cfg Config, now func() time.Time, log *slog.Logger) (*Catalog, error) {
 	records, err := newCache(recordsCachedMax)
 	if err != nil {

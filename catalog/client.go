@@ -21,7 +21,7 @@ import (
 // shardClient sends the platform's commands and reads to data shards. It does not access catalog records.
 type shardClient struct{ host Host }
 
-// proposeAt applies a command of the platform to a tenant's namespace.
+// proposeAt applies a command to a namespace as the system tenant.
 func (c *shardClient) proposeAt(ctx context.Context, at Route, command *internalv1.Command) (proto.Message, error) {
 	command.NamespaceId, command.Epoch = uint64(at.Namespace), at.Epoch
 	return c.host.Propose(ctx, at.Shard, tenancy.SystemTenant, command) //nolint:wrapcheck // callers say what it was for
@@ -32,7 +32,7 @@ func (c *shardClient) query(ctx context.Context, shard shards.ShardID, ns tenanc
 	return c.host.Query(ctx, shard, ns, shards.Linearizable, request)
 }
 
-// TakeMoveStep has a shard take a step of a move, under an epoch.
+// TakeMoveStep applies one step of a move on a shard, at the route's epoch.
 func (c *shardClient) TakeMoveStep(ctx context.Context, at Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
 	response, err := responseAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
 		Operation: &internalv1.Command_MoveNamespace{MoveNamespace: step},
@@ -46,7 +46,7 @@ func (c *shardClient) TakeMoveStep(ctx context.Context, at Route, step *internal
 	return response, nil
 }
 
-// errNotYet says that the leader of a shard has yet to raise its level, as it does soon after the cluster.
+// errNotYet means that a shard has not yet raised its feature level, which it does shortly after the cluster.
 var errNotYet = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
 	What: "the shard does not support moves yet", Advice: "nothing was applied, try again", RetryAfter: 100 * time.Millisecond,
@@ -56,13 +56,13 @@ func verbOf(step internalv1.MoveStep) string {
 	return strings.ToLower(strings.TrimPrefix(step.String(), "MOVE_STEP_"))
 }
 
-// takeSteps takes steps one after another, each under the next epoch and until nothing is left to do in it. It tells
-// whether it has come to their end, and takes no other part once it has taken too long.
+// takeSteps runs each step to completion, at consecutive epochs. It returns false if a step still has work left
+// after the time limit.
 func (c *shardClient) takeSteps(ctx context.Context, at Route, rowsMax uint32, most time.Duration, kinds ...internalv1.MoveStep) (done bool, err error) {
 	for began := time.Now(); len(kinds) > 0; {
 		part, err := c.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: kinds[0], RowsMax: rowsMax})
 		late, ok := errors.AsType[*machine.WrongEpochError](err)
-		further := ok && len(kinds) > 1 && late.Epoch == at.Epoch+1 // somebody else has taken this one
+		further := ok && len(kinds) > 1 && late.Epoch == at.Epoch+1 // another node has completed this step
 		switch {
 		case err != nil && !further:
 			return false, err
@@ -76,7 +76,7 @@ func (c *shardClient) takeSteps(ctx context.Context, at Route, rowsMax uint32, m
 	return true, nil
 }
 
-// Export reads the next part of a namespace that moves.
+// Export reads the next part of a moving namespace.
 func (c *shardClient) Export(ctx context.Context, at Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
 	part, err := responseAs[*internalv1.ExportNamespaceResponse](c.query(ctx, at.Shard, at.Namespace, req))
 	if err != nil {
@@ -85,13 +85,12 @@ func (c *shardClient) Export(ctx context.Context, at Route, req *internalv1.Expo
 	return part, nil
 }
 
-// DropMoved removes a slice of what a shard has of a namespace that another one serves. It reports whether there is
-// more.
+// DropMoved deletes a batch of the rows that a move has left on a shard. It reports whether more remain.
 func (c *shardClient) DropMoved(ctx context.Context, at Route, rowsMax uint32) (more bool, err error) {
 	return c.dropSlice(ctx, at, &internalv1.DropNamespaceSlice{RowsMax: rowsMax, Moved: true})
 }
 
-// dropSlice removes a slice of what a shard has of a namespace, and reports whether there is more.
+// dropSlice deletes a batch of a namespace's rows, and reports whether more remain.
 func (c *shardClient) dropSlice(ctx context.Context, p Route, slice *internalv1.DropNamespaceSlice) (more bool, err error) {
 	done, err := responseAs[*internalv1.DropNamespaceSliceResponse](c.proposeAt(ctx, p, &internalv1.Command{
 		Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: slice},
@@ -110,7 +109,7 @@ func (c *shardClient) stateOf(ctx context.Context, shard shards.ShardID, id tena
 	return state, nil
 }
 
-// checkEmpty refuses to restore over a namespace that has anything.
+// checkEmpty returns an error if a namespace has keys or leases, or if another cluster serves it.
 func (c *shardClient) checkEmpty(ctx context.Context, tenant tenancy.TenantID, name string, r *internalv1.NamespaceRecord) error {
 	if err := checkHere(r); err != nil {
 		return err

@@ -23,18 +23,17 @@ type clusterCatalog struct {
 	moves *moveCatalog
 }
 
-// Records is the cluster's records of nodes and shards, as of one revision.
+// Records is a snapshot of the node and shard records at one revision.
 type Records struct {
-	// Directory is the nodes, the placements and the cluster. It is not to be
-	// changed.
+	// Directory has the node, placement and cluster records. It must not be modified.
 	Directory *internalv1.Directory
-	// Live is the boot ids of the nodes that show signs of life, by node id.
+	// Live maps the IDs of nodes that hold a liveness lease to their boot IDs.
 	Live map[string]string
 
 	revisions map[string]uint64 // by key
 }
 
-// Records reads the records of nodes and shards, current as of the call.
+// Records reads the node and shard records. The read is linearizable.
 func (c *clusterCatalog) Records(ctx context.Context) (*Records, error) {
 	r := &Records{Directory: emptyDirectory(), Live: make(map[string]string), revisions: make(map[string]uint64)}
 	cluster, err := c.get(ctx, clusterKey)
@@ -65,11 +64,11 @@ func (r *Records) add(kv *flotillav1.KeyValue) error {
 	return setRecord(r.Directory, kv.GetKey(), kv.GetValue(), false)
 }
 
-// Change begins a change of what was read.
+// Change starts a transaction based on this snapshot.
 func (r *Records) Change() *Change { return &Change{read: r} }
 
-// A Change is a transaction on the records of nodes and shards. It is refused
-// unless every record that it touches is as it was read.
+// A Change is a transaction on node and shard records. It fails if a record that it touches has changed since the
+// snapshot.
 type Change struct {
 	read *Records
 	txn  change
@@ -88,25 +87,23 @@ func (t *Change) PutPlacement(id shards.ShardID, placed *internalv1.PlacementRec
 	t.put(placementKey(id), placed)
 }
 
-// PutCluster writes the cluster's record. The numbers of namespaces come from it
-// too, so a change with it may meet conflicts often.
+// PutCluster writes the cluster's record. Namespace creation also writes it, so conflicts can be frequent.
 func (t *Change) PutCluster(cluster *internalv1.ClusterRecord) { t.put(clusterKey, cluster) }
 
 func (t *Change) put(key string, message proto.Message) {
 	t.txn.replace(key, t.read.revisions[key], message)
 }
 
-// PutStep notes a step of placement in one of StepsMax places.
+// PutStep writes a placement step to one of the StepsMax slots of the history.
 func (t *Change) PutStep(slot int, step *internalv1.PlacementStepRecord) {
 	t.txn.put(stepKey(slot%StepsMax), step)
 }
 
-// Commit applies a change whole, or returns ErrConflict with nothing changed.
+// Commit applies a change atomically, or returns ErrConflict and changes nothing.
 func (c *clusterCatalog) Commit(ctx context.Context, t *Change) error { return c.commit(ctx, &t.txn) }
 
-// ChangeRecords has an operator's act change records of nodes and shards, until nobody else changes
-// them in between. What edit says of the act goes to the audit log; nothing is changed if it says
-// nothing.
+// ChangeRecords applies an operator's edit to the node and shard records, and retries on conflicts. The subject
+// and detail go to the audit log. If detail is empty, nothing is written.
 func (c *clusterCatalog) ChangeRecords(ctx context.Context, edit func(*Records, *Change) (subject, detail string, err error)) error {
 	return retryConflicts(ctx, func() error {
 		records, err := c.Records(ctx)
@@ -123,8 +120,8 @@ func (c *clusterCatalog) ChangeRecords(ctx context.Context, edit func(*Records, 
 	})
 }
 
-// FindNode finds a node by its id or, among those that were not removed, by its name. The record is
-// the caller's own. It returns ErrNodeNotFound or ErrNodeRemoved.
+// FindNode finds a node by ID, or by name unless it was removed, and returns a copy of its record. It returns
+// ErrNodeNotFound or ErrNodeRemoved.
 func (r *Records) FindNode(name string) (string, *internalv1.NodeRecord, error) {
 	for id, node := range r.Directory.GetNodes() {
 		gone := node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED
@@ -138,15 +135,15 @@ func (r *Records) FindNode(name string) (string, *internalv1.NodeRecord, error) 
 	return "", nil, ErrNodeNotFound
 }
 
-// StepsMax is how many steps of placement are kept.
+// StepsMax is the length of the placement history.
 const StepsMax = 1000
 
-// Steps lists the steps of placement that are kept, the newest first, and the place for the next one.
+// Steps returns the placement history, newest first, and the slot for the next step.
 func (c *clusterCatalog) Steps(ctx context.Context) (steps []*internalv1.PlacementStepRecord, next int, err error) {
 	slots := make(map[*internalv1.PlacementStepRecord]int)
 	_, err = listAs(ctx, c.store, span{prefix: stepsPrefix}, func(slot string, r record[*internalv1.PlacementStepRecord]) (err error) {
 		steps = append(steps, r.message)
-		if !strings.HasPrefix(slot, moveStepMark) { // else it is in none of the others' places
+		if !strings.HasPrefix(slot, moveStepMark) { // namespace moves have separate slots
 			slots[r.message], err = strconv.Atoi(slot)
 		}
 		return err
@@ -165,8 +162,7 @@ func (c *clusterCatalog) Steps(ctx context.Context) (steps []*internalv1.Placeme
 	return steps, 0, nil
 }
 
-// Placement reads the placement of a shard, current as of the call; nil if there
-// is none.
+// Placement returns a shard's placement, or nil if it has none. The read is linearizable.
 func (c *clusterCatalog) Placement(ctx context.Context, id shards.ShardID) (*internalv1.PlacementRecord, error) {
 	r, err := read(ctx, c.store, placementKey(id), &internalv1.PlacementRecord{})
 	if err != nil || !r.exists() {
@@ -175,16 +171,15 @@ func (c *clusterCatalog) Placement(ctx context.Context, id shards.ShardID) (*int
 	return r.message, nil
 }
 
-// ChangePlacement reads the placement of a shard and writes what edit makes of
-// it, until nobody else changes it in between. An edit that returns false leaves
-// it as it is, as does a placement that does not exist.
+// ChangePlacement applies edit to a shard's placement, and retries on conflicts. It writes nothing if edit returns
+// false or the placement does not exist.
 func (c *clusterCatalog) ChangePlacement(ctx context.Context, id shards.ShardID, edit func(*internalv1.PlacementRecord) bool) error {
 	return changeOne(ctx, c.store, placementKey(id), func(r record[*internalv1.PlacementRecord]) (bool, error) {
 		return r.exists() && edit(r.message), nil
 	})
 }
 
-// NewNode is the record of a node that joins, from what it says of itself.
+// NewNode returns the record for a joining node, based on what the node has reported.
 func NewNode(reported *internalv1.NodeRecord, now time.Time) *internalv1.NodeRecord {
 	node := proto.CloneOf(reported)
 	node.State = internalv1.NodeState_NODE_STATE_ACTIVE

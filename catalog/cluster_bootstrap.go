@@ -11,37 +11,32 @@ import (
 )
 
 const (
-	// firstNamespaceID is the number of the first namespace of a tenant; the
-	// ones before it are the platform's.
+	// firstNamespaceID is the lowest number of a tenant's namespace. Lower numbers are reserved for the platform.
 	firstNamespaceID = 1024
-	// replicationDefault is how many voters a shard has, once there are nodes
-	// enough.
+	// replicationDefault is the default number of voters per shard.
 	replicationDefault = 3
 )
 
-// Bootstrap is what a cluster begins with: its first node, which runs the system
-// shard already.
+// Bootstrap describes a new cluster and its first node, which already runs the system shard.
 type Bootstrap struct {
 	// ClusterID is the cluster's UUID.
 	ClusterID string
 	// NodeID is the node's UUID.
 	NodeID string
-	// Node is what the node says of itself; its state and times are set here.
+	// Node is the node's own description. EnsureCluster sets its state and timestamps.
 	Node *internalv1.NodeRecord
 	// DataShards are the shards that namespaces are placed on.
 	DataShards []shards.ShardID
-	// Replication is how many voters a shard has, once there are nodes enough. It
-	// is odd; default 3.
+	// Replication is the number of voters per shard, once there are enough nodes. It must be odd. Default 3.
 	Replication int
 }
 
-// EnsureCluster writes the records of a new cluster, with a first replica of
-// each shard on its only node. Those of a cluster from before nodes were
-// recorded get what they lack. On one that is complete it changes nothing.
+// EnsureCluster writes the records of a new cluster, with the first replica of each shard on its only node. For a
+// cluster that predates node records, it adds the missing records. Otherwise it does nothing.
 func (c *clusterCatalog) EnsureCluster(ctx context.Context, b Bootstrap) error {
 	err := retryConflicts(ctx, func() error { return c.ensureCluster(ctx, b) })
 	if errors.Is(err, ErrConflict) {
-		return nil // somebody else wrote them
+		return nil // the records were written concurrently
 	}
 	return err
 }
@@ -67,7 +62,7 @@ func (c *clusterCatalog) ensureCluster(ctx context.Context, b Bootstrap) error {
 			t.replace(placementKey(id), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_FIRST))
 		}
 	}
-	for _, s := range list { // of a cluster from before: they run
+	for _, s := range list { // an older cluster's shards are already running
 		t.replace(placementKey(s.id), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_VOTER))
 	}
 	t.replace(placementKey(shards.SystemShard), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_VOTER))
@@ -79,7 +74,7 @@ func (c *clusterCatalog) ensureCluster(ctx context.Context, b Bootstrap) error {
 	return c.commit(ctx, &t)
 }
 
-// lonePlacement is the placement of a shard with one replica.
+// lonePlacement returns a placement with a single replica.
 func lonePlacement(node string, state internalv1.ReplicaState) *internalv1.PlacementRecord {
 	return &internalv1.PlacementRecord{
 		Replicas:      []*internalv1.ReplicaRecord{{ReplicaId: shards.FirstReplica, NodeId: node, State: state}},
@@ -87,7 +82,7 @@ func lonePlacement(node string, state internalv1.ReplicaState) *internalv1.Place
 	}
 }
 
-// ClusterID is the id of the cluster, which no other one has.
+// ClusterID returns the cluster's unique ID.
 func (c *clusterCatalog) ClusterID(ctx context.Context) (string, error) {
 	cluster, err := c.clusterAtLevel(ctx, 0)
 	return cluster.GetClusterId(), err

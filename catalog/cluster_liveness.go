@@ -14,14 +14,12 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// leasesMax bounds the leases of the system namespace: one for each node, and
-// those that ended nodes leave for a few seconds.
+// leasesMax limits the leases of the system namespace. Each node has one, which can outlive it by a few seconds.
 const leasesMax = 100_000
 
-// ClonedError says that another process has joined with a node's identity: one of
-// the two runs on a copy of the other's data directory.
+// ClonedError means that another process has joined with a node's identity, because its data directory was copied.
 type ClonedError struct {
-	// NodeID is the identity that both have.
+	// NodeID is the shared identity.
 	NodeID string
 	// BootID is the process that joined last.
 	BootID string
@@ -31,8 +29,7 @@ func (e *ClonedError) Error() string {
 	return fmt.Sprintf("another process joined as node %s: the data directory was copied; run one of the two, and give the other an empty directory", e.NodeID)
 }
 
-// GrantLiveLease begins a lease for a node's sign of life. ttl is in whole
-// seconds.
+// GrantLiveLease grants a node's liveness lease. ttl must be whole seconds.
 func (c *clusterCatalog) GrantLiveLease(ctx context.Context, ttl time.Duration) (lease int64, err error) {
 	var b [8]byte
 	rand.Read(b[:]) // it never fails
@@ -44,8 +41,7 @@ func (c *clusterCatalog) GrantLiveLease(ctx context.Context, ttl time.Duration) 
 	return lease, err
 }
 
-// KeepLive renews the lease of a node's sign of life. kept is false if the lease
-// has ended.
+// KeepLive renews a liveness lease. kept is false if the lease has expired.
 func (c *clusterCatalog) KeepLive(ctx context.Context, lease int64) (kept bool, err error) {
 	response, err := c.propose(ctx, &internalv1.Command{Operation: &internalv1.Command_KeepAlive{
 		KeepAlive: &flotillav1.KeepAliveRequest{Ids: []int64{lease}},
@@ -57,7 +53,7 @@ func (c *clusterCatalog) KeepLive(ctx context.Context, lease int64) (kept bool, 
 	return ok && len(renewed.GetLeases()) == 1 && renewed.GetLeases()[0].GetTtl().AsDuration() > 0, nil
 }
 
-// EndLive ends the lease of a node's sign of life, and the sign with it.
+// EndLive revokes a liveness lease, which deletes the node's liveness key.
 func (c *clusterCatalog) EndLive(ctx context.Context, lease int64) error {
 	_, err := c.propose(ctx, &internalv1.Command{Operation: &internalv1.Command_RevokeLease{
 		RevokeLease: &flotillav1.RevokeLeaseRequest{RequestId: rand.Text(), Id: lease},
@@ -65,9 +61,8 @@ func (c *clusterCatalog) EndLive(ctx context.Context, lease int64) error {
 	return err
 }
 
-// ShowLive attaches a node's sign of life to its lease, unless it is there
-// already. Who joined last under the node's id is the node: every other process
-// gets a *ClonedError. A node without a record gets ErrNodeNotFound.
+// ShowLive attaches a node's liveness key to its lease, if necessary. Only the process that joined last with the
+// node's ID succeeds, and others get a *ClonedError. An unknown node gets ErrNodeNotFound.
 func (c *clusterCatalog) ShowLive(ctx context.Context, node, boot string, lease int64) error {
 	return retryConflicts(ctx, func() error {
 		r, err := read(ctx, c.store, nodeKey(node), &internalv1.NodeRecord{})
@@ -93,7 +88,7 @@ func (c *clusterCatalog) ShowLive(ctx context.Context, node, boot string, lease 
 	})
 }
 
-// ErrRepairing says that another node is rebuilding its store.
+// ErrRepairing means that another node is rebuilding its store.
 var ErrRepairing = errors.New("another node is rebuilding its store")
 
 // BeginRepair takes the cluster's lock for rebuilding a store, unless the node has it. It returns ErrRepairing if another node has it.

@@ -14,22 +14,21 @@ import (
 )
 
 var (
-	// ErrNodeNotFound says that the cluster has no node of this id.
+	// ErrNodeNotFound means that the cluster has no such node.
 	ErrNodeNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_NODE_NOT_FOUND, Code: codes.NotFound,
 		What:   "the cluster has no such node",
 		Advice: "list the nodes (`flotilla node list`)",
 	}
-	// ErrNodeRemoved says that the node was removed for good.
+	// ErrNodeRemoved means that the node was permanently removed.
 	ErrNodeRemoved = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
 		What: "the node was removed from the cluster",
 	}
 )
 
-// Drain asks a node to lead nothing and to get no replicas, because a process of
-// it is about to stop for a while; nothing changes if another one is the node by
-// now. It returns ErrNodeNotFound or ErrNodeRemoved.
+// Drain marks a node that is about to stop, so that it leads no shards and gets no new replicas. It does nothing
+// if the node's boot ID has changed. It returns ErrNodeNotFound or ErrNodeRemoved.
 func (c *clusterCatalog) Drain(ctx context.Context, id, boot string) error {
 	return c.setNodeState(ctx, id, boot, internalv1.NodeState_NODE_STATE_DRAINING)
 }
@@ -40,9 +39,9 @@ func (c *clusterCatalog) Activate(ctx context.Context, id string) error {
 	return c.setNodeState(ctx, id, "", internalv1.NodeState_NODE_STATE_ACTIVE)
 }
 
-// NoteRoom notes whether the disk of a node, which is the process boot, has room: without
-// it the node is to lead nothing and to get no replicas. Nothing changes if that process
-// is about to stop. It returns ErrNodeNotFound or ErrNodeRemoved.
+// NoteRoom records whether a node has free disk space. A full node leads no shards and gets no new replicas. It
+// does nothing if the node is about to stop or its boot ID has changed. It returns ErrNodeNotFound or
+// ErrNodeRemoved.
 func (c *clusterCatalog) NoteRoom(ctx context.Context, id, boot string, hasSpace bool) error {
 	from, to := internalv1.NodeState_NODE_STATE_ACTIVE, internalv1.NodeState_NODE_STATE_FULL
 	if hasSpace {
@@ -51,10 +50,9 @@ func (c *clusterCatalog) NoteRoom(ctx context.Context, id, boot string, hasSpace
 	return c.setNodeState(ctx, id, boot, to, from)
 }
 
-// RemoveNode takes a node out of the cluster that shows no sign of life: its replicas
-// are replaced, and it is not let in again. The node is found by its id or its name.
-// It returns ErrNodeNotFound, ErrNodeRemoved, or a *tenancy.WrongStateError if it
-// lives, or no other hosts replicas: a node that is alone gives no sign of life.
+// RemoveNode permanently removes a dead node, given by ID or name. Its replicas are replaced. It returns
+// ErrNodeNotFound, ErrNodeRemoved, or a *tenancy.WrongStateError if the node is alive or no other node hosts
+// replicas. The latter check is needed because a single node holds no liveness lease.
 func (c *clusterCatalog) RemoveNode(ctx context.Context, name string) error {
 	return c.ChangeRecords(ctx, func(records *Records, t *Change) (subject, detail string, err error) {
 		id, node, err := records.FindNode(name)
@@ -82,8 +80,8 @@ func othersHost(records *Records, id string) bool {
 	return false
 }
 
-// setNodeState sets the state of a node, if it is the process boot, or any if that
-// is empty, and if its state is one of those in from, or any if there are none.
+// setNodeState sets a node's state if its boot ID is boot and its state is in from. An empty boot or from matches
+// any node.
 func (c *clusterCatalog) setNodeState(ctx context.Context, id, boot string, state internalv1.NodeState, from ...internalv1.NodeState) error {
 	return changeOne(ctx, c.store, nodeKey(id), func(r record[*internalv1.NodeRecord]) (bool, error) {
 		switch {

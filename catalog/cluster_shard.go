@@ -11,18 +11,17 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// shardsMax bounds the data shards of a cluster: each costs every node that has
-// a replica of it some work at all times.
+// shardsMax limits the data shards of a cluster, because even an idle replica uses resources.
 const shardsMax = 1024
 
 var (
-	// ErrNoShard says that the cluster has no shard that a namespace could live on.
+	// ErrNoShard means that no shard can host a new namespace.
 	ErrNoShard = fmt.Errorf("no data shard is available: %w", shards.ErrShardNotFound)
-	// ErrNoNode says that no node could have a replica.
+	// ErrNoNode means that no node can host a replica.
 	ErrNoNode = stateError("no node that hosts replicas is active and alive", "start a node, or cancel a drain")
-	// ErrLastShard refuses to take the last shard away.
+	// ErrLastShard rejects the removal of the last data shard.
 	ErrLastShard = stateError("cannot remove the last data shard", "add another shard first (`flotilla shard add`)")
-	// ErrTooManyShards refuses to add shards beyond 1,024.
+	// ErrTooManyShards rejects growth beyond 1,024 data shards.
 	ErrTooManyShards = stateError("a cluster can have at most 1024 data shards", "add fewer")
 )
 
@@ -30,16 +29,16 @@ var (
 type shardRecord struct {
 	id shards.ShardID
 	record[*internalv1.ShardRecord]
-	// chosen tells that a namespace is being placed on it.
+	// chosen is true if the transaction changes the shard's namespace count.
 	chosen bool
 }
 
-// staying are the shards that are not taken away.
+// staying returns the shards that are not being removed.
 func staying(list []shardRecord) []shardRecord {
 	return slices.DeleteFunc(slices.Clone(list), func(s shardRecord) bool { return s.message.GetRemoval() != nil })
 }
 
-// emptiest is the shard with the fewest namespaces, the first of several.
+// emptiest returns the first shard with the fewest namespaces.
 func emptiest(list []shardRecord) *shardRecord {
 	best := &list[0]
 	for i := range list {
@@ -50,9 +49,9 @@ func emptiest(list []shardRecord) *shardRecord {
 	return best
 }
 
-// DataShards is how many shards there are for namespaces.
+// DataShards returns the number of data shards.
 func (r *Records) DataShards() int {
-	have := -1 // the system shard is none of them
+	have := -1 // exclude the system shard
 	for _, placed := range r.Directory.GetPlacements() {
 		if !placed.GetRemoved() {
 			have++
@@ -77,10 +76,9 @@ func (c *clusterCatalog) AddShards(ctx context.Context, count int) (added []shar
 	return added, err
 }
 
-// GrowShards adds data shards until there are, or were, count of them, however many callers ask for
-// that at the same time. Each has a first replica on the node that has the fewest, and
-// namespaces are placed on it from then on; placement adds the other replicas. It returns
-// ErrTooManyShards, or ErrNoNode.
+// GrowShards adds data shards until count have been created, including removed shards. Concurrent calls are safe.
+// Each new shard starts on the node with the fewest replicas and accepts namespaces immediately. Placement adds
+// its other replicas. GrowShards returns ErrTooManyShards or ErrNoNode.
 func (c *clusterCatalog) GrowShards(ctx context.Context, count int) error {
 	return retryConflicts(ctx, func() error { return c.growShards(ctx, count) })
 }
@@ -90,7 +88,7 @@ func (c *clusterCatalog) growShards(ctx context.Context, count int) error {
 	if err != nil {
 		return err
 	}
-	have := len(records.Directory.GetPlacements()) - 1 // the system shard is none of them
+	have := len(records.Directory.GetPlacements()) - 1 // exclude the system shard
 	if count > shardsMax {
 		return fmt.Errorf("grow to %d shards: %w", count, ErrTooManyShards)
 	}
@@ -124,14 +122,14 @@ func (c *clusterCatalog) addShards(ctx context.Context, records *Records, count 
 	return added, c.commitAudited(ctx, &t, tenancy.TenantRef{}, "shards", fmt.Sprintf("added: %d", added))
 }
 
-// share is what a node that may get replicas has of them.
+// share is a node's replica count.
 type share struct {
 	node     string
 	replicas int
 }
 
-// sharesOf lists the nodes that may get replicas; those that show signs of life, if
-// any does. The only node of a cluster need not show any.
+// sharesOf lists the nodes that can accept replicas. It returns only live nodes, unless there are none: a single
+// node may not hold a liveness lease.
 func sharesOf(records *Records) []*share {
 	var living, all []*share
 	for id, node := range records.Directory.GetNodes() {

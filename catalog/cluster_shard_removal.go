@@ -17,19 +17,18 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// A shard that is taken away gets no namespaces, and those that it has move to others. Once nothing is left of any
-// it loses its replicas.
+// A shard that is being removed gets no new namespaces, and its namespaces move to other shards. Once it has no
+// data left, its replicas are dropped.
 
-// ErrShardNotFound says that the cluster has no such shard, or none for namespaces.
+// ErrShardNotFound means that the shard does not exist or is not a data shard.
 var ErrShardNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_NOT_FOUND, Code: codes.NotFound,
 	What: "the cluster has no such shard", Advice: "list the shards (`flotilla shard list`)",
 }
 
-// errSystemShard refuses to take the catalog's shard away.
 var errSystemShard = stateError("cannot remove the system shard", "choose a data shard from `flotilla shard list`")
 
-// RemoveShard has a shard taken away, or, if it stays, keeps one that is on its way. It returns ErrShardNotFound or
+// RemoveShard starts the removal of a shard, or cancels it if stays is true. It returns ErrShardNotFound or
 // ErrLastShard.
 func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, stays bool) error {
 	if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
@@ -61,7 +60,7 @@ func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, sta
 				s.message.Removal = &internalv1.ShardRemoval{SinceMs: c.nowMS(), By: ActorOf(ctx), Namespaces: s.message.GetNamespaces()}
 			}
 			t.replace(shardKey(id), s.revision, s.message)
-			// The others must not go at the same time.
+			// Conflict with a concurrent removal of another shard.
 			for _, other := range list {
 				if other.id != id {
 					t.expect(shardKey(other.id), other.revision)
@@ -73,13 +72,13 @@ func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, sta
 	})
 }
 
-// Removal is a shard that is taken away.
+// Removal is a shard that is being removed.
 type Removal struct {
 	Shard  shards.ShardID
 	Record *internalv1.ShardRecord
 }
 
-// Removals lists the shards that are taken away.
+// Removals lists the shards that are being removed.
 func (c *clusterCatalog) Removals(ctx context.Context) ([]Removal, error) {
 	list, err := c.dataShards(ctx)
 	var removals []Removal
@@ -91,11 +90,11 @@ func (c *clusterCatalog) Removals(ctx context.Context) ([]Removal, error) {
 	return removals, err
 }
 
-// emptyPageMax is how many namespaces one EmptyShard looks at.
+// emptyPageMax limits the namespaces that one call of EmptyShard scans.
 const emptyPageMax = 1000
 
-// EmptyShard has up to most namespaces of a shard that is taken away move to others, and looks for them after a
-// name. It returns the name to go on after, "" at the end.
+// EmptyShard starts moving a limited number of namespaces off a shard that is being removed. It scans from the name
+// after, and returns the position for the next call, or "" at the end.
 func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, after string, most int) (next string, err error) {
 	list, err := c.dataShards(ctx)
 	if err != nil {
@@ -134,7 +133,7 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 		target.message.Namespaces++
 	}
 	switch {
-	case len(found) == most: // there may be more among these
+	case len(found) == most: // this page may have more
 		return found[most-1], nil
 	case !more:
 		return "", nil
@@ -142,7 +141,7 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 	return next, nil
 }
 
-// DropShard ends the removal of a shard that is empty. It reports whether it was.
+// DropShard completes the removal of a shard if it is empty, and reports whether it did.
 func (c *clusterCatalog) DropShard(ctx context.Context, id shards.ShardID) (done bool, err error) {
 	err = retryConflicts(ctx, func() error {
 		r, err := read(ctx, c.store, shardKey(id), &internalv1.ShardRecord{})
@@ -172,7 +171,7 @@ func (c *clusterCatalog) DropShard(ctx context.Context, id shards.ShardID) (done
 			return err
 		}
 		placed := proto.CloneOf(records.Directory.GetPlacements()[uint64(id)])
-		placed.Replicas, placed.Move, placed.Removed = nil, nil, true // each node drops its own
+		placed.Replicas, placed.Move, placed.Removed = nil, nil, true // each node drops its own replica
 		t := records.Change()
 		t.PutPlacement(id, placed)
 		t.txn.removeAt(shardKey(id), r.revision)

@@ -99,9 +99,8 @@ func (t *Change) putLevels(cluster *internalv1.ClusterRecord) {
 	}
 }
 
-// UpgradeAlone has the catalog know what version a node is of that has no port for
-// others: it joins nobody, and no loop of placement works there. While it is the only
-// node, the feature level is what it knows, unless the upgrade is held.
+// UpgradeAlone records the version of a node without a peer port, which neither joins a cluster nor runs the
+// placement loop. If it is the only node and the upgrade is not held, the cluster rises to its feature level.
 func (c *clusterCatalog) UpgradeAlone(ctx context.Context, id string, reported *internalv1.NodeRecord) error {
 	return retryConflicts(ctx, func() error {
 		records, err := c.Records(ctx)

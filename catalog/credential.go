@@ -22,26 +22,24 @@ type credentialCatalog struct {
 // apiKeysMax bounds the API keys of a tenant.
 const apiKeysMax = 1000
 
-// APIKey is an API key's record. The secret itself is nowhere. It is shared, and not
-// to be changed.
+// APIKey is the record of an API key. The secret is never stored. Values are shared and must not be modified.
 type APIKey struct {
 	ID          string
 	Tenant      tenancy.TenantID
 	SecretHash  []byte
 	Description string
 	CreateTime  time.Time
-	// Expire is when it ends; zero if it does not.
+	// Expire is zero if the key never expires.
 	Expire time.Time
-	// Permissions are what it allows; none is everything.
+	// Permissions restrict the key. An empty list allows everything.
 	Permissions tenancy.Permissions
 	// KeepsNamespaces is as in tenancy.Principal.
 	KeepsNamespaces bool
-	// ReplacedBy is the key that has taken its place.
+	// ReplacedBy is the ID of the key's successor after a rotation.
 	ReplacedBy string
 }
 
-// isPermanentAdmin reports whether the key lets somebody make other keys, now and as long
-// as nobody ends it.
+// isPermanentAdmin reports whether the key can create other keys and never expires.
 func (k *APIKey) isPermanentAdmin() bool {
 	return k.Expire.IsZero() && k.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
 }
@@ -49,7 +47,7 @@ func (k *APIKey) isPermanentAdmin() bool {
 func apiKeyOf(id string, r *internalv1.APIKeyRecord) (*APIKey, error) {
 	permissions, err := tenancy.ParsePermissions(r.GetPermissions())
 	if err != nil {
-		return nil, err // of a newer version
+		return nil, err // written by a newer version
 	}
 	return &APIKey{
 		ID: id, Tenant: tenancy.TenantID(r.GetTenant()), SecretHash: r.GetSecretHash(),
@@ -58,7 +56,7 @@ func apiKeyOf(id string, r *internalv1.APIKeyRecord) (*APIKey, error) {
 	}, nil
 }
 
-// timeOf is a time of a record; 0 is none.
+// timeOf converts a stored timestamp. It returns the zero time for 0.
 func timeOf(ms uint64) time.Time {
 	if ms == 0 {
 		return time.Time{}
@@ -66,7 +64,7 @@ func timeOf(ms uint64) time.Time {
 	return time.UnixMilli(int64(ms))
 }
 
-// putAPIKey adds a key that must not exist to a change.
+// putAPIKey adds the creation of a key to t.
 func putAPIKey(t *change, key *APIKey) {
 	record := &internalv1.APIKeyRecord{
 		Tenant: string(key.Tenant), SecretHash: key.SecretHash,
@@ -98,7 +96,7 @@ func (c *credentialCatalog) CreateAPIKey(ctx context.Context, key APIKey) (APIKe
 	return key, err
 }
 
-// addAPIKey adds a key to a change, with its tenant's record. It returns the tenant.
+// addAPIKey adds a new key and the tenant's updated record to t. It returns the tenant.
 func (c *credentialCatalog) addAPIKey(ctx context.Context, t *change, key *APIKey) (of tenancy.TenantRef, err error) {
 	owner, err := c.requireTenant(ctx, key.Tenant)
 	if err != nil {
@@ -118,17 +116,16 @@ func (c *credentialCatalog) addAPIKey(ctx context.Context, t *change, key *APIKe
 	if len(ids) >= apiKeysMax {
 		return of, &tenancy.QuotaError{Limit: "API keys", Value: apiKeysMax}
 	}
-	// Rewriting the tenant's record makes concurrent changes of its keys
-	// conflict, so that the bound and the last key hold.
+	// Rewriting the tenant's record makes concurrent key changes conflict, which enforces the key limit and the
+	// last-key check.
 	owner.message.ApiKeys = uint64(len(ids)) + 1
 	t.replace(tenantKey(key.Tenant), owner.revision, owner.message)
 	putAPIKey(t, key)
 	return refOf(key.Tenant, owner.message), nil
 }
 
-// APIKey finds a key by its id, mostly without leaving memory. It returns
-// tenancy.ErrUnauthenticated if there is none, or it was revoked. Whether it has
-// expired is the caller's question.
+// APIKey looks up a key by ID, using the cache. It returns tenancy.ErrUnauthenticated if the key is unknown or
+// revoked. The caller must check the expiry.
 func (c *credentialCatalog) APIKey(ctx context.Context, id string) (*APIKey, error) {
 	return find(ctx, c.store, apiKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.APIKeyRecord) (*APIKey, error) { return apiKeyOf(id, r) })
 }
@@ -157,22 +154,21 @@ func (c *credentialCatalog) apiKeyIDs(ctx context.Context, tenant tenancy.Tenant
 	return c.names(ctx, span{prefix: tenantAPIKeysPrefix(tenant)})
 }
 
-// ErrLastAPIKey refuses to end a tenant's last key that may make others and does not
-// expire.
+// ErrLastAPIKey protects a tenant's last admin key that never expires.
 var ErrLastAPIKey = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_LAST_API_KEY, Code: codes.FailedPrecondition,
 	What:   "this is the tenant's last API key that has admin permission and does not expire",
 	Advice: "create another key first",
 }
 
-// ErrAPIKeyNotFound says that the tenant has no key of this id.
+// ErrAPIKeyNotFound means that the tenant has no key with this ID.
 var ErrAPIKeyNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_API_KEY_NOT_FOUND, Code: codes.NotFound,
 	What:   "the tenant has no API key with this ID",
 	Advice: "`flotilla key list` lists the keys of the tenant",
 }
 
-// RevokeAPIKey ends a key. It returns ErrAPIKeyNotFound or ErrLastAPIKey.
+// RevokeAPIKey deletes a key. It returns ErrAPIKeyNotFound or ErrLastAPIKey.
 func (c *credentialCatalog) RevokeAPIKey(ctx context.Context, tenant tenancy.TenantID, id string) error {
 	return retryConflicts(ctx, func() error { return c.revokeAPIKey(ctx, tenant, id) })
 }
@@ -197,7 +193,7 @@ func (c *credentialCatalog) revokeAPIKey(ctx context.Context, tenant tenancy.Ten
 	return c.commitAudited(ctx, &t, refOf(tenant, owned.owner.message), id, "API key revoked")
 }
 
-// ownedKey is a key and its tenant as they are.
+// ownedKey has the current records of a key and its tenant.
 type ownedKey struct {
 	owner    record[*internalv1.TenantRecord]
 	key      *APIKey
@@ -221,10 +217,9 @@ func (c *credentialCatalog) ownedKey(ctx context.Context, tenant tenancy.TenantI
 	return &ownedKey{owner: owner, key: key, message: r.message, revision: r.revision}, err
 }
 
-// hasOtherAdminKey reports whether the tenant has another key that lets somebody
-// make keys and does not expire. What is in memory may be a moment old, and another
-// gateway may just have had the other key expire: it is asked only which keys to look
-// at. A change that comes later conflicts, for it rewrites the tenant's record too.
+// hasOtherAdminKey reports whether the tenant has another admin key that never expires. The cache only supplies
+// candidates, because another node may just have set an expiry. A later change also rewrites the tenant's record,
+// and therefore conflicts.
 func (c *credentialCatalog) hasOtherAdminKey(ctx context.Context, key *APIKey) (bool, error) {
 	list, err := c.ListAPIKeys(ctx, key.Tenant)
 	if err != nil {
@@ -245,13 +240,12 @@ func (c *credentialCatalog) hasOtherAdminKey(ctx context.Context, key *APIKey) (
 	return false, nil
 }
 
-// RotateAPIKey makes a key that allows the same as another, which ends after the
-// overlap. Of the new one the id, the hash, the expiry and whether it keeps namespaces
-// are given, which it also does if the other one does; without an expiry
-// it has the other one's lifetime, from now on, and never ends only if that one never
-// did. It and the one that it replaces are returned. Errors are those of CreateAPIKey, ErrAPIKeyNotFound,
-// ErrLastAPIKey if nobody could administrate the tenant for good any more, and a
-// *tenancy.WrongStateError if the key was replaced already.
+// RotateAPIKey creates a key with the same permissions as an existing key, which expires after overlap. It returns
+// both keys. next supplies the ID, hash, expiry and KeepsNamespaces, which is also inherited. Without an expiry,
+// the new key gets the old key's lifetime, starting now.
+//
+// It returns the errors of CreateAPIKey, ErrAPIKeyNotFound, ErrLastAPIKey if no permanent admin key would remain,
+// or a *tenancy.WrongStateError if the key was already rotated.
 func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next APIKey, overlap time.Duration) (made, replaced APIKey, err error) {
 	now, expire, keeps := c.now(), next.Expire, next.KeepsNamespaces
 	err = retryConflicts(ctx, func() error {

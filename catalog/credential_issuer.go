@@ -16,25 +16,23 @@ import (
 const (
 	// issuersMax bounds the issuers of a tenant.
 	issuersMax = 16
-	// issuersBytesMax bounds the record of them, in bytes: it is written whole, and
-	// nodes keep it in memory.
+	// issuersBytesMax limits the size of a tenant's issuer record, which is written and cached as a whole.
 	issuersBytesMax = 512 << 10
 )
 
-// Issuers are the issuers whose tokens a tenant lets in, by name, as of a revision
-// of the catalog. They are shared, and not to be changed.
+// Issuers lists a tenant's trusted issuers by name, at a catalog revision. Values are shared and must not be
+// modified.
 type Issuers struct {
 	List     []*flotillav1.Issuer
 	Revision uint64
 	keeping  []string
 }
 
-// KeepsNamespaces reports whether the tokens of an issuer may not delete namespaces, nor
-// what they make.
+// KeepsNamespaces reports whether an issuer's tokens, and credentials created with them, are barred from deleting
+// namespaces.
 func (i *Issuers) KeepsNamespaces(name string) bool { return slices.Contains(i.keeping, name) }
 
-// Issuers finds the issuers of a tenant, mostly without leaving memory; a tenant
-// that does not exist has none.
+// Issuers looks up a tenant's issuers, using the cache. The list is empty for an unknown tenant.
 func (c *credentialCatalog) Issuers(ctx context.Context, tenant tenancy.TenantID) (*Issuers, error) {
 	key := issuersKey(tenant)
 	value, err := c.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
@@ -48,9 +46,8 @@ func (c *credentialCatalog) Issuers(ctx context.Context, tenant tenancy.TenantID
 	return found, nil
 }
 
-// SetIssuer sets an issuer, in the place of the one of its name if there is one. With
-// keeps, its tokens may not delete namespaces, nor what they make. It returns tenancy.ErrTenantNotFound, a *tenancy.QuotaError, or what
-// tenancy.ParsePermissions does.
+// SetIssuer creates or replaces an issuer. For keeps, see Issuers.KeepsNamespaces. It returns
+// tenancy.ErrTenantNotFound, a *tenancy.QuotaError, or an error from tenancy.ParsePermissions.
 func (c *credentialCatalog) SetIssuer(ctx context.Context, tenant tenancy.TenantID, issuer *flotillav1.Issuer, keeps bool) error {
 	detail, err := describeIssuer(issuer)
 	if err != nil {
@@ -63,7 +60,7 @@ func (c *credentialCatalog) SetIssuer(ctx context.Context, tenant tenancy.Tenant
 		at, found := slices.BinarySearchFunc(r.GetIssuers(), issuer.GetName(), func(i *flotillav1.Issuer, name string) int { return strings.Compare(i.GetName(), name) })
 		switch {
 		case found && keeps && proto.Equal(r.GetIssuers()[at], issuer):
-			return nil // it is as somebody else has made it
+			return nil // an unchanged issuer keeps its current restriction
 		case found:
 			r.Issuers[at] = proto.CloneOf(issuer)
 		case len(r.GetIssuers()) >= issuersMax:
@@ -83,8 +80,7 @@ func without(names []string, name string) []string {
 	return slices.DeleteFunc(names, func(n string) bool { return n == name })
 }
 
-// DeleteIssuer takes an issuer away. It returns tenancy.ErrTenantNotFound or
-// ErrIssuerNotFound.
+// DeleteIssuer deletes an issuer. It returns tenancy.ErrTenantNotFound or ErrIssuerNotFound.
 func (c *credentialCatalog) DeleteIssuer(ctx context.Context, tenant tenancy.TenantID, name string) error {
 	return c.alterIssuers(ctx, tenant, name, "issuer deleted", func(r *internalv1.IssuersRecord) error {
 		had := len(r.GetIssuers())
@@ -97,8 +93,7 @@ func (c *credentialCatalog) DeleteIssuer(ctx context.Context, tenant tenancy.Ten
 	})
 }
 
-// alterIssuers changes a tenant's issuers, and notes it in the audit log. If the
-// function leaves them as they are nothing is written, and nothing noted.
+// alterIssuers edits a tenant's issuers and writes an audit log entry, unless the edit changes nothing.
 func (c *credentialCatalog) alterIssuers(ctx context.Context, tenant tenancy.TenantID, name, detail string, how func(*internalv1.IssuersRecord) error) error {
 	return retryConflicts(ctx, func() error {
 		owner, err := c.requireTenant(ctx, tenant)
@@ -117,7 +112,7 @@ func (c *credentialCatalog) alterIssuers(ctx context.Context, tenant tenancy.Ten
 			return &tenancy.QuotaError{Limit: "bytes of all issuers", Value: issuersBytesMax}
 		}
 		var t change
-		t.expect(tenantKey(tenant), owner.revision) // it is not being removed
+		t.expect(tenantKey(tenant), owner.revision) // conflict with the tenant's removal
 		t.replace(issuersKey(tenant), r.revision, r.message)
 		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, detail)
 	})

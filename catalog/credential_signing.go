@@ -13,14 +13,13 @@ import (
 )
 
 const (
-	// tokenKeyLife is for how long a key signs tokens.
+	// tokenKeyLife is how long a key signs tokens.
 	tokenKeyLife = 7 * 24 * time.Hour
-	// tokenKeyNotice is for how long a key is told before it signs, so that those who
-	// verify tokens, and keep the keys for up to a day, know it by then.
+	// tokenKeyNotice is how long a key is published before it signs. Verifiers cache keys for up to a day.
 	tokenKeyNotice = 24 * time.Hour
 )
 
-// TokenKey is a key that signs tokens, did or will. It is shared, and not to be changed.
+// TokenKey is a past, current or future token signing key. Values are shared and must not be modified.
 type TokenKey struct {
 	auth.TokenKey
 	CreateTime time.Time
@@ -31,13 +30,13 @@ func tokenKeyOf(id string, r *internalv1.TokenKeyRecord) (*TokenKey, error) {
 	return &TokenKey{TokenKey: key, CreateTime: timeOf(r.GetCreateTimeMs())}, err
 }
 
-// TokenKey finds a key by its id, mostly without leaving memory. It returns
-// tenancy.ErrUnauthenticated if there is none.
+// TokenKey looks up a signing key by ID, using the cache. It returns tenancy.ErrUnauthenticated for an unknown
+// key.
 func (c *credentialCatalog) TokenKey(ctx context.Context, id string) (*TokenKey, error) {
 	return find(ctx, c.store, tokenKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.TokenKeyRecord) (*TokenKey, error) { return tokenKeyOf(id, r) })
 }
 
-// TokenKeys lists the keys that sign tokens, did or will, the newest first.
+// TokenKeys lists the signing keys, newest first.
 func (c *credentialCatalog) TokenKeys(ctx context.Context) ([]*TokenKey, error) {
 	var list []*TokenKey
 	_, err := listAs(ctx, c.store, span{prefix: tokenKeysPrefix}, func(id string, r record[*internalv1.TokenKeyRecord]) error {
@@ -49,10 +48,9 @@ func (c *credentialCatalog) TokenKeys(ctx context.Context) ([]*TokenKey, error) 
 	return list, err
 }
 
-// SigningKey is the key that signs tokens now: the newest that was told for a day, or the
-// first of all. It makes the next one if the newest is a week old, and drops those whose
-// tokens have all ended: whoever gives out a token sees to the keys, so they need nobody
-// else.
+// SigningKey returns the newest key that has been published for a day, or else the oldest key. If the newest key
+// is a week old, it creates the next key and deletes keys whose tokens have all expired. Rotation therefore needs
+// no background task.
 func (c *credentialCatalog) SigningKey(ctx context.Context) (*TokenKey, error) {
 	var signing *TokenKey
 	err := retryConflicts(ctx, func() error {
@@ -79,8 +77,8 @@ func (c *credentialCatalog) SigningKey(ctx context.Context) (*TokenKey, error) {
 	return signing, err
 }
 
-// renewTokenKey makes the next key. The newest of the list signs until that one was told for
-// long enough; the others have not signed for days.
+// renewTokenKey creates the next key. It keeps the newest listed key, which signs during the notice period, and
+// deletes the others, which have not signed for days.
 func (c *credentialCatalog) renewTokenKey(ctx context.Context, list []*TokenKey) (*TokenKey, error) {
 	id, seed, err := auth.GenerateTokenKey(rand.Reader)
 	if err != nil {
@@ -98,8 +96,8 @@ func (c *credentialCatalog) renewTokenKey(ctx context.Context, list []*TokenKey)
 	return tokenKeyOf(id, record)
 }
 
-// PairKey finds the key from which the secrets of pairs are derived, mostly without leaving memory. It returns
-// tenancy.ErrUnauthenticated if no pair was ever given out.
+// PairKey looks up the key from which AWS secret access keys are derived, using the cache. It returns
+// tenancy.ErrUnauthenticated if no AWS access key was ever issued.
 func (c *credentialCatalog) PairKey(ctx context.Context) (auth.PairKey, error) {
 	return find(ctx, c.store, pairKeyKey, tenancy.ErrUnauthenticated, func(r *internalv1.PairKeyRecord) (auth.PairKey, error) { return auth.NewPairKey(r.GetKey()) })
 }
@@ -110,7 +108,7 @@ func (c *credentialCatalog) HasPairKey(ctx context.Context) (bool, error) {
 	return stored.exists(), err
 }
 
-// MakePairKey is PairKey that makes the key if there is none yet. It never changes afterwards.
+// MakePairKey is like PairKey, but creates the key if necessary. The key never changes.
 func (c *credentialCatalog) MakePairKey(ctx context.Context) (auth.PairKey, error) {
 	var record *internalv1.PairKeyRecord
 	err := retryConflicts(ctx, func() error {

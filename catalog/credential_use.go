@@ -17,27 +17,26 @@ import (
 
 func keyUseKey(id string) []byte { return []byte("key-uses/" + id) }
 
-// The use of a key is in the ledger, which no node watches, and the key itself in the
-// system namespace, so no one transaction changes both. The transaction that takes the
-// key away says that its use is to be forgotten, and ForgetKeyUses does that once no
-// note of it can be under way any more.
+// A key's last-use time is stored in the ledger, which no node watches. The key is in the system namespace, so no
+// transaction can change both. Deleting a key leaves a tombstone, and ForgetKeyUses deletes the last-use time once
+// no write to it can be in flight.
 
-// keyUseNoteMax is longer than a note of a key's use can be under way: it is written
-// within seconds after the key was looked up, in memory that is seconds old at most.
+// keyUseNoteMax is an upper bound for how long a last-use write can be in flight. The write happens within seconds
+// of a lookup in a cache that is at most seconds old.
 const keyUseNoteMax = time.Minute
 
 // usesForgottenMax bounds the keys of one ForgetKeyUses.
 const usesForgottenMax = 1000
 
-// removeAPIKey adds to a change that a tenant's key goes, and what tells of its use.
+// removeAPIKey adds the deletion of a key to t, with a tombstone for ForgetKeyUses.
 func removeAPIKey(t *change, tenant tenancy.TenantID, id string, now time.Time) {
 	t.remove(apiKeyKey(id))
 	t.remove(tenantAPIKeyKey(tenant, id))
 	t.put(endedKeyKey(now, id), nil)
 }
 
-// ForgetKeyUses removes when keys were used that are gone, of some of them. It tells
-// whether there may be more. Done twice it removes the same.
+// ForgetKeyUses deletes the last-use times of a batch of deleted keys, and reports whether there may be more. It
+// is idempotent.
 func (c *credentialCatalog) ForgetKeyUses(ctx context.Context) (more bool, err error) {
 	var ended change // in the system namespace
 	uses := &flotillav1.TxnRequest{}
@@ -57,8 +56,7 @@ func (c *credentialCatalog) ForgetKeyUses(ctx context.Context) (more bool, err e
 	return more, c.commit(ctx, &ended)
 }
 
-// NoteKeyUses notes that API keys were used at a moment, up to 500 of them. Those that
-// are gone meanwhile are left out.
+// NoteKeyUses records the last-use time of up to 500 API keys. It skips deleted keys.
 func (c *credentialCatalog) NoteKeyUses(ctx context.Context, ids []string, at time.Time) error {
 	value, err := proto.Marshal(&internalv1.KeyUseRecord{TimeMs: uint64(at.UnixMilli())})
 	if err != nil {
@@ -80,8 +78,7 @@ func (c *credentialCatalog) NoteKeyUses(ctx context.Context, ids []string, at ti
 	return err
 }
 
-// KeyUses tells when API keys were used last, give or take some minutes, in their
-// order; zero for those that never were.
+// KeyUses returns the last-use time of each key, accurate to a few minutes. The time is zero for an unused key.
 func (c *credentialCatalog) KeyUses(ctx context.Context, ids []string) ([]time.Time, error) {
 	const readsMax = 100
 	var times []time.Time

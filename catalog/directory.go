@@ -16,39 +16,36 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// A Directory knows where nodes and shards are, also while the catalog cannot be
-// reached: it is seeded with what another node or a file tells, and a Catalog
-// keeps it true. It has all nodes and placements, so it is small. Look-ups
-// cost a map's; what they return is shared and not to be changed. Safe for
-// concurrent use.
+// A Directory locates nodes and shards, even while the catalog is unreachable. It is seeded from another node or a
+// file, and a Catalog keeps it up to date. It holds all nodes and placements in memory. Results are shared and
+// must not be modified. A Directory is safe for concurrent use.
 //
-// D1: it never goes back to an earlier revision of the system namespace, unless that has
-// gone back itself, as after copies of data directories were put back.
+// D1: it never returns to an earlier revision, unless the system namespace was rolled back, for example by
+// restoring copies of data directories.
 type Directory struct {
 	state atomic.Pointer[directoryState]
 
-	// mu guards the rest, and the order of states.
+	// mu protects the following fields and serializes updates of state.
 	mu sync.Mutex
-	// revision is the one up to which all changes are in; at least the state's.
+	// revision is the last revision applied. It is at least the state's revision.
 	revision uint64
 	changed  chan struct{} // closed by the next change
 }
 
-// directoryState is never changed once it is there.
+// directoryState is immutable.
 type directoryState struct {
 	records *internalv1.Directory
 	hosts   map[shards.ShardID][]string
 }
 
-// NewDirectory makes a directory that knows nothing.
+// NewDirectory returns an empty directory.
 func NewDirectory() *Directory {
 	d := &Directory{changed: make(chan struct{})}
 	d.state.Store(&directoryState{records: &internalv1.Directory{}})
 	return d
 }
 
-// Seed takes over what another one knew, unless this one knows it or something
-// newer already. The records are not to be changed any more.
+// Seed adopts records if they are newer than the directory's. The caller must not modify them afterwards.
 func (d *Directory) Seed(records *internalv1.Directory) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -58,15 +55,15 @@ func (d *Directory) Seed(records *internalv1.Directory) {
 	}
 }
 
-// known is the revision up to which it knows the system namespace.
+// known returns the last revision applied.
 func (d *Directory) known() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.revision
 }
 
-// settle takes over what the catalog has answered; known is the revision that the directory had
-// before. If known is greater, that history was lost. No changes may be applied meanwhile.
+// settle adopts records read from the catalog. known is the directory's revision before the read. If it is
+// greater, the catalog was rolled back. settle must not run concurrently with apply.
 func (d *Directory) settle(records *internalv1.Directory, known uint64) {
 	if records.GetRevision() >= known {
 		d.Seed(records)
@@ -78,8 +75,7 @@ func (d *Directory) settle(records *internalv1.Directory, known uint64) {
 	d.publish(records)
 }
 
-// apply takes over changes of the system namespace; with them all up to the
-// revision are known.
+// apply applies watch events, which bring the directory up to revision.
 func (d *Directory) apply(events []*watch.Event, revision uint64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -108,23 +104,22 @@ func (d *Directory) apply(events []*watch.Event, revision uint64) error {
 	return failed
 }
 
-// publish needs mu.
+// publish requires mu to be held.
 func (d *Directory) publish(records *internalv1.Directory) {
 	d.state.Store(&directoryState{records: records, hosts: hostsOf(records)})
 	close(d.changed)
 	d.changed = make(chan struct{})
 }
 
-// Changed is closed once what Records returns changes. To miss nothing, take it
-// before the records.
+// Changed returns a channel that is closed when Records changes. Call it before Records to avoid missing a change.
 func (d *Directory) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.changed
 }
 
-// OnChange calls tell with what is known and each time that it changed, until ctx
-// ends. Of changes in quick succession it tells the last.
+// OnChange calls notify with the current records, and again after each change, until ctx is done. Rapid changes
+// are coalesced.
 func (d *Directory) OnChange(ctx context.Context, notify func(*internalv1.Directory)) {
 	for {
 		changed := d.Changed()
@@ -137,38 +132,37 @@ func (d *Directory) OnChange(ctx context.Context, notify func(*internalv1.Direct
 	}
 }
 
-// Records is all that is known.
+// Records returns all records.
 func (d *Directory) Records() *internalv1.Directory { return d.state.Load().records }
 
-// Nodes is the nodes by id, those that were removed included.
+// Nodes returns the nodes by ID, including removed nodes.
 func (d *Directory) Nodes() map[string]*internalv1.NodeRecord { return d.Records().GetNodes() }
 
-// Node is a node's record, nil if it is not known.
+// Node returns a node's record, or nil if unknown.
 func (d *Directory) Node(id string) *internalv1.NodeRecord { return d.Records().GetNodes()[id] }
 
-// Address is the host:port of the RPC of a node, "" if it is not known.
+// Address returns the host:port for a node's peer RPCs, or "" if unknown.
 func (d *Directory) Address(node string) string { return d.Node(node).GetPeerAddress() }
 
-// APIURL is the base URL of the API of a node, "" if it is not known.
+// APIURL returns the base URL of a node's API, or "" if unknown.
 func (d *Directory) APIURL(node string) string { return d.Node(node).GetApiUrl() }
 
-// RaftAddress is the host:port of Raft of a node, "" if it is not known.
+// RaftAddress returns the host:port for a node's Raft traffic, or "" if unknown.
 func (d *Directory) RaftAddress(node string) string { return d.Node(node).GetRaftAddress() }
 
-// Placement is a shard's placement, nil if it is not known.
+// Placement returns a shard's placement, or nil if unknown.
 func (d *Directory) Placement(id shards.ShardID) *internalv1.PlacementRecord {
 	return d.Records().GetPlacements()[uint64(id)]
 }
 
-// Hosts is the nodes that have a started replica of a shard, the best to ask
-// first: the one that should lead, then voters, then the others; nodes that are
-// dead or about to stop come last.
+// Hosts returns the nodes with a started replica of a shard, in the order to try them: the preferred leader,
+// voters, then other replicas. Dead and stopping nodes come last.
 func (d *Directory) Hosts(id shards.ShardID) []string { return d.state.Load().hosts[id] }
 
-// ClusterID is the cluster's UUID, "" if it is not known.
+// ClusterID returns the cluster's UUID, or "" if unknown.
 func (d *Directory) ClusterID() string { return d.Records().GetCluster().GetClusterId() }
 
-// Level is the cluster's feature level, 0 if it is not known.
+// Level returns the cluster's feature level, or 0 if unknown.
 func (d *Directory) Level() uint32 { return d.Records().GetCluster().GetLevel() }
 
 func hostsOf(records *internalv1.Directory) map[shards.ShardID][]string {
@@ -190,7 +184,7 @@ func hostsOf(records *internalv1.Directory) map[shards.ShardID][]string {
 	return hosts
 }
 
-// hostRank is the place of a replica among those to ask: less is better.
+// hostRank returns a replica's sort key for Hosts. Lower ranks come first.
 func hostRank(records *internalv1.Directory, placed *internalv1.PlacementRecord, r *internalv1.ReplicaRecord) int {
 	rank := 0
 	node := records.GetNodes()[r.GetNodeId()]
@@ -207,7 +201,7 @@ func hostRank(records *internalv1.Directory, placed *internalv1.PlacementRecord,
 	return rank
 }
 
-// emptyDirectory has maps that records can be put into.
+// emptyDirectory returns a directory with initialized maps.
 func emptyDirectory() *internalv1.Directory {
 	return &internalv1.Directory{
 		Nodes:      make(map[string]*internalv1.NodeRecord),
@@ -216,7 +210,7 @@ func emptyDirectory() *internalv1.Directory {
 	}
 }
 
-// shallowCopy is a copy whose maps may be changed, but not the records.
+// shallowCopy copies the maps, but shares the records.
 func shallowCopy(d *internalv1.Directory) *internalv1.Directory {
 	next := emptyDirectory()
 	maps.Copy(next.Nodes, d.GetNodes())
@@ -225,9 +219,8 @@ func shallowCopy(d *internalv1.Directory) *internalv1.Directory {
 	return next
 }
 
-// sameDirectory reports whether two directories tell the same, whenever they were
-// read. The numbers of namespaces and tenants, which are in the cluster's record too,
-// concern nobody.
+// sameDirectory compares two directories. It ignores their revisions and the namespace and tenant counters, which
+// subscribers do not need.
 func sameDirectory(a, b *internalv1.Directory) bool {
 	strip := func(d *internalv1.Directory) *internalv1.Directory {
 		d = shallowCopy(d)
@@ -238,14 +231,13 @@ func sameDirectory(a, b *internalv1.Directory) bool {
 	return proto.Equal(strip(a), strip(b))
 }
 
-// inDirectory reports whether a key's record belongs into a directory.
+// inDirectory reports whether a directory holds the record with this key.
 func inDirectory(key []byte) bool {
 	k := string(key)
 	return k == clusterKey || strings.HasPrefix(k, nodesPrefix) || strings.HasPrefix(k, placementsPrefix)
 }
 
-// setRecord puts the record of a key into a directory, or takes it out. A record
-// that cannot be decoded leaves the one before.
+// setRecord sets or removes a record in a directory. If decoding fails, the previous record stays.
 func setRecord(d *internalv1.Directory, key, value []byte, remove bool) error {
 	if id, ok := strings.CutPrefix(string(key), nodesPrefix); ok {
 		return setIn(d.GetNodes(), id, "node", value, remove, &internalv1.NodeRecord{})

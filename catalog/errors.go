@@ -9,28 +9,26 @@ import (
 )
 
 var (
-	// ErrOperatorNotFound says that there is no operator of this name.
+	// ErrOperatorNotFound means that there is no operator with this name.
 	ErrOperatorNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_OPERATOR_NOT_FOUND, Code: codes.NotFound,
 		What:   "there is no operator with this name",
 		Advice: "`flotilla operator list` lists the operators",
 	}
-	// ErrNoOperator says that a call of the operators' port has no operator's
-	// credential, or one that is malformed, unknown, expired or deleted.
+	// ErrNoOperator means that an operator credential is missing, malformed, unknown, expired or deleted.
 	ErrNoOperator = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNAUTHENTICATED, Code: codes.Unauthenticated,
 		What: "the operator's credential is missing or not valid",
 		Advice: "send \"Authorization: Bearer <operator's credential>\" with a credential that has not expired or been deleted; " +
 			"the CLI reads it from FLOTILLA_OPERATOR_TOKEN",
 	}
-	// ErrLastOwner refuses to end the last credential of an owner: nobody could make
-	// another.
+	// ErrLastOwner protects the last owner credential, which is needed to create others.
 	ErrLastOwner = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_LAST_OWNER, Code: codes.FailedPrecondition,
 		What:   "cannot delete the last owner credential",
 		Advice: "create another owner first",
 	}
-	// ErrIssuerNotFound says that the tenant has no issuer of this name.
+	// ErrIssuerNotFound means that the tenant has no issuer with this name.
 	ErrIssuerNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ISSUER_NOT_FOUND, Code: codes.NotFound,
 		What:   "the tenant has no issuer with this name",
@@ -38,9 +36,9 @@ var (
 	}
 )
 
-// RoleError is a tenancy.ErrPermissionDenied: the operator's role does not suffice.
+// RoleError means that the operator's role is insufficient. It wraps tenancy.ErrPermissionDenied.
 type RoleError struct {
-	// Least is the least role that does.
+	// Least is the minimum required role.
 	Least Role
 }
 
@@ -48,7 +46,7 @@ func (e *RoleError) Error() string {
 	return "this operation requires the operator role " + RoleName(e.Least)
 }
 
-// Told is what callers are told of it.
+// Told returns the error that clients see.
 func (*RoleError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,

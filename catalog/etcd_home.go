@@ -12,9 +12,9 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// In etcd the root user sees the keys of all users. Here an operator finds a user's keys by their home: the NAME of
-// a prefix /NAME/. A home belongs to the first user who is granted something in it, until that user's tenant is
-// deleted, because the keys stay in the tenant when the role goes.
+// In etcd, the root user sees the keys of all users. Here, an operator reaches a user's keys through their home,
+// the NAME in a /NAME/ prefix. A home belongs to the first user who is granted a permission in it. It is released
+// only with that user's tenant, because deleting a role does not delete keys.
 
 const (
 	// EtcdNameBytesMax bounds the name of a user, a role or a home.
@@ -23,15 +23,15 @@ const (
 	etcdHomesMax = 64
 )
 
-// EtcdHomeOf is the NAME of a key that begins with /NAME/.
+// EtcdHomeOf returns the NAME of a key that starts with /NAME/.
 func EtcdHomeOf(key []byte) (home []byte, ok bool) {
 	rest, rooted := bytes.CutPrefix(key, []byte("/"))
 	home, _, ok = bytes.Cut(rest, []byte("/"))
 	return home, ok && rooted && len(home) > 0 && len(home) <= EtcdNameBytesMax
 }
 
-// EtcdHome finds the tenant that has the keys of a home, mostly without leaving memory. It returns
-// ErrEtcdUserNotFound if there is none as of the call: a client's last call may have opened it on another node.
+// EtcdHome looks up the tenant that owns a home, or returns ErrEtcdUserNotFound. A cache miss is confirmed with a
+// linearizable read, because the client may just have opened the home through another node.
 func (c *etcdCatalog) EtcdHome(ctx context.Context, home []byte) (*Tenant, error) {
 	key := etcdHomesPrefix + string(home)
 	tenant, err := c.etcdTenant(ctx, key)
@@ -49,8 +49,8 @@ func (c *etcdCatalog) EtcdHome(ctx context.Context, home []byte) (*Tenant, error
 	return tenant, err
 }
 
-// OpenEtcdHome gives a home that nobody has to the user of the same name. If there is none, it creates a tenant with
-// namespaces that keeps the keys until a user comes: Kamaji copies the keys of a control plane before it adds the user.
+// OpenEtcdHome assigns an unowned home to the user with the same name. If there is no such user, it creates a
+// tenant to hold the keys: Kamaji copies a control plane's keys before it adds the user.
 func (c *etcdCatalog) OpenEtcdHome(ctx context.Context, home []byte, namespaces []string) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
@@ -85,7 +85,8 @@ func addHome(user *internalv1.EtcdUser, home []byte) error {
 	return nil
 }
 
-// claimHomes gives a user the homes of a role's prefixes. It returns the user's tenant, which may be another one now.
+// claimHomes assigns the homes of a role's prefixes to a user. It returns the user's tenant, which may have
+// changed.
 func (e *etcdChange) claimHomes(ctx context.Context, owner *etcdOwner, role *internalv1.EtcdRole) (*etcdOwner, error) {
 	for _, p := range role.GetPermissions() {
 		home, ok := EtcdHomeOf(p.GetPrefix())
@@ -110,7 +111,7 @@ func (e *etcdChange) claimHomes(ctx context.Context, owner *etcdOwner, role *int
 	return owner, nil
 }
 
-// moveUser moves a new user to a tenant that has waited for it under another name, and deletes its own, empty one.
+// moveUser moves a new user to the tenant that already holds its keys, and deletes the user's empty tenant.
 func (e *etcdChange) moveUser(ctx context.Context, from, to *etcdOwner) error {
 	if err := e.catalog.namespaces.checkUnused(ctx, from.id); err != nil {
 		return err

@@ -55,7 +55,7 @@ func (e *etcdChange) keptFor(ctx context.Context, o *etcdOwner) (*internalv1.Etc
 	return kept, nil
 }
 
-// formerRoles reads the roles of deleted users of a tenant that still exist, and have no user.
+// formerRoles reads the roles of a tenant's deleted users. It skips roles that were deleted or reassigned.
 func (e *etcdChange) formerRoles(ctx context.Context, user *internalv1.EtcdUser) (roles []*internalv1.EtcdRole, err error) {
 	for _, name := range user.GetFormerRoles() {
 		r, err := e.name(ctx, etcdRolesPrefix+name)

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Users share no keys, so a role has one user at most. Until it has one, its own record holds it.
+// Users cannot share keys, so a role has at most one user. An unassigned role is stored in its own record.
 
 const (
 	// etcdRolesMax bounds the roles of a user.
@@ -20,7 +20,8 @@ const (
 	etcdPermissionsMax = 32
 )
 
-// permissionsOf is what the roles of a user allow, in all namespaces of its tenant. Who may write may use leases.
+// permissionsOf converts a user's roles to permissions for all namespaces of its tenant. Write access includes
+// leases.
 func permissionsOf(user *internalv1.EtcdUser) (list tenancy.Permissions) {
 	writes := false
 	for _, role := range user.GetRoles() {
@@ -41,7 +42,7 @@ func permissionsOf(user *internalv1.EtcdUser) (list tenancy.Permissions) {
 	return list
 }
 
-// AddEtcdRole creates a role that allows nothing. It returns ErrEtcdRoleExists.
+// AddEtcdRole creates a role without permissions, or returns ErrEtcdRoleExists.
 func (c *etcdCatalog) AddEtcdRole(ctx context.Context, name string) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		r, err := e.name(ctx, etcdRolesPrefix+name)
@@ -55,7 +56,7 @@ func (c *etcdCatalog) AddEtcdRole(ctx context.Context, name string) error {
 	})
 }
 
-// EtcdRole reads a role, current as of the call. It returns ErrEtcdRoleNotFound.
+// EtcdRole returns a role or ErrEtcdRoleNotFound. The read is linearizable.
 func (c *etcdCatalog) EtcdRole(ctx context.Context, name string) (role *internalv1.EtcdRole, err error) {
 	err = c.changeEtcd(ctx, func(e *etcdChange) (err error) {
 		role, _, err = e.role(ctx, name)
@@ -64,12 +65,12 @@ func (c *etcdCatalog) EtcdRole(ctx context.Context, name string) (role *internal
 	return role, err
 }
 
-// ListEtcdRoles lists the roles by name, and refuses if there are more than EtcdListedMax.
+// ListEtcdRoles lists the role names. It fails if there are more than EtcdListedMax.
 func (c *etcdCatalog) ListEtcdRoles(ctx context.Context) ([]string, error) {
 	return c.etcdNames(ctx, etcdRolesPrefix, "roles")
 }
 
-// GrantEtcdPermission sets what a role allows under a prefix. It returns ErrEtcdRoleNotFound.
+// GrantEtcdPermission sets a role's permission for a prefix, or returns ErrEtcdRoleNotFound.
 func (c *etcdCatalog) GrantEtcdPermission(ctx context.Context, name string, p *internalv1.EtcdPermission) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		role, owner, err := e.role(ctx, name)
@@ -94,7 +95,8 @@ func (c *etcdCatalog) GrantEtcdPermission(ctx context.Context, name string, p *i
 	})
 }
 
-// RevokeEtcdPermission takes a prefix from a role. It returns ErrEtcdRoleNotFound or ErrEtcdPermissionNotGranted.
+// RevokeEtcdPermission removes a role's permission for a prefix. It returns ErrEtcdRoleNotFound or
+// ErrEtcdPermissionNotGranted.
 func (c *etcdCatalog) RevokeEtcdPermission(ctx context.Context, name string, prefix []byte) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		role, owner, err := e.role(ctx, name)
@@ -110,7 +112,7 @@ func (c *etcdCatalog) RevokeEtcdPermission(ctx context.Context, name string, pre
 	})
 }
 
-// DeleteEtcdRole deletes a role, and takes it from its user. It returns ErrEtcdRoleNotFound.
+// DeleteEtcdRole revokes and deletes a role, or returns ErrEtcdRoleNotFound.
 func (c *etcdCatalog) DeleteEtcdRole(ctx context.Context, name string) error {
 	var unowned *internalv1.EtcdRole
 	err := c.changeEtcd(ctx, func(e *etcdChange) error {
@@ -172,7 +174,7 @@ func (c *etcdCatalog) GrantEtcdRole(ctx context.Context, user, name string) erro
 	})
 }
 
-// RevokeEtcdRole takes a role from a user. It returns ErrEtcdUserNotFound or ErrEtcdRoleNotGranted.
+// RevokeEtcdRole revokes a role from a user. It returns ErrEtcdUserNotFound or ErrEtcdRoleNotGranted.
 func (c *etcdCatalog) RevokeEtcdRole(ctx context.Context, user, name string) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, user)
@@ -189,7 +191,7 @@ func (c *etcdCatalog) RevokeEtcdRole(ctx context.Context, user, name string) err
 	})
 }
 
-// role reads a role, and the tenant of its user if it has one. The role is then a part of that user.
+// role reads a role and, if it is assigned, its user's tenant. The role then points into that user's record.
 func (e *etcdChange) role(ctx context.Context, name string) (*internalv1.EtcdRole, *etcdOwner, error) {
 	key := etcdRolesPrefix + name
 	r, err := e.name(ctx, key)
@@ -207,7 +209,7 @@ func (e *etcdChange) role(ctx context.Context, name string) (*internalv1.EtcdRol
 	return owner.user.GetRoles()[at], owner, nil
 }
 
-// storeRole writes a role to where role has found it.
+// storeRole writes a role to its user's record, or to its own record if owner is nil.
 func (e *etcdChange) storeRole(ctx context.Context, owner *etcdOwner, role *internalv1.EtcdRole, detail string) error {
 	detail = fmt.Sprintf("etcd role %q %s", role.GetName(), detail)
 	if owner != nil {

@@ -27,11 +27,11 @@ type etcdCatalog struct {
 	purges     *purgeCatalog
 }
 
-// A user of etcd's Auth API is a tenant with one API key, whose permissions are those of the user's roles. The
-// tenant's record holds the user with its roles, so a backup of the tenant has them too.
+// An etcd user is a tenant with one API key, whose permissions come from the user's roles. The user and its roles
+// are stored in the tenant's record, so tenant backups include them.
 //
-// U1: the records under etcd-users/, etcd-roles/ and etcd-homes/ lead to the tenant whose record has these names.
-// A transaction that changes one of them rewrites that tenant's record.
+// U1: the records under etcd-users/, etcd-roles/ and etcd-homes/ point to the tenant whose record has these names.
+// A transaction that changes one of them also rewrites that tenant's record.
 
 const (
 	etcdUsersPrefix = "etcd-users/"
@@ -39,10 +39,10 @@ const (
 	etcdHomesPrefix = "etcd-homes/"
 )
 
-// EtcdListedMax bounds a list of users or roles: etcd's API has no pages.
+// EtcdListedMax limits a list of users or roles, because the etcd API has no pagination.
 const EtcdListedMax = 10_000
 
-// What etcd has errors of its own for.
+// Errors that have an equivalent in etcd.
 var (
 	ErrEtcdUserExists           = errors.New("the etcd user exists")
 	ErrEtcdUserNotFound         = errors.New("etcd user not found")
@@ -52,19 +52,19 @@ var (
 	ErrEtcdPermissionNotGranted = errors.New("the etcd role does not have the permission")
 )
 
-// etcdStateError refuses what etcd would do, and tenants cannot.
+// etcdStateError rejects a request that etcd would accept, but that cannot be mapped to tenants.
 func etcdStateError(advice, format string, args ...any) error {
 	return stateError(fmt.Sprintf(format, args...), advice)
 }
 
-// EtcdPassword is what is stored of a password. The zero value means no password.
+// EtcdPassword is a hashed password. The zero value means no password.
 type EtcdPassword struct{ Salt, SecretHash []byte }
 
-// EtcdUser finds the tenant of a user, mostly without leaving memory. It returns ErrEtcdUserNotFound if there is none.
+// EtcdUser looks up a user's tenant, using the cache. It returns ErrEtcdUserNotFound for an unknown user.
 func (c *etcdCatalog) EtcdUser(ctx context.Context, name string) (*Tenant, error) {
 	tenant, err := c.etcdTenant(ctx, etcdUsersPrefix+name)
 	if err == nil && tenant.EtcdUser.GetName() != name {
-		return nil, ErrEtcdUserNotFound // another tenant has its name by now
+		return nil, ErrEtcdUserNotFound // the tenant name was reused
 	}
 	return tenant, err
 }
@@ -83,7 +83,7 @@ func (c *etcdCatalog) etcdTenant(ctx context.Context, key string) (*Tenant, erro
 	return tenant, err
 }
 
-// EtcdUserRoles lists the roles of a user, current as of the call. It returns ErrEtcdUserNotFound.
+// EtcdUserRoles returns a user's roles or ErrEtcdUserNotFound. The read is linearizable.
 func (c *etcdCatalog) EtcdUserRoles(ctx context.Context, name string) (roles []string, err error) {
 	err = c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, name)
@@ -98,7 +98,7 @@ func (c *etcdCatalog) EtcdUserRoles(ctx context.Context, name string) (roles []s
 	return roles, err
 }
 
-// ListEtcdUsers lists the users by name, and refuses if there are more than EtcdListedMax.
+// ListEtcdUsers lists the user names. It fails if there are more than EtcdListedMax.
 func (c *etcdCatalog) ListEtcdUsers(ctx context.Context) ([]string, error) {
 	return c.etcdNames(ctx, etcdUsersPrefix, "users")
 }
@@ -111,8 +111,8 @@ func (c *etcdCatalog) etcdNames(ctx context.Context, prefix, what string) ([]str
 	return names, err
 }
 
-// AddEtcdUser creates a user's tenant with namespaces, or gives the user the tenant that was kept when it was deleted,
-// or that keeps the keys under /<name>/ for it. It returns ErrEtcdUserExists.
+// AddEtcdUser adds a user, or returns ErrEtcdUserExists. It reuses the tenant that was kept when the user was
+// deleted, or that holds the keys under /<name>/. Otherwise it creates a tenant with the given namespaces.
 func (c *etcdCatalog) AddEtcdUser(ctx context.Context, name string, password EtcdPassword, namespaces []string) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
@@ -139,7 +139,7 @@ func (c *etcdCatalog) AddEtcdUser(ctx context.Context, name string, password Etc
 	})
 }
 
-// SetEtcdPassword changes a user's password, which ends its API key. It returns ErrEtcdUserNotFound.
+// SetEtcdPassword changes a user's password, which replaces its API key. It returns ErrEtcdUserNotFound.
 func (c *etcdCatalog) SetEtcdPassword(ctx context.Context, name string, password EtcdPassword) error {
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		owner, err := e.user(ctx, name)
@@ -187,7 +187,8 @@ func (c *etcdCatalog) DeleteEtcdUser(ctx context.Context, name string) error {
 	return err
 }
 
-// eraseNow frees the name of a deleted tenant, because its user may be added again at once. The reaper does what fails here.
+// eraseNow frees a deleted tenant's name, because its user may be added again immediately. The reaper retries
+// after a failure.
 func (c *etcdCatalog) eraseNow(ctx context.Context, id tenancy.TenantID) {
 	for {
 		if done, err := c.purges.EraseTenant(ctx, id); done || err != nil {
@@ -196,17 +197,17 @@ func (c *etcdCatalog) eraseNow(ctx context.Context, id tenancy.TenantID) {
 	}
 }
 
-// An etcdOwner is the tenant of a user, as a change has read it.
+// An etcdOwner is a user's tenant within a transaction.
 type etcdOwner struct {
 	id tenancy.TenantID
 	record[*internalv1.TenantRecord]
-	// user is what the user is to become; the record has what it was.
+	// user is the edited user. The record has the original.
 	user *internalv1.EtcdUser
-	// renew gives it a new API key even if an operator has revoked the last one.
+	// renew creates a new API key even if an operator has revoked the previous key.
 	renew bool
 }
 
-// awaitsUser reports whether the tenant keeps keys for a user who is yet to come.
+// awaitsUser reports whether the tenant holds keys for a future user.
 func (o *etcdOwner) awaitsUser() bool {
 	return o != nil && o.user.GetName() == "" && o.message.GetState() != TenantDeleting
 }
@@ -217,7 +218,7 @@ type etcdChange struct {
 	catalog *etcdCatalog
 }
 
-// changeEtcd runs edit and commits what it has written, until nobody else changes the same records in between.
+// changeEtcd runs edit and commits its writes. It retries on conflicts.
 func (c *etcdCatalog) changeEtcd(ctx context.Context, edit func(*etcdChange) error) error {
 	return retryConflicts(ctx, func() error {
 		e := &etcdChange{catalog: c}
@@ -238,7 +239,7 @@ func (e *etcdChange) name(ctx context.Context, key string) (record[*internalv1.E
 	return r, err
 }
 
-// owner reads the tenant that a name leads to; nil if there is none.
+// owner reads the tenant that an index key points to, or returns nil.
 func (e *etcdChange) owner(ctx context.Context, key string) (*etcdOwner, error) {
 	r, err := e.name(ctx, key)
 	if err != nil {
@@ -271,7 +272,7 @@ func (e *etcdChange) user(ctx context.Context, name string) (*etcdOwner, error) 
 	return owner, err
 }
 
-// etcdKeysOf lists the keys of the records that lead to a user's tenant.
+// etcdKeysOf lists the index keys that point to a user's tenant.
 func etcdKeysOf(user *internalv1.EtcdUser) (keys []string) {
 	if user.GetName() != "" {
 		keys = append(keys, etcdUsersPrefix+user.GetName())
@@ -285,8 +286,7 @@ func etcdKeysOf(user *internalv1.EtcdUser) (keys []string) {
 	return keys
 }
 
-// updateEtcdIndex adds to a change that the names of a user lead to its tenant, and those that it had before do not (U1).
-// It leaves records alone that the change writes already.
+// updateEtcdIndex adds the index updates for a changed user to t (U1). It skips keys that t already writes.
 func updateEtcdIndex(t *change, tenant tenancy.TenantID, before, after *internalv1.EtcdUser) {
 	had, has := etcdKeysOf(before), etcdKeysOf(after)
 	for _, key := range had {
@@ -301,7 +301,7 @@ func updateEtcdIndex(t *change, tenant tenancy.TenantID, before, after *internal
 	}
 }
 
-// store writes a user, the names that lead to it, its API key, and an entry of the audit log.
+// store writes a user, its index keys, its API key and an audit log entry.
 func (e *etcdChange) store(ctx context.Context, o *etcdOwner, detail string) error {
 	if err := e.storeKey(ctx, o); err != nil {
 		return err
@@ -313,8 +313,9 @@ func (e *etcdChange) store(ctx context.Context, o *etcdOwner, detail string) err
 	return nil
 }
 
-// storeKey makes a user's API key allow what its roles do. A key that would allow less, or have another secret, is
-// replaced, which ends its streams. A user who may do nothing has no key: one without permissions allows everything.
+// storeKey updates a user's API key to match its roles. If permissions shrink or the password changes, the key is
+// replaced, which closes its streams. A user without permissions gets no key, because a key without permissions is
+// unrestricted.
 func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 	before, permissions := o.message.GetEtcdUser(), permissionsOf(o.user)
 	if _, err := tenancy.ParsePermissions(permissions.Proto()); err != nil {
@@ -333,7 +334,7 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 		case !r.exists() && samePassword && !o.renew:
 			return nil // an operator has revoked it
 		case !r.exists() && samePassword && o.user != nil:
-			o.user.Salt, o.user.SecretHash = nil, nil // else the new key would have the secret of the revoked one
+			o.user.Salt, o.user.SecretHash = nil, nil // do not reuse the revoked key's secret
 		case r.exists() && grows && r.message.GetExpireTimeMs() == 0:
 			r.message.Permissions = permissions.Proto()
 			e.put(apiKeyKey(id), r.message)
@@ -350,7 +351,7 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 		}
 		return nil
 	}
-	made, _, err := auth.GenerateAPIKey(rand.Reader) // nobody learns this secret
+	made, _, err := auth.GenerateAPIKey(rand.Reader) // the secret is discarded
 	if err != nil {
 		return err
 	}
@@ -370,8 +371,8 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 
 func etcdDescription(name string) string { return "etcd user " + name }
 
-// createTenant adds a tenant for a name to the change, with each namespace on another shard as long as there are
-// enough. It needs placing to be held.
+// createTenant adds a new tenant to the change, and spreads its namespaces over different shards where possible.
+// The caller must hold allocator.mu.
 func (e *etcdChange) createTenant(ctx context.Context, name string, namespaces []string) (*etcdOwner, error) {
 	id, err := e.freeTenant(ctx, name)
 	if err != nil {
@@ -404,7 +405,7 @@ func (e *etcdChange) createTenant(ctx context.Context, name string, namespaces [
 	return &etcdOwner{id: id, record: record[*internalv1.TenantRecord]{message: r}, user: &internalv1.EtcdUser{}}, nil
 }
 
-// freeTenant finds the name of a user's new tenant: the user's own if that is valid and free.
+// freeTenant chooses the name of a user's new tenant. It prefers the user's name if that is valid and unused.
 func (e *etcdChange) freeTenant(ctx context.Context, name string) (tenancy.TenantID, error) {
 	id := tenancy.TenantID(name)
 	if tenancy.ValidateTenant(id) == nil {
@@ -425,7 +426,7 @@ func (e *etcdChange) freeTenant(ctx context.Context, name string) (tenancy.Tenan
 	return id, err
 }
 
-// hashedTenant is a valid name that looks like a user's, and ends with 48 bits of its hash.
+// hashedTenant derives a valid tenant name from a user name, with a 48-bit hash as a suffix.
 func hashedTenant(name string) tenancy.TenantID {
 	const hashBytes, readableMax = 6, 45
 	readable := strings.Map(func(r rune) rune {
@@ -437,13 +438,13 @@ func hashedTenant(name string) tenancy.TenantID {
 	readable = strings.Trim(readable[:min(len(readable), readableMax)], "-")
 	hash := sha256.Sum256([]byte(name))
 	id := tenancy.TenantID(fmt.Sprintf("%s-%x", readable, hash[:hashBytes]))
-	if tenancy.ValidateTenant(id) != nil { // nothing of it is readable, or it begins as the platform's own do
+	if tenancy.ValidateTenant(id) != nil { // the readable part is empty or has a reserved prefix
 		id = "user-" + tenancy.TenantID(strings.TrimPrefix(string(id), "-"))
 	}
 	return id
 }
 
-// deleteTenant adds to the change that a tenant is due to be removed now.
+// deleteTenant schedules a tenant for immediate removal.
 func (e *etcdChange) deleteTenant(o *etcdOwner) {
 	if o.message.GetState() != TenantDeleting {
 		o.message.State, o.message.PurgeTimeMs = TenantDeleting, e.catalog.nowMS()
@@ -451,7 +452,8 @@ func (e *etcdChange) deleteTenant(o *etcdOwner) {
 	}
 }
 
-// checkEtcdNames refuses to restore a user if another tenant has one of its names. The commit depends on that.
+// checkEtcdNames returns an error if another tenant owns one of the etcd names in a backup. It adds the check to
+// t.
 func (c *etcdCatalog) checkEtcdNames(ctx context.Context, t *change, restore TenantRestore) error {
 	for _, key := range etcdKeysOf(restore.Backup.GetRecord().GetEtcdUser()) {
 		r, err := read(ctx, c.store, key, &internalv1.EtcdNameRecord{})
@@ -468,7 +470,7 @@ func (c *etcdCatalog) checkEtcdNames(ctx context.Context, t *change, restore Ten
 	return nil
 }
 
-// restoreEtcdUser adds to a change that a tenant gets the user of its backup, in place of one that it has.
+// restoreEtcdUser adds writes to t that replace a tenant's etcd user with the user in its backup.
 func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *change, restore TenantRestore, is *internalv1.TenantRecord) error {
 	user := restore.Backup.GetRecord().GetEtcdUser()
 	if user == nil {

@@ -23,14 +23,13 @@ type follower struct {
 	stop context.CancelCauseFunc
 }
 
-// How long the catalog waits until it watches again, at first and at most.
+// The initial and maximum delay before the watch is restarted.
 const (
 	rewatchDelayMin = 10 * time.Millisecond
 	rewatchDelayMax = time.Second
 )
 
-// Run keeps the cache and the directory true, whoever changes the records, until
-// ctx ends. No error of the system shard ends it.
+// Run keeps the cache and the directory up to date until ctx is done. It retries after all errors.
 func (f *follower) Run(ctx context.Context) error {
 	var confirming sync.WaitGroup
 	confirming.Go(func() { f.probeLoop(ctx) })
@@ -46,15 +45,15 @@ func (f *follower) Run(ctx context.Context) error {
 			wait = rewatchDelayMin
 			f.log.Info("catalog watch ended, restarting it", "err", err)
 		}
-		// Not all nodes are to come at once.
-		pause(ctx, wait/2+rand.N(wait)) //nolint:gosec // chance, not secrecy
+		// Jitter keeps the nodes from reconnecting simultaneously.
+		pause(ctx, wait/2+rand.N(wait)) //nolint:gosec // not security-sensitive
 		wait = min(2*wait, rewatchDelayMax/2)
 	}
 	confirming.Wait()
-	return nil //nolint:nilerr // it was to end
+	return nil //nolint:nilerr // cancellation is a normal exit
 }
 
-// pause waits, at most until ctx ends.
+// pause sleeps for d, or until ctx is done.
 func pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -64,35 +63,35 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// follower is the watch of a catalog over its ends and beginnings.
+// watchCursor tracks the position of the watch across restarts.
 type watchCursor struct {
 	follower *follower
-	// begun counts the watches that began.
+	// begun counts the watches that were established.
 	begun int
-	// next is the revision to go on from; 0 when changes were or will be missed.
+	// next is the revision to resume from, or 0 if there is a gap.
 	next mvcc.Revision
-	// loaded tells that the directory was read since changes were missed.
+	// loaded is true if the directory was reloaded after the last gap.
 	loaded bool
 }
 
 var (
-	// errEnded says that a watch ended without a word.
+	// errEnded means that the watch closed without an error.
 	errEnded = errors.New("the watch ended")
-	// errStalled says that a watch did not show what was committed. The replica that
-	// gave it may be cut off from its group, or not belong to it any more.
+	// errStalled means that the watch did not deliver committed changes. Its replica may be partitioned or removed
+	// from its group.
 	errStalled = errors.New("the watch is stalled")
-	// errRolledBack says that the catalog knows less than was known of it.
+	// errRolledBack means that the catalog's revision has decreased.
 	errRolledBack = errors.New("the catalog was rolled back to an earlier revision")
 )
 
-// endWatch ends the present watch, which hangs, or goes on from a history that was lost.
+// endWatch cancels the current watch after a stall or a rollback.
 func (f *follower) endWatch(why error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stop(why)
 }
 
-// loadDirectory reads the directory as it is.
+// loadDirectory reloads the directory from the records.
 func (f *follower) loadDirectory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -105,7 +104,7 @@ func (f *follower) loadDirectory(ctx context.Context) error {
 	return nil
 }
 
-// follow watches the system namespace until the watch ends, and returns why.
+// follow runs one watch on the system namespace, and returns the error that ended it.
 func (w *watchCursor) follow(ctx context.Context) error {
 	watching, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -118,11 +117,11 @@ func (w *watchCursor) follow(ctx context.Context) error {
 			err = w.handle(ctx, &response)
 		}
 		if errors.As(err, new(*mvcc.CompactedError)) {
-			w.next = 0 // what is gone cannot be shown any more
+			w.next = 0 // the missed events were compacted
 		}
 		if why := context.Cause(watching); errors.Is(why, errStalled) || errors.Is(why, errRolledBack) {
-			// The next may be given by the same replica, and hang too. Who acts on
-			// the directory may then be what keeps it from being dropped.
+			// The next watch may use the same replica and stall again. Reload the directory, because a stale
+			// directory may be the reason why that replica has not been dropped.
 			w.loaded = false
 			if errors.Is(why, errRolledBack) {
 				w.next = 0
@@ -136,7 +135,7 @@ func (w *watchCursor) follow(ctx context.Context) error {
 	return errEnded
 }
 
-// handle does what an answer of the watch asks for.
+// handle applies a watch response to the cache and the directory.
 func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 	f := w.follower
 	if a.Created {
@@ -157,23 +156,21 @@ func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 			f.cache.observe(string(e.Key), uint64(e.Revision), func() (any, error) { return routeFromEvent(e) })
 		}
 		if err := f.directory.apply(a.Events, uint64(a.Revision)); err != nil {
-			// It is left out: to end the watch for it would keep all others back.
+			// Skip the record. Failing the watch would block all other updates.
 			f.log.Error("catalog record cannot be read", "err", err)
 		}
 	}
-	// A watch that goes on from where another was may be given by a replica that
-	// is not so far yet.
+	// A resumed watch may be served by a replica that is behind the cursor.
 	w.next = max(w.next, a.Revision+1)
 	f.freshness.delivered(uint64(w.next - 1))
 	return nil
 }
 
-// probeLoop looks again and again whether the watch is behind, until ctx ends. One
-// look does not wait for the answer of another.
+// probeLoop periodically checks whether the watch is behind, until ctx is done. Probes can overlap.
 func (f *follower) probeLoop(ctx context.Context) {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
-	var looking sync.WaitGroup // probeTimeout / probeInterval of them at most
+	var looking sync.WaitGroup // at most probeTimeout / probeInterval goroutines
 	defer looking.Wait()
 	for {
 		looking.Go(func() { f.probe(ctx) })
@@ -199,7 +196,7 @@ func (f *follower) probe(ctx context.Context) {
 			f.log.Info("system shard is reachable again")
 		}
 		if response.GetRevision() < known {
-			f.endWatch(errRolledBack) // the shard has lost what the directory knows
+			f.endWatch(errRolledBack) // the shard has lost revisions that the directory has seen
 		}
 	case ctx.Err() == nil && f.freshness.failed(started):
 		f.log.Warn("system shard is unreachable, using cached records", "err", err)

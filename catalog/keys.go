@@ -17,7 +17,7 @@ const (
 	placementsPrefix    = "placements/"
 	shardsPrefix        = "shards/"
 	tenantsPrefix       = "tenants/"
-	operatorsKey        = "operators" // rewritten with each change of them
+	operatorsKey        = "operators" // rewritten whenever an operator changes
 	operatorsPrefix     = "operators/"
 	auditPrefix         = "audit/"
 	purgesPrefix        = "purges/"
@@ -47,7 +47,7 @@ func placementKey(id shards.ShardID) string { return fmt.Sprintf("%s%d", placeme
 
 func shardKey(id shards.ShardID) string { return fmt.Sprintf("%s%d", shardsPrefix, id) }
 
-// parseShard is the shard of a key's last part.
+// parseShard parses the shard number at the end of a key.
 func parseShard(name string) (shards.ShardID, error) {
 	id, err := strconv.ParseUint(name, 10, 64)
 	if err != nil {
@@ -64,25 +64,25 @@ func tokenKeyKey(id string) string { return tokenKeysPrefix + id }
 
 func operatorKey(name string) string { return operatorsPrefix + name }
 
-// auditKey orders entries by time; chance tells those of one millisecond apart.
-func auditKey(at time.Time, chance string) string {
-	return fmt.Sprintf("%s%016x-%s", auditPrefix, at.UnixMilli(), chance)
+// auditKey sorts entries by time. A random suffix separates entries in the same millisecond.
+func auditKey(at time.Time, suffix string) string {
+	return fmt.Sprintf("%s%016x-%s", auditPrefix, at.UnixMilli(), suffix)
 }
 
-// stepKey is one of the places for steps of placement, which are used in turns.
+// stepKey is a slot in the ring buffer of placement steps.
 func stepKey(slot int) string { return fmt.Sprintf("%s%03d", stepsPrefix, slot) }
 
-// moveStepKey is one of the places for steps that were moves of namespaces, likewise.
+// moveStepKey is a slot in the ring buffer of namespace moves.
 func moveStepKey(slot int) string { return fmt.Sprintf("%s%s%03d", stepsPrefix, moveStepMark, slot) }
 
-// moveStepMark tells their places from the others.
+// moveStepMark distinguishes the keys of the two ring buffers.
 const moveStepMark = "m"
 
 func moveKey(ns tenancy.NamespaceID) string { return fmt.Sprintf("%s%d", movesPrefix, ns) }
 
 func purgeKey(ns tenancy.NamespaceID) string { return fmt.Sprintf("%s%d", purgesPrefix, ns) }
 
-// dueKey orders tenants by when their data is to be removed.
+// dueKey sorts deleted tenants by the end of their grace period.
 func dueKey(purgeMS uint64, tenant tenancy.TenantID) string {
 	return fmt.Sprintf("%s%016x-%s", duePrefix, purgeMS, tenant)
 }
@@ -91,7 +91,7 @@ func removedTenantKey(number tenancy.TenantNumber) string {
 	return fmt.Sprintf("%s%016x", removedPrefix, uint64(number))
 }
 
-// usageEndKey orders tenants that are gone by when that was.
+// usageEndKey sorts removed tenants by removal time.
 func usageEndKey(removedMS uint64, number tenancy.TenantNumber) string {
 	return fmt.Sprintf("%s%016x-%016x", usageEndsPrefix, removedMS, uint64(number))
 }
@@ -106,7 +106,7 @@ func tenantNumberKey(number tenancy.TenantNumber) string {
 
 func numberKey(ns tenancy.NamespaceID) string { return fmt.Sprintf("%s%d", numbersPrefix, ns) }
 
-// changedKey orders what has changed by the mark under which it did.
+// changedKey sorts changed names by backup mark.
 func changedKey(mark uint64, name string) string {
 	return fmt.Sprintf("%s%016x/%s", changedPrefix, mark, name)
 }
@@ -121,12 +121,12 @@ func tenantAPIKeyKey(tenant tenancy.TenantID, id string) string {
 	return tenantAPIKeysPrefix(tenant) + id
 }
 
-// endedKeyKey orders API keys that are gone by when that was.
+// endedKeyKey sorts deleted API keys by deletion time.
 func endedKeyKey(at time.Time, id string) string {
 	return fmt.Sprintf("%s%016x-%s", endedKeysPrefix, at.UnixMilli(), id)
 }
 
-// kindOf is the part of a key that may stand in an error: no names.
+// kindOf returns the first segment of a key. It contains no names, so errors can include it.
 func kindOf(key string) string {
 	kind, _, _ := strings.Cut(key, "/")
 	return kind

@@ -23,13 +23,13 @@ type moveCatalog struct {
 	client *shardClient
 }
 
-// A namespace that moves has a record, which says how far it is, whoever moves it. Its own record says who
-// serves it: a move is done, or given up, with the transaction that changes both.
+// The move record tracks a move's progress, so any node can continue it. The namespace record determines which
+// shard serves the namespace. A move is completed or aborted by a transaction that changes both.
 
-// moveTimeout is how long a move may take before it is given up.
+// moveTimeout is how long a move may take before it is aborted.
 const moveTimeout = time.Hour
 
-// abortEpochs is by how much the epoch of a namespace is greater once its move was given up.
+// abortEpochs is how much a namespace's epoch increases when its move is aborted.
 const abortEpochs = 3
 
 const (
@@ -38,21 +38,21 @@ const (
 	moveAborted = internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_GIVEN_UP
 )
 
-// Move is a namespace that moves.
+// Move is a namespace move in progress.
 type Move struct {
 	Namespace tenancy.NamespaceID
 	Record    *internalv1.NamespaceMoveRecord
 }
 
-// Name is the namespace as people write it.
+// Name returns TENANT/NAMESPACE.
 func (m *Move) Name() string { return m.Record.GetTenant() + "/" + m.Record.GetNamespace() }
 
-// cannotMove says why a namespace does not move.
+// cannotMove rejects a move.
 func cannotMove(why string) error {
 	return stateError("the namespace cannot be moved: "+why, "nothing was changed")
 }
 
-// BeginMove has a namespace move to another shard. It returns tenancy.ErrNamespaceNotFound, or why it cannot.
+// BeginMove starts moving a namespace to another shard. Its errors include tenancy.ErrNamespaceNotFound.
 func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name string, to shards.ShardID, reason string) error {
 	return retryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
@@ -92,7 +92,7 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 	})
 }
 
-// CancelMove has a namespace stay where it is that is moving.
+// CancelMove aborts a move at an operator's request.
 func (c *moveCatalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, name string) error {
 	r, err := c.requireNamespace(ctx, tenant, name)
 	if err != nil {
@@ -117,28 +117,28 @@ func (c *moveCatalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, n
 	if err != nil {
 		return err
 	}
-	// Whoever moves it does so too, but its callers wait for it.
+	// The mover would do this too, but requests are blocked until it is done.
 	if err := c.LetStay(ctx, &Move{Namespace: id, Record: move.message}, cancelRowsMax); err != nil {
 		c.log.Info("cleanup of a canceled move failed, will retry", "namespace_id", uint64(id), "err", err)
 	}
 	return c.Note(ctx, refOf(tenant, owner.message), name, fmt.Sprintf("stays on shard %d", move.message.GetFromShardId()))
 }
 
-// cancelRowsMax is how many rows CancelMove has a shard look at in one step.
+// cancelRowsMax limits the rows that a shard processes in one cleanup step.
 const cancelRowsMax = 2000
 
-// LetStay has the shard serve a namespace as before whose move was given up.
+// LetStay makes the source shard serve a namespace again after its move was aborted.
 func (c *moveCatalog) LetStay(ctx context.Context, m *Move, rowsMax uint32) error {
 	_, err := c.client.takeSteps(ctx, stayAt(m), rowsMax, moveTimeout, internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
 	return err
 }
 
-// stayAt is where a namespace stays whose move was given up, under the epoch of the first step.
+// stayAt returns the route for the first cleanup step of an aborted move.
 func stayAt(m *Move) Route {
 	return Route{Namespace: m.Namespace, Shard: shards.ShardID(m.Record.GetFromShardId()), Epoch: m.Record.GetEpoch() + abortEpochs - 1}
 }
 
-// Moves lists the namespaces that move.
+// Moves lists the moves in progress.
 func (c *moveCatalog) Moves(ctx context.Context) ([]Move, error) {
 	var list []Move
 	_, err := listAs(ctx, c.store, span{prefix: movesPrefix}, func(name string, r record[*internalv1.NamespaceMoveRecord]) error {
@@ -152,8 +152,7 @@ func (c *moveCatalog) Moves(ctx context.Context) ([]Move, error) {
 	return list, err
 }
 
-// KeepMove writes down how many keys of a namespace were copied. It returns ErrMoveOver if that is of no use
-// any more.
+// KeepMove saves a move's progress and deadline. It returns ErrMoveOver if the move is no longer copying.
 func (c *moveCatalog) KeepMove(ctx context.Context, m *Move) error {
 	return changeOne(ctx, c.store, moveKey(m.Namespace), func(r record[*internalv1.NamespaceMoveRecord]) (bool, error) {
 		present := r.message
@@ -166,7 +165,7 @@ func (c *moveCatalog) KeepMove(ctx context.Context, m *Move) error {
 	})
 }
 
-// PrepareMove reads what there is to know for having the namespace served where it moves to, which finish does.
+// PrepareMove reads the records that the cutover needs. Calling finish routes the namespace to the target shard.
 func (c *moveCatalog) PrepareMove(ctx context.Context, m *Move) (finish func(context.Context) error, err error) {
 	arrive := func(r *internalv1.NamespaceRecord) {
 		r.ShardId, r.Epoch = m.Record.GetToShardId(), m.Record.GetEpoch()+1
@@ -178,7 +177,7 @@ func (c *moveCatalog) PrepareMove(ctx context.Context, m *Move) (finish func(con
 	return func(ctx context.Context) error {
 		return retryConflicts(ctx, func() error {
 			decide := first
-			if first = nil; decide == nil { // something has changed since
+			if first = nil; decide == nil { // read again after a conflict
 				if decide, err = c.decideMove(ctx, m, moveDone, arrive); err != nil {
 					return err
 				}
@@ -188,7 +187,7 @@ func (c *moveCatalog) PrepareMove(ctx context.Context, m *Move) (finish func(con
 	}, nil
 }
 
-// GiveMoveUp has the namespace stay where it was.
+// GiveMoveUp aborts a move. The namespace stays on the source shard.
 func (c *moveCatalog) GiveMoveUp(ctx context.Context, m *Move, reason string) error {
 	m.Record.Reason = reason
 	return retryConflicts(ctx, func() error {
@@ -202,7 +201,8 @@ func (c *moveCatalog) GiveMoveUp(ctx context.Context, m *Move, reason string) er
 	})
 }
 
-// decideMove reads the records of a move, and returns how to have it decided. That may meet ErrConflict.
+// decideMove reads a move's records and returns a function that commits its outcome. The function can return
+// ErrConflict.
 func (c *moveCatalog) decideMove(
 	ctx context.Context, m *Move, state internalv1.NamespaceMoveState, edit func(*internalv1.NamespaceRecord),
 ) (decide func(context.Context) error, err error) {
@@ -210,7 +210,7 @@ func (c *moveCatalog) decideMove(
 	if err != nil {
 		return nil, err
 	}
-	if present.message.GetState() == state && present.message.GetEpoch() == m.Record.GetEpoch() { // the last attempt's answer was lost
+	if present.message.GetState() == state && present.message.GetEpoch() == m.Record.GetEpoch() { // the previous attempt's response was lost
 		m.Record = present.message
 		return func(context.Context) error { return nil }, nil
 	}
@@ -232,7 +232,7 @@ func (c *moveCatalog) decideMove(
 	from := r.message.GetShardId()
 	edit(r.message)
 	t.replace(key, r.revision, r.message)
-	if r.message.GetShardId() == from { // as after a backup, which would else outdate itself
+	if r.message.GetShardId() == from { // otherwise every backup would mark its namespace as changed
 		t.changed = nil
 	}
 	present.message.State, present.message.Reason = state, m.Record.GetReason()
@@ -251,10 +251,10 @@ func (c *moveCatalog) decideMove(
 	}, nil
 }
 
-// ErrMoveOver says that a move was ended, or decided otherwise, by somebody else.
+// ErrMoveOver means that another caller has completed or aborted the move.
 var ErrMoveOver = errors.New("the move is over")
 
-// countNamespaces keeps the numbers of namespaces on shards, of which some have more.
+// countNamespaces adds adjustments of the shards' namespace counts to t.
 func (c *moveCatalog) countNamespaces(ctx context.Context, t *change, by map[shards.ShardID]int64) error {
 	for id, more := range by {
 		r, err := read(ctx, c.store, shardKey(id), &internalv1.ShardRecord{})
@@ -267,10 +267,10 @@ func (c *moveCatalog) countNamespaces(ctx context.Context, t *change, by map[sha
 	return nil
 }
 
-// moveStepsMax is how many moves the list of what placement has done keeps.
+// moveStepsMax is the number of moves in the placement history.
 const moveStepsMax = 200
 
-// EndMove forgets a move of which nothing is left to do, and notes what came of it.
+// EndMove deletes the record of a finished move, and adds its outcome to the placement history.
 func (c *moveCatalog) EndMove(ctx context.Context, m *Move, text string) error {
 	return retryConflicts(ctx, func() error {
 		present, err := c.readMove(ctx, m.Namespace)
@@ -302,8 +302,7 @@ func (c *moveCatalog) logMoveStep(ctx context.Context, t *change, kind string, s
 	return err
 }
 
-// endMove ends the move of a namespace that is deleted, if there is one: what both shards have of it is to be
-// removed.
+// endMove cancels any move of a namespace that is being deleted, and extends purge to both shards.
 func (c *moveCatalog) endMove(ctx context.Context, t *change, id tenancy.NamespaceID, purge *internalv1.PurgeRecord) error {
 	move, err := c.readMove(ctx, id)
 	if err == nil {
@@ -312,14 +311,14 @@ func (c *moveCatalog) endMove(ctx context.Context, t *change, id tenancy.Namespa
 	return err
 }
 
-// endMove is the same for a move that was read.
+// endMove is moveCatalog.endMove for a move record that was already read.
 func (t *change) endMove(id tenancy.NamespaceID, move record[*internalv1.NamespaceMoveRecord], purge *internalv1.PurgeRecord) {
 	t.expect(moveKey(id), move.revision)
 	if !move.exists() {
 		return
 	}
 	t.remove(moveKey(id))
-	purge.Epoch = move.message.GetEpoch() + abortEpochs + 1 // above all that the move may have used
+	purge.Epoch = move.message.GetEpoch() + abortEpochs + 1 // above every epoch that the move can have used
 	purge.CopyShardId = move.message.GetToShardId()
 	if purge.GetCopyShardId() == purge.GetShardId() {
 		purge.CopyShardId = move.message.GetFromShardId()
@@ -337,7 +336,7 @@ func (c *moveCatalog) checkAllHandedOver(ctx context.Context, tenant tenancy.Ten
 	return err
 }
 
-// purgeLater adds to a change that the data of a namespace is to be removed, whose record the change replaces.
+// purgeLater adds the purge of a namespace to t. The caller replaces the namespace's record.
 func (c *moveCatalog) purgeLater(ctx context.Context, t *change, tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) error {
 	purge := purgeOf(tenant, r, machine.LevelDepartures)
 	err := c.endMove(ctx, t, tenancy.NamespaceID(r.GetId()), purge)
@@ -345,8 +344,8 @@ func (c *moveCatalog) purgeLater(ctx context.Context, t *change, tenant tenancy.
 	return err
 }
 
-// settle takes the last steps of a move, so that the namespace is free for the next thing when its caller comes with
-// one. What takes longer is left to the mover.
+// settle runs the final steps of a move, so that the caller can start another operation immediately. After
+// settleTime, it leaves the remaining work to the mover.
 func (c *moveCatalog) settle(ctx context.Context, m *Move, at Route, kinds ...internalv1.MoveStep) error {
 	if done, err := c.client.takeSteps(ctx, at, cancelRowsMax, settleTime, kinds...); err != nil || !done {
 		return err
@@ -362,7 +361,7 @@ func (c *moveCatalog) settle(ctx context.Context, m *Move, at Route, kinds ...in
 	})
 }
 
-// occupied refuses what a namespace cannot do while something else is done with it.
+// occupied rejects an operation because a move, backup or restore is using the namespace.
 func occupied(cannot string, present *internalv1.NamespaceMoveRecord) error {
 	why, advice := fmt.Sprintf("it is moving to shard %d", present.GetToShardId()), "try again when `flotilla placement operations` no longer lists it"
 	switch {

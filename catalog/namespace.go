@@ -35,11 +35,11 @@ type namespaceCatalog struct {
 // NamespacesCreatedMax bounds the namespaces of one CreateNamespaces.
 const NamespacesCreatedMax = 100
 
-// Route is where a namespace lives.
+// Route is the location of a namespace.
 type Route struct {
 	Namespace tenancy.NamespaceID
 	Shard     shards.ShardID
-	// Epoch is the ownership epoch: a shard refuses commands of an older one.
+	// Epoch is the ownership epoch. A shard rejects commands with an older epoch.
 	Epoch uint64
 }
 
@@ -47,20 +47,20 @@ type Route struct {
 type Namespace struct {
 	Name       string
 	CreateTime time.Time
-	// Asleep says that the next request wakes it.
+	// Asleep is true if the namespace sleeps until its next request.
 	Asleep bool
-	// Elsewhere is where it is, if another cluster serves it.
+	// Elsewhere is the address of the other cluster that serves the namespace, if any.
 	Elsewhere string
 }
 
-// unserved is what is cached in place of the route of a namespace that sleeps, or that another cluster serves.
+// unserved is cached instead of a Route if the namespace is asleep or served by another cluster.
 type unserved struct {
 	Route
 	elsewhere error // nil if it sleeps
 }
 
-// Route finds a tenant's namespace for a request, mostly without leaving memory, and wakes it if it sleeps. It returns
-// tenancy.ErrNamespaceNotFound if the tenant has none of this name, or an *ElsewhereError.
+// Route looks up a namespace for a request, using the cache, and wakes it if necessary. It returns
+// tenancy.ErrNamespaceNotFound or an *ElsewhereError.
 func (c *namespaceCatalog) Route(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
 	value, err := c.findRoute(ctx, tenant, name)
 	if route, ok := value.(Route); ok || err != nil {
@@ -72,7 +72,7 @@ func (c *namespaceCatalog) Route(ctx context.Context, tenant tenancy.TenantID, n
 	return c.wake(ctx, tenant, name)
 }
 
-// Locate is Route for those who only want to know the shard: it wakes nothing.
+// Locate is like Route, but only finds the shard and does not wake the namespace.
 func (c *namespaceCatalog) Locate(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
 	value, err := c.findRoute(ctx, tenant, name)
 	if found, ok := value.(unserved); ok {
@@ -82,7 +82,7 @@ func (c *namespaceCatalog) Locate(ctx context.Context, tenant tenancy.TenantID, 
 	return route, err
 }
 
-// Rests reports whether a namespace is known to sleep, or to be served by another cluster. It wakes nothing.
+// Rests reports whether a namespace is asleep or served by another cluster, without waking it.
 func (c *namespaceCatalog) Rests(ctx context.Context, tenant tenancy.TenantID, name string) (bool, error) {
 	value, err := c.findRoute(ctx, tenant, name)
 	_, rests := value.(unserved)
@@ -118,7 +118,7 @@ func cachedRoute(r *internalv1.NamespaceRecord) any {
 	return routeOf(r)
 }
 
-// loadTimeout is how long a route may take to load that many may wait for.
+// loadTimeout limits work that several callers share.
 const loadTimeout = 10 * time.Second
 
 // shared runs work once for all concurrent callers with the same key. Canceling ctx does not stop the work.
@@ -130,8 +130,8 @@ func (c *namespaceCatalog) shared(ctx context.Context, key string, work func(con
 	})
 }
 
-// loadOnce loads a route for all who miss it at a time: many do when a busy namespace moves. The generation keeps
-// those who come after a change from what was read before it.
+// loadOnce coalesces concurrent cache misses, which are common when a busy namespace moves. The key includes the
+// cache generation, so a caller that arrives after a change never gets a route read before it.
 func (c *namespaceCatalog) loadOnce(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
 	generation := strconv.FormatUint(c.cache.get(key).generation, 36)
 	loaded := c.shared(ctx, generation+" "+key, func(ctx context.Context) (any, error) { return load(ctx, shards.Linearizable) })
@@ -147,7 +147,7 @@ func routeOf(r *internalv1.NamespaceRecord) Route {
 	return Route{Namespace: tenancy.NamespaceID(r.GetId()), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()}
 }
 
-// routeFromEvent is the route that a change of a namespace's record has brought; nil if it is gone.
+// routeFromEvent returns the value to cache for a watch event, or nil if the namespace was deleted.
 func routeFromEvent(e *watch.Event) (any, error) {
 	if e.IsDelete() {
 		return nil, nil
@@ -159,12 +159,12 @@ func routeFromEvent(e *watch.Event) (any, error) {
 	return cachedRoute(&r), nil
 }
 
-// rerouteWait is for how long a route that a shard has refused may stay the one that is known: mostly its
-// namespace is moving, and has another one in an instant.
+// rerouteWait is how long a rejected route stays cached. Usually the namespace is moving, and the watch is about
+// to deliver its new route.
 const rerouteWait = 100 * time.Millisecond
 
-// Forget has the next Route for a namespace find another one than refused, which a shard has refused. It returns
-// when the watch has shown another one, or its record is to be read after all.
+// Forget invalidates a route that a shard has rejected. It waits briefly for the watch to deliver a new route, and
+// otherwise evicts the cached route.
 func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, rejected Route) {
 	key := namespaceKey(tenant, name)
 	changed, leave := c.cache.await(key)
@@ -181,9 +181,8 @@ func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, rejected
 	}
 }
 
-// CreateNamespaces creates namespaces, all or none, each on the shard that has
-// the fewest. It returns *tenancy.AlreadyExistsError, *tenancy.QuotaError
-// beyond the tenant's limit, tenancy.ErrTenantNotFound, or ErrNoShard.
+// CreateNamespaces atomically creates namespaces, each on the shard with the fewest. It returns a
+// *tenancy.AlreadyExistsError, a *tenancy.QuotaError, tenancy.ErrTenantNotFound or ErrNoShard.
 func (c *namespaceCatalog) CreateNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits) ([]Namespace, error) {
 	if len(names) > NamespacesCreatedMax {
 		return nil, &tenancy.QuotaError{Limit: "namespaces in one request", Value: NamespacesCreatedMax}
@@ -207,7 +206,7 @@ func (c *namespaceCatalog) CreateNamespaces(ctx context.Context, tenant tenancy.
 	return created, nil
 }
 
-// placeNamespaces makes one attempt, which a concurrent change may spoil.
+// placeNamespaces makes one attempt, which can fail with ErrConflict.
 func (c *namespaceCatalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits, now time.Time) error {
 	owner, err := c.requireTenant(ctx, tenant)
 	if err != nil {
@@ -245,8 +244,7 @@ func (c *namespaceCatalog) placeNamespaces(ctx context.Context, tenant tenancy.T
 	return c.commit(ctx, &t)
 }
 
-// ListNamespaces lists a tenant's namespaces by name, at most limit of them
-// after the name after, and whether there are more.
+// ListNamespaces returns up to limit namespaces of a tenant whose names follow after, and whether there are more.
 func (c *namespaceCatalog) ListNamespaces(ctx context.Context, tenant tenancy.TenantID, after string, limit uint64) (list []Namespace, more bool, err error) {
 	part := span{prefix: namespacePrefix(tenant), after: after, limit: limit}
 	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
@@ -259,11 +257,11 @@ func (c *namespaceCatalog) ListNamespaces(ctx context.Context, tenant tenancy.Te
 	return list, more, err
 }
 
-// BeginAnew has the namespaces of a shard that has lost everything begin anew there, as if each had been deleted and
-// made again. Numbers have to be passed over first: see PassOver.
+// BeginAnew recreates the namespaces of a shard that has lost all its data, as empty namespaces. Call PassOver
+// first.
 func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 	type lost struct {
-		name string // with its tenant's
+		name string // TENANT/NAMESPACE
 		record[*internalv1.NamespaceRecord]
 	}
 	var all []lost
@@ -288,7 +286,7 @@ func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) 
 			if err := c.moves.endMove(ctx, &t, id, purge); err != nil {
 				return err
 			}
-			if purge.GetCopyShardId() != 0 { // another shard has a part of it
+			if purge.GetCopyShardId() != 0 { // another shard has a partial copy
 				purge.Tenant, _, _ = strings.Cut(l.name, "/")
 				t.put(purgeKey(id), purge)
 			}
@@ -309,7 +307,7 @@ func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) 
 	return nil
 }
 
-// CountNamespaces tells how many namespaces the cluster has.
+// CountNamespaces returns the number of namespaces in the cluster.
 func (c *namespaceCatalog) CountNamespaces(ctx context.Context) (count uint64, err error) {
 	list, err := c.dataShards(ctx)
 	for _, s := range list {
@@ -318,14 +316,14 @@ func (c *namespaceCatalog) CountNamespaces(ctx context.Context) (count uint64, e
 	return count, err
 }
 
-// NamespaceRecord reads what the catalog has of a namespace, or returns tenancy.ErrNamespaceNotFound.
+// NamespaceRecord returns a namespace's record or tenancy.ErrNamespaceNotFound.
 func (c *namespaceCatalog) NamespaceRecord(ctx context.Context, tenant tenancy.TenantID, name string) (*internalv1.NamespaceRecord, error) {
 	r, err := c.requireNamespace(ctx, tenant, name)
 	return r.message, err
 }
 
-// NamespacesByShard is where a page of a tenant's namespaces live: at most limit of
-// them after the name after, and the name to go on after; "" if there are no more.
+// NamespacesByShard groups a page of a tenant's namespaces by shard. next is the after of the next page, or "" at
+// the end.
 func (c *namespaceCatalog) NamespacesByShard(
 	ctx context.Context, tenant tenancy.TenantID, after string, limit uint64,
 ) (byShard map[shards.ShardID][]tenancy.NamespaceID, next string, err error) {
@@ -359,7 +357,7 @@ func (c *namespaceCatalog) hasKeys(ctx context.Context, tenant tenancy.TenantID,
 	return len(page.GetKvs()) > 0, nil
 }
 
-// checkUnused refuses to restore over a tenant that has anything.
+// checkUnused returns an error unless all namespaces of a tenant are empty.
 func (c *namespaceCatalog) checkUnused(ctx context.Context, id tenancy.TenantID) error {
 	_, err := listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
 		return c.client.checkEmpty(ctx, id, name, r.message)

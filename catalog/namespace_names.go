@@ -70,7 +70,8 @@ func appendIfOnShard(names []NamespaceName, shard shards.ShardID, name string, r
 	return append(names, NamespaceName{ID: tenancy.NamespaceID(r.GetId()), Name: name, Created: time.UnixMilli(int64(r.GetCreateTimeMs())).UTC()})
 }
 
-// namesOf finds TENANT/NAMESPACE for those of some numbers that have one. A namespace that was deleted keeps it until its data is gone.
+// namesOf maps namespace numbers to TENANT/NAMESPACE, omitting unknown numbers. A deleted namespace keeps its name
+// until it is purged.
 func (c *namespaceCatalog) namesOf(ctx context.Context, ids []tenancy.NamespaceID) (map[tenancy.NamespaceID]string, error) {
 	cluster, err := c.clusterAtLevel(ctx, 0)
 	if err != nil {

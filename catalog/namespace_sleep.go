@@ -13,17 +13,17 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A namespace sleeps on its shard (shards/machine/sleep.go), and its record says so, for lists and for the next request.
+// The shard puts a namespace to sleep (shards/machine/sleep.go). The record mirrors that state, for listings and
+// for the next request.
 //
-// Z1: the record says so before the shard is told, and until the shard has woken it. So whoever stops halfway leaves a
-// namespace that is awake and listed as asleep, which the next request corrects, and never one that nobody wakes.
+// Z1: the record is marked before the namespace sleeps, and cleared after it wakes. An interruption can leave an
+// awake namespace marked as asleep, which the next request corrects, but never the reverse.
 
 const (
-	// wakesAtOnce is how many namespaces a node wakes at a time, and wakesOfTenant how many of one tenant. The others
-	// wait in the order in which they came.
+	// wakesAtOnce limits concurrent wake-ups per node, and wakesOfTenant per tenant. Others wait in FIFO order.
 	wakesAtOnce   = 128
 	wakesOfTenant = 32
-	// sleepRetryDelay is how long a step waits for a namespace that is between two shards.
+	// sleepRetryDelay is the delay before a step is retried on a moving namespace.
 	sleepRetryDelay = 20 * time.Millisecond
 )
 
@@ -56,7 +56,7 @@ func (c *namespaceCatalog) Wake(ctx context.Context, tenant tenancy.TenantID, na
 	return c.commitForTenant(ctx, &change{}, tenant, name, "woken")
 }
 
-// wake wakes a namespace once for all requests that find it asleep at a time, and returns its route.
+// wake wakes a namespace and returns its route. Concurrent requests share one wake-up.
 func (c *namespaceCatalog) wake(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
 	woken := c.shared(ctx, "wake "+namespaceKey(tenant, name), func(ctx context.Context) (any, error) {
 		leave, err := c.wakes.acquire(ctx, tenant)
@@ -87,7 +87,7 @@ func (c *namespaceCatalog) wakeNow(ctx context.Context, tenant tenancy.TenantID,
 	return route, err
 }
 
-// takeSleepStep has the shard of a namespace take a step if the record says that it sleeps, and returns that record.
+// takeSleepStep applies a step on the namespace's shard if its record is marked as asleep. It returns the record.
 func (c *namespaceCatalog) takeSleepStep(
 	ctx context.Context, tenant tenancy.TenantID, name string, step internalv1.MoveStep,
 ) (record[*internalv1.NamespaceRecord], error) {
@@ -112,20 +112,20 @@ func (c *namespaceCatalog) takeSleepStep(
 	}
 }
 
-// wakeLimiter bounds the namespaces that are being woken. The zero value is ready for use.
+// wakeLimiter limits concurrent wake-ups. The zero value is ready to use.
 type wakeLimiter struct {
 	mu      sync.Mutex
 	all     chan struct{}
 	tenants map[tenancy.TenantID]*tenantWakes
 }
 
-// tenantWakes are the turns of a tenant, and how many wakes have one or wait for it.
+// tenantWakes has a tenant's slots, and counts the wake-ups that hold or await one.
 type tenantWakes struct {
 	slots chan struct{}
 	users int
 }
 
-// acquire waits for a turn of the tenant's, and then for one of the node's: so a tenant with many namespaces never fills the line.
+// acquire takes a tenant slot before a node slot, so that one tenant cannot fill the node's queue.
 func (w *wakeLimiter) acquire(ctx context.Context, tenant tenancy.TenantID) (leave func(), err error) {
 	w.mu.Lock()
 	if w.all == nil {

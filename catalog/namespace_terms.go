@@ -15,27 +15,27 @@ import (
 )
 
 const (
-	// ownersMax bounds the namespaces whose tenants are remembered: those that have schedules.
+	// ownersMax limits the owner cache, which holds only namespaces with schedules.
 	ownersMax = 100_000
 	// searchBackoff is the pause after a search for owners, in multiples of the time that the search took.
 	searchBackoff = 10
 )
 
-// owners remembers whose namespaces are, by their numbers. That never changes.
+// owners caches the tenant of each namespace number, which never changes.
 type owners struct {
 	mu     sync.Mutex
 	known  *simplelru.LRU[tenancy.NamespaceID, tenancy.TenantID]
 	wanted map[tenancy.NamespaceID]bool
-	// next is when they may be searched for again.
+	// next is the earliest time for another search.
 	next time.Time
 }
 
 func newOwners() owners {
-	known, _ := simplelru.NewLRU[tenancy.NamespaceID, tenancy.TenantID](ownersMax, nil) // it refuses only sizes below 1
+	known, _ := simplelru.NewLRU[tenancy.NamespaceID, tenancy.TenantID](ownersMax, nil) // fails only for sizes below 1
 	return owners{known: known, wanted: make(map[tenancy.NamespaceID]bool)}
 }
 
-// of tells the tenants of namespaces, and notes those that are to be searched for.
+// of returns the cached tenants of namespaces, and queues the misses for a search.
 func (o *owners) of(namespaces []tenancy.NamespaceID) (found map[tenancy.NamespaceID]tenancy.TenantID, all bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -50,13 +50,14 @@ func (o *owners) of(namespaces []tenancy.NamespaceID) (found map[tenancy.Namespa
 	return found, len(found) == len(namespaces)
 }
 
-// Terms is what holds for a namespace when nobody asks, and its tenant.
+// Terms has a namespace's tenant, and the limits for background work that no request triggers.
 type Terms struct {
 	*internalv1.NamespaceTerms
 	Tenant *Tenant
 }
 
-// TermsOf tells what holds for namespaces when nobody asks, of those that it finds before ctx ends. Each is looked for once.
+// TermsOf returns the terms of the namespaces that it finds before ctx is done. Each owner is searched for only
+// once.
 func (c *namespaceCatalog) TermsOf(ctx context.Context, namespaces []tenancy.NamespaceID) []Terms {
 	found, all := c.owners.of(namespaces)
 	if !all {
@@ -74,7 +75,7 @@ func (c *namespaceCatalog) TermsOf(ctx context.Context, namespaces []tenancy.Nam
 			continue
 		}
 		t, err := c.tenants.Tenant(ctx, owner)
-		if err != nil { // what came with the last call holds on
+		if err != nil { // the limits of the last request stay in effect
 			continue
 		}
 		terms = append(terms, Terms{&internalv1.NamespaceTerms{
@@ -85,7 +86,7 @@ func (c *namespaceCatalog) TermsOf(ctx context.Context, namespaces []tenancy.Nam
 	return terms
 }
 
-// findOwners searches for the tenants of the namespaces that are wanted.
+// findOwners looks up the tenants of the queued namespaces.
 func (c *namespaceCatalog) findOwners(ctx context.Context) error {
 	o, began := &c.owners, time.Now()
 	o.mu.Lock()

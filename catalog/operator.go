@@ -20,7 +20,7 @@ type operatorCatalog struct {
 // operatorsMax bounds the operators.
 const operatorsMax = 1000
 
-// Role is what an operator may do; a greater one may do more.
+// Role determines an operator's permissions. A greater value allows more.
 type Role = adminv1.OperatorRole
 
 // The roles of operators.
@@ -30,18 +30,18 @@ const (
 	RoleOwner    = adminv1.OperatorRole_OPERATOR_ROLE_OWNER
 )
 
-// Operator is the credential of an operator. It is shared, and not to be changed.
+// Operator is an operator's credential. Values are shared and must not be modified.
 type Operator struct {
 	Name        string
 	SecretHash  []byte
 	Role        Role
 	Description string
 	CreateTime  time.Time
-	// Expire is when it ends; zero if it does not.
+	// Expire is zero if the credential never expires.
 	Expire time.Time
 }
 
-// isPermanentOwner reports whether it is an owner's for as long as nobody ends it.
+// isPermanentOwner reports whether the credential has the owner role and never expires.
 func (o *Operator) isPermanentOwner() bool { return o.Role == RoleOwner && o.Expire.IsZero() }
 
 func operatorOf(name string, r *internalv1.OperatorRecord) *Operator {
@@ -51,9 +51,8 @@ func operatorOf(name string, r *internalv1.OperatorRecord) *Operator {
 	}
 }
 
-// Operator finds the credential of an operator, mostly without leaving memory. It
-// returns tenancy.ErrUnauthenticated if there is none of this name. Whether it has
-// expired is the caller's question.
+// Operator looks up an operator's credential, using the cache. It returns tenancy.ErrUnauthenticated for an
+// unknown name. The caller must check the expiry.
 func (c *operatorCatalog) Operator(ctx context.Context, name string) (*Operator, error) {
 	return find(ctx, c.store, operatorKey(name), tenancy.ErrUnauthenticated, func(r *internalv1.OperatorRecord) (*Operator, error) { return operatorOf(name, r), nil })
 }
@@ -100,8 +99,8 @@ func (c *operatorCatalog) ListOperators(ctx context.Context) ([]*Operator, error
 	return list, err
 }
 
-// operators lists the operators by name. A change of them that is made dependent on
-// the revision conflicts with every other, so that the last owner stays.
+// operators lists the operators, with the revision of operatorsKey. Every change compares that revision, so
+// concurrent deletions cannot remove the last owner.
 func (c *operatorCatalog) operators(ctx context.Context) (list []*Operator, revision uint64, err error) {
 	lock, err := c.get(ctx, operatorsKey)
 	if err != nil {
@@ -114,8 +113,7 @@ func (c *operatorCatalog) operators(ctx context.Context) (list []*Operator, revi
 	return list, lock.GetKv().GetModRevision(), err
 }
 
-// DeleteOperator ends an operator's credential. It returns ErrOperatorNotFound, or
-// ErrLastOwner.
+// DeleteOperator deletes an operator's credential. It returns ErrOperatorNotFound or ErrLastOwner.
 func (c *operatorCatalog) DeleteOperator(ctx context.Context, name string) error {
 	return retryConflicts(ctx, func() error {
 		list, revision, err := c.operators(ctx)
@@ -144,7 +142,7 @@ func (c *operatorCatalog) DeleteOperator(ctx context.Context, name string) error
 	})
 }
 
-// RoleName is a role's name, such as "viewer".
+// RoleName returns a role's name, such as "viewer".
 func RoleName(role Role) string {
 	switch role {
 	case RoleViewer:
@@ -175,8 +173,8 @@ func (c *operatorCatalog) ExportOperators(ctx context.Context) (*internalv1.Oper
 	return state, c.Note(ctx, tenancy.TenantRef{}, "operators", fmt.Sprintf("%d operators backed up", len(state.GetOperators())))
 }
 
-// RestoreOperators has the credentials of a backup work again. An operator whose name another one has is left out, and
-// returned as taken.
+// RestoreOperators restores the credentials in a backup. Names that belong to a different credential are skipped
+// and returned in taken.
 func (c *operatorCatalog) RestoreOperators(ctx context.Context, backup *internalv1.OperatorsBackupState) (restored, taken []string, err error) {
 	err = retryConflicts(ctx, func() error {
 		restored, taken = nil, nil

@@ -18,27 +18,26 @@ type purgeCatalog struct {
 	usage     *usageCatalog
 }
 
-// A namespace that is deleted loses its record at once, so that nobody finds it, and
-// its name is free. Its data is removed afterwards, under its number, which is never
-// used again: a Purge says what is left to do.
+// Deleting a namespace removes its record immediately, which frees the name. The data is purged later by the
+// namespace's number, which is never reused.
 
-// Purge is a namespace whose data is to be removed.
+// Purge is the pending removal of a namespace's data.
 type Purge struct {
 	Route
-	// Tenant is the one that had it.
+	// Tenant is the former owner.
 	Tenant tenancy.TenantRef
-	// Copy says that the shard has only what a move has left there, or has brought.
+	// Copy is true if the shard has only a copy left by a move.
 	Copy bool
-	// Then is the shard that comes next, if it is a copy.
+	// Then is the shard to purge after the copy.
 	Then shards.ShardID
-	// restored says that it is being restored, or was until that was given up.
+	// restored is true for a running or abandoned restore.
 	restored bool
-	// byMonth says how its storage goes into the ledger.
+	// byMonth selects monthly instead of hourly ledger rows for the storage usage.
 	byMonth bool
 }
 
-// DeleteNamespaces deletes namespaces, all or none. It returns
-// tenancy.ErrTenantNotFound or tenancy.ErrNamespaceNotFound.
+// DeleteNamespaces atomically deletes namespaces. It returns tenancy.ErrTenantNotFound or
+// tenancy.ErrNamespaceNotFound.
 func (c *purgeCatalog) DeleteNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string) error {
 	if len(names) > NamespacesCreatedMax {
 		return &tenancy.QuotaError{Limit: "namespaces in one request", Value: NamespacesCreatedMax}
@@ -78,7 +77,7 @@ func (c *purgeCatalog) DeleteNamespaces(ctx context.Context, tenant tenancy.Tena
 	})
 }
 
-// ownedNamespace is a namespace as it was read.
+// ownedNamespace is a namespace's record with its name and tenant.
 type ownedNamespace struct {
 	tenant tenancy.TenantRef
 	name   string
@@ -87,7 +86,7 @@ type ownedNamespace struct {
 
 func (n ownedNamespace) id() tenancy.NamespaceID { return tenancy.NamespaceID(n.message.GetId()) }
 
-// unlist adds to a change that namespaces are to be purged.
+// unlist adds writes to t that delete namespace records and schedule their purges.
 func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamespace) error {
 	if len(list) == 0 {
 		return nil
@@ -126,17 +125,16 @@ func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamesp
 	return nil
 }
 
-// purgeOf is the record that has a namespace's data removed, in a cluster of at least this level.
+// purgeOf returns the purge record for a namespace, in a cluster with at least the given feature level.
 func purgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord, level uint32) *internalv1.PurgeRecord {
 	return &internalv1.PurgeRecord{
 		ShardId: r.GetShardId(), Epoch: r.GetEpoch() + 1, Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number),
-		StoredByMonth: level >= machine.LevelStoredRuns && tenant.Number != 0, // under a name, the hour tells whose a row is
+		StoredByMonth: level >= machine.LevelStoredRuns && tenant.Number != 0, // rows under a name are attributed by hour
 	}
 }
 
-// DropSlice removes a slice of what a deleted namespace held, of at most rowsMax
-// rows. It reports whether there is more. What the namespace has stored is its tenant's
-// usage by then. It returns ErrRestoring while somebody restores it.
+// DropSlice deletes up to rowsMax rows of a deleted namespace, and reports whether more remain. It first writes
+// the namespace's storage usage to the ledger. It returns ErrRestoring during a restore.
 func (c *purgeCatalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (more bool, err error) {
 	if p.restored {
 		if err := c.abortIdleRestore(ctx, p.Namespace); err != nil {
@@ -151,7 +149,7 @@ func (c *purgeCatalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (
 	return c.client.dropSlice(ctx, p.Route, &internalv1.DropNamespaceSlice{RowsMax: rowsMax})
 }
 
-// Purged forgets a namespace whose data is gone.
+// Purged records that a purge is complete.
 func (c *purgeCatalog) Purged(ctx context.Context, p Purge) error {
 	return c.PurgedAll(ctx, []Purge{p})
 }
@@ -178,7 +176,8 @@ func (c *purgeCatalog) PurgedAll(ctx context.Context, list []Purge) error {
 	return c.commit(ctx, &t)
 }
 
-// abortIdleRestore has the data of a namespace be removed that was being restored, if nobody has gone on with that.
+// abortIdleRestore turns a timed-out restore into an ordinary purge. It returns ErrRestoring if the restore is
+// active.
 func (c *purgeCatalog) abortIdleRestore(ctx context.Context, id tenancy.NamespaceID) error {
 	return changeOne(ctx, c.store, purgeKey(id), func(r record[*internalv1.PurgeRecord]) (given bool, err error) {
 		if !r.exists() || r.message.GetRestoreUntilMs() > c.nowMS() {

@@ -12,14 +12,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// removedOfTenantMax is how many namespaces one transaction takes from a tenant, and how many API keys.
+// removedOfTenantMax limits both the namespaces and the API keys that one transaction removes from a tenant.
 const removedOfTenantMax = 100
 
-// errNotDue says that a tenant's data is not to be removed.
 var errNotDue = errors.New("the tenant is not due for removal")
 
-// DueTenants lists tenants that were deleted and whose grace period is over, at most
-// limit of them.
+// DueTenants lists up to limit deleted tenants whose grace period is over.
 func (c *purgeCatalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error) {
 	now := c.nowMS()
 	names, err := c.names(ctx, span{prefix: duePrefix, before: fmt.Sprintf("%016x", now+1), limit: limit})
@@ -32,15 +30,15 @@ func (c *purgeCatalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.
 	return list, err
 }
 
-// EraseTenant takes a slice of a due tenant's namespaces, keys and issuers from the
-// catalog, and last the tenant itself, which it tells with done. Its usage stays, under
-// its number, and what the audit log says of it.
+// EraseTenant removes a batch of a due tenant's namespaces and keys. The last batch also removes its issuers and
+// the tenant, and returns true. The tenant's usage and audit log entries are kept.
 func (c *purgeCatalog) EraseTenant(ctx context.Context, tenant tenancy.TenantID) (done bool, err error) {
 	gone, err := c.EraseTenants(ctx, []tenancy.TenantID{tenant})
 	return len(gone) > 0, err
 }
 
-// EraseTenants is EraseTenant for the first due tenants of a list, as many as one transaction takes. It returns those that are gone.
+// EraseTenants is EraseTenant for as many due tenants as fit in one transaction. It returns the fully removed
+// tenants.
 func (c *purgeCatalog) EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error) {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
@@ -69,7 +67,7 @@ func (c *purgeCatalog) EraseTenants(ctx context.Context, tenants []tenancy.Tenan
 	return gone, nil
 }
 
-// An erasure is a slice of a due tenant.
+// An erasure is a batch of a due tenant's records.
 type erasure struct {
 	of         tenancy.TenantRef
 	owner      record[*internalv1.TenantRecord]
@@ -77,9 +75,9 @@ type erasure struct {
 	keys       []string
 }
 
-// fitting are the first erasures whose operations one transaction takes, if each has so many namespaces and API keys.
+// fitting returns the longest prefix of list that fits in one transaction, but at least one erasure.
 func fitting(list []*erasure, sizeOf func(*erasure) (namespaces, keys int)) []*erasure {
-	const ofTenant, ofNamespace, ofKey = 8, 5, 3 // at most
+	const ofTenant, ofNamespace, ofKey = 8, 5, 3 // maximum operations for each
 	left := mvcc.HardLimits.TxnOperationsMax - 1 // for the cluster's record
 	for i, e := range list {
 		namespaces, keys := sizeOf(e)
@@ -91,7 +89,7 @@ func fitting(list []*erasure, sizeOf func(*erasure) (namespaces, keys int)) []*e
 	return list
 }
 
-// readErasures reads the next slices of the first due tenants, or returns errNotDue.
+// readErasures reads the next batches of the first due tenants, or returns errNotDue.
 func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.TenantID) (list []*erasure, err error) {
 	owners, err := readEach[internalv1.TenantRecord](ctx, c.store, tenants, tenantKey)
 	if err != nil {
@@ -105,7 +103,7 @@ func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.Tenan
 	if len(list) == 0 {
 		return nil, errNotDue
 	}
-	// The counts spare reading what will not fit. They may be too low in records of an earlier version.
+	// Use the stored counts to avoid reading batches that cannot fit. Older versions may have stored lower counts.
 	list = fitting(list, func(e *erasure) (namespaces, keys int) {
 		return int(min(e.owner.message.GetNamespaces(), removedOfTenantMax)), int(min(e.owner.message.GetApiKeys(), removedOfTenantMax))
 	})
@@ -126,7 +124,7 @@ func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.Tenan
 	return fitting(list, func(e *erasure) (namespaces, keys int) { return len(e.namespaces), len(e.keys) }), err
 }
 
-// erase adds a slice to a change, but for its namespaces. It reports whether it is the last one.
+// erase adds a batch to t, except for its namespaces. It reports whether this is the tenant's last batch.
 func (c *purgeCatalog) erase(ctx context.Context, t *change, e *erasure) (last bool) {
 	tenant, r := e.of.ID, e.owner.message
 	for _, id := range e.keys {
@@ -148,8 +146,8 @@ func (c *purgeCatalog) erase(ctx context.Context, t *change, e *erasure) (last b
 	return true
 }
 
-// keepRemoved adds to a change that a tenant is gone. One without a number leaves its
-// usage under its name, where NumberTenants finds it.
+// keepRemoved adds the record of a removed tenant to t. NumberTenants later finds an unnumbered tenant by its
+// usage.
 func (c *purgeCatalog) keepRemoved(t *change, of tenancy.TenantRef, r *internalv1.TenantRecord) {
 	if of.Number != 0 {
 		putRemoved(t, of.Number, &internalv1.RemovedTenantRecord{

@@ -30,21 +30,21 @@ type restoreCatalog struct {
 	credentials *credentialCatalog
 }
 
-// A namespace that is restored is made under a number of its own, as one whose data is to be removed: that is what
-// becomes of it if nobody goes on. It gets its name in one transaction once its shard has all of it, so nobody
-// ever sees a part. Then it settles as one that has moved does.
+// A restore writes to a new namespace number that has only a purge record, so an abandoned restore is cleaned up
+// automatically. Once the shard has all the data, one transaction assigns the name, so clients never see partial
+// data. The namespace then settles as it does after a move.
 
 const (
-	// restoresCounted is how many records of what is removed or restored are looked at to find an empty shard.
+	// restoresCounted limits the purge records that are scanned when choosing a shard.
 	restoresCounted = 1000
-	// vacantTime is for how long the callers of an empty namespace may wait for the one that takes its place.
+	// vacantTime limits how long requests to an empty namespace are blocked while it is replaced.
 	vacantTime = 5 * time.Second
 )
 
-// ErrRestoring says that the data of a namespace is not to be removed, as it is being restored.
+// ErrRestoring means that a namespace cannot be purged, because it is being restored.
 var ErrRestoring = errors.New("it is being restored")
 
-// inUse refuses to restore over a namespace.
+// inUse rejects a restore over a namespace that is not empty.
 func inUse(tenant tenancy.TenantID, name string) error {
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
@@ -53,13 +53,14 @@ func inUse(tenant tenancy.TenantID, name string) error {
 	}
 }
 
-// BeginRestore begins to make a namespace from a backup with this state, or one that is not known yet. A namespace of its name that is there
-// must be empty.
+// BeginRestore starts restoring a namespace. The backup's state can be omitted until the end. An existing
+// namespace with the name must be empty.
 func (c *restoreCatalog) BeginRestore(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
 	return c.beginRestore(ctx, tenant, name, limits, backup, false)
 }
 
-// BeginReplacement is BeginRestore for a restore that ends with Replace or Arrive. The namespace must be there, and need not be empty.
+// BeginReplacement is BeginRestore for a restore that finishes with Replace or Arrive. The namespace must exist,
+// and can have data.
 func (c *restoreCatalog) BeginReplacement(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState) (id tenancy.NamespaceID, err error) {
 	if err := c.RequireLevel(ctx, machine.LevelRewinds); err != nil {
 		return 0, err
@@ -73,7 +74,7 @@ func (c *restoreCatalog) beginRestore(
 	if err := tenancy.ValidateName("namespace", name); err != nil {
 		return 0, err
 	}
-	if backup.GetState() != nil { // else it is told at the end
+	if backup.GetState() != nil { // otherwise it is checked at the end
 		if _, err := c.restoredState(0, backup, backup, 0); err != nil {
 			return 0, err
 		}
@@ -106,7 +107,7 @@ func (c *restoreCatalog) beginRestore(
 		if err := c.countRestores(ctx, placer.shards); err != nil {
 			return err
 		}
-		if present.exists() { // it is taken away at the end
+		if present.exists() { // the restore will delete it
 			beginAbove(placer.cluster.message, present.message, c.now())
 		}
 		var t change
@@ -123,7 +124,8 @@ func (c *restoreCatalog) beginRestore(
 	return id, err
 }
 
-// countRestores adds the namespaces that are being restored to those of their shards, so that not all come to the same one.
+// countRestores adds running restores to the shards' namespace counts, so that concurrent restores use different
+// shards.
 func (c *restoreCatalog) countRestores(ctx context.Context, list []shardRecord) error {
 	purges, err := c.Purges(ctx, restoresCounted)
 	for _, p := range purges {
@@ -136,7 +138,7 @@ func (c *restoreCatalog) countRestores(ctx context.Context, list []shardRecord) 
 	return err
 }
 
-// restoredState is what a namespace goes on with that is restored from a backup, which goes on with another one.
+// restoredState returns the initial state of a namespace restored from backup, whose chain starts at base.
 func (c *restoreCatalog) restoredState(id tenancy.NamespaceID, backup, base *internalv1.BackupState, rested uint64) (*internalv1.NamespaceState, error) {
 	state, err := machine.RestoredState(id, backup.GetState(), base.GetState(), time.UnixMilli(int64(backup.GetTimeMs())), c.now(), rested)
 	if err != nil {
@@ -145,7 +147,7 @@ func (c *restoreCatalog) restoredState(id tenancy.NamespaceID, backup, base *int
 	return state, nil
 }
 
-// readTarget reads who is to have the namespace, and what has its name now.
+// readTarget reads the target tenant and the namespace that currently has the name.
 func (c *restoreCatalog) readTarget(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
 	owner record[*internalv1.TenantRecord], present record[*internalv1.NamespaceRecord], err error,
 ) {
@@ -155,13 +157,13 @@ func (c *restoreCatalog) readTarget(ctx context.Context, tenant tenancy.TenantID
 	if owner.message.GetState() == TenantDeleting {
 		return owner, present, wrongState(tenant, owner.message)
 	}
-	if present, err = c.readNamespace(ctx, tenant, name); err == nil && !present.exists() && !restoring(owner.message) { // it had them before
+	if present, err = c.readNamespace(ctx, tenant, name); err == nil && !present.exists() && !restoring(owner.message) { // a tenant restore is exempt from the limit
 		err = limits.CheckNamespaces(owner.message.GetNamespaces(), 1)
 	}
 	return owner, present, err
 }
 
-// readRestore finds the record of a restore that goes on.
+// readRestore reads the record of a running restore.
 func (c *restoreCatalog) readRestore(ctx context.Context, id tenancy.NamespaceID) (record[*internalv1.PurgeRecord], error) {
 	r, err := read(ctx, c.store, purgeKey(id), &internalv1.PurgeRecord{})
 	if err == nil && r.message.GetRestoreUntilMs() == 0 {
@@ -170,7 +172,7 @@ func (c *restoreCatalog) readRestore(ctx context.Context, id tenancy.NamespaceID
 	return r, err
 }
 
-// restorePosition encodes how far a restore has come: how many parts the shard has taken.
+// restorePosition encodes the number of parts that the shard has received.
 func restorePosition(parts uint64) []byte {
 	if parts == 0 {
 		return nil
@@ -178,7 +180,7 @@ func restorePosition(parts uint64) []byte {
 	return binary.BigEndian.AppendUint64(nil, parts)
 }
 
-// WriteRestore sends a part of a backup, by its number, to the shard that the namespace is restored to.
+// WriteRestore sends a numbered part of a backup to the target shard.
 func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceID, part uint64, rows []*internalv1.MovedRow) error {
 	r, err := c.readRestore(ctx, id)
 	if err != nil {
@@ -203,7 +205,7 @@ func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceI
 	return nil
 }
 
-// extendRestore notes now and then that somebody goes on with a restore.
+// extendRestore extends a restore's inactivity deadline, unless it was extended recently.
 func (c *restoreCatalog) extendRestore(ctx context.Context, id tenancy.NamespaceID, r record[*internalv1.PurgeRecord]) error {
 	until := idleDeadline(c.now())
 	if r.message.GetRestoreUntilMs()+uint64(backupIdle.Milliseconds())/4 >= until {
@@ -217,16 +219,16 @@ func restoredAt(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Route {
 	return Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: firstEpoch}
 }
 
-// Restored is a backup whose parts a namespace has.
+// Restored describes a backup whose parts have all been written.
 type Restored struct {
-	// Backup has its counters, and Base those of the backup that has the first of its history.
+	// Backup has the backup's counters, and Base those of the first backup in its chain.
 	Backup, Base *internalv1.BackupState
-	// Parts is how many parts there were.
+	// Parts is the number of parts.
 	Parts uint64
 }
 
-// CompleteRestore says that all parts of a namespace are there, and returns the revision at which it goes on. It may be called
-// again.
+// CompleteRestore marks the data as complete, and returns the revision at which the namespace continues. It is
+// idempotent.
 func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.NamespaceID, what Restored) (revision uint64, err error) {
 	r, err := c.readRestore(ctx, id)
 	if err != nil {
@@ -238,7 +240,7 @@ func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.Namespa
 	}
 	at := restoredAt(id, r.message)
 	for _, step := range []*internalv1.MoveNamespace{
-		{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}, // there may have been nothing to take
+		{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}, // the backup may have had no parts
 		{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: restorePosition(what.Parts), State: state},
 	} {
 		if _, err := c.client.TakeMoveStep(ctx, at, step); err != nil {
@@ -252,8 +254,8 @@ func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.Namespa
 	return is.GetRestoredRevision(), err
 }
 
-// EndRestore has a namespace be used whose parts are there, and returns the revision at which it goes on.
-// It may be called again if its answer is lost.
+// EndRestore completes a restore and starts serving the namespace. It returns the revision at which the namespace
+// continues, and is idempotent.
 func (c *restoreCatalog) EndRestore(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, what Restored,
 ) (revision uint64, err error) {
@@ -275,31 +277,31 @@ func (c *restoreCatalog) EndRestore(
 	return revision, c.open(ctx, restoredAt(id, r.message), tenant, name, limits, restoredNaming(what.Backup, revision))
 }
 
-// naming is how a restore gets its name.
+// naming has the options of assignName.
 type naming struct {
-	// highest is not less than its revision and its fencing token.
+	// highest is an upper bound for the restored revision and fencing token.
 	highest uint64
-	// replaces says that the namespace of its name need not be empty.
+	// replaces allows replacing a namespace that has data.
 	replaces bool
 	// rewind is stored with the namespace; nil unless it is rewound.
 	rewind *internalv1.NamespaceRewind
-	// ticket is that with which it comes from another cluster.
+	// ticket is set if the namespace arrives from another cluster.
 	ticket string
-	// audit is what the audit log tells.
+	// audit is the detail of the audit log entry.
 	audit string
 }
 
-// restoredNaming is the naming of a backup that goes on at a revision.
+// restoredNaming returns the naming for a backup that continues at revision.
 func restoredNaming(backup *internalv1.BackupState, revision uint64) naming {
 	state, made := backup.GetState(), time.UnixMilli(int64(backup.GetTimeMs())).UTC().Format(time.RFC3339)
 	return naming{
-		// Its fencing tokens were raised by as much as its revisions.
+		// Fencing tokens were raised by the same amount as revisions.
 		highest: revision + state.GetFencingToken() - min(state.GetFencingToken(), state.GetRevision()),
 		audit:   fmt.Sprintf("restored from a backup of %s, at revision %d", made, state.GetRevision()),
 	}
 }
 
-// open has a namespace that has arrived on its shard be used.
+// open starts serving a completely restored namespace.
 func (c *restoreCatalog) open(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
 	if err := c.assignName(ctx, at, tenant, name, limits, how); err != nil {
 		return err
@@ -311,7 +313,7 @@ func (c *restoreCatalog) open(ctx context.Context, at Route, tenant tenancy.Tena
 	return nil
 }
 
-// assignName gives a namespace that has arrived its name.
+// assignName points a name at a completely restored namespace.
 func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
@@ -363,8 +365,8 @@ func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenanc
 	})
 }
 
-// vacate has a namespace that is empty, or is replaced, make room for one that was restored: its callers wait from now on, and then find
-// that one. If nobody goes on, it is served again as one is whose backup was given up.
+// vacate prepares the replacement of a namespace by a restored one. It blocks requests until t commits. If the
+// restore is abandoned, the old namespace resumes as it does after an abandoned backup.
 func (c *restoreCatalog) vacate(
 	ctx context.Context, t *change, by Route, tenant tenancy.TenantID, name string,
 	owner *internalv1.TenantRecord, present record[*internalv1.NamespaceRecord], how naming,
@@ -406,7 +408,7 @@ func (c *restoreCatalog) vacate(
 	}
 	at := Route{Namespace: id, Shard: shards.ShardID(present.message.GetShardId()), Epoch: m.message.GetEpoch()}
 	_, err = c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true})
-	if late, ok := errors.AsType[*machine.WrongEpochError](err); err != nil && (!ok || late.Epoch != at.Epoch+1) { // it has left already
+	if late, ok := errors.AsType[*machine.WrongEpochError](err); err != nil && (!ok || late.Epoch != at.Epoch+1) { // an earlier attempt has applied LEAVE
 		return err
 	}
 	at.Epoch++
@@ -418,7 +420,7 @@ func (c *restoreCatalog) vacate(
 	switch state := left.GetState(); {
 	case how.replaces && state.GetRevision() >= how.highest:
 		rejected = stateError("the namespace has reached a higher revision than its restored copy", "nothing was changed, check the clocks of the nodes")
-	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // since the first look
+	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // written since the first check
 		rejected = inUse(tenant, name)
 	case how.replaces:
 		rejected = c.reconcile(ctx, by, at, false)

@@ -16,22 +16,22 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A namespace can be restored as it was at a revision that no backup has: then its keys are brought to what they were there, by
-// ordinary writes, before it gets its name. The keys come from its own history, or from another restore that has those of a later
-// backup.
+// To restore a revision between two backups, the restored keys are aligned to that revision by ordinary writes,
+// before the namespace gets its name. The values come from the namespace's own history, or from a second restore
+// of a later backup.
 
 const (
-	// alignTime is for how long one call goes on, about.
+	// alignTime is the approximate time limit of one call.
 	alignTime = time.Second
-	// alignedKeysMax is how many keys are read at a time, of each side.
+	// alignedKeysMax is the page size for reading each side.
 	alignedKeysMax = 2000
 	// alignedAtOnce and alignedBytes bound a transaction.
 	alignedAtOnce = 100
 	alignedBytes  = 512 << 10
 )
 
-// AlignRestore brings keys of a namespace that is complete to what those of source were at a revision, and returns the key to go on
-// from, nil after the last one. With rewrite it also writes the keys that are right already.
+// AlignRestore sets the keys of a complete restore to their values in source at a revision. It returns the key to
+// continue from, or nil at the end. With rewrite, it also writes keys that already match.
 func (c *restoreCatalog) AlignRestore(
 	ctx context.Context, id, source tenancy.NamespaceID, revision uint64, from []byte, rewrite bool,
 ) (to []byte, keys uint64, err error) {
@@ -65,7 +65,7 @@ func (c *restoreCatalog) AlignRestore(
 	}
 }
 
-// renewLeases sees that none ends before its holders can find the namespace.
+// renewLeases keeps leases from expiring before their holders can reach the namespace.
 func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
 	for after, more := int64(0), true; more; {
 		list, err := responseAs[*flotillav1.ListLeasesResponse](
@@ -86,7 +86,7 @@ func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
 	return nil
 }
 
-// page brings the next keys to what they were.
+// page aligns the next page of keys.
 func (a *aligner) page(ctx context.Context, source Route, revision uint64, from []byte) (to []byte, keys uint64, err error) {
 	is, err := a.keysFrom(ctx, a.at, 0, from)
 	if err != nil {
@@ -123,7 +123,7 @@ func (a *aligner) page(ctx context.Context, source Route, revision uint64, from 
 	return to, keys, nil
 }
 
-// earlier is the lower one of two keys to go on from, of which nil is none.
+// earlier returns the lower of two cursors, where nil means the end.
 func earlier(a, b []byte) []byte {
 	if a == nil || b != nil && bytes.Compare(b, a) < 0 {
 		return b
@@ -131,7 +131,7 @@ func earlier(a, b []byte) []byte {
 	return a
 }
 
-// until are the keys before another one; nil is after all.
+// until returns the keys before end, or all keys if end is nil.
 func until(kvs []*flotillav1.KeyValue, end []byte) []*flotillav1.KeyValue {
 	for i, kv := range kvs {
 		if end != nil && bytes.Compare(kv.GetKey(), end) >= 0 {
@@ -151,18 +151,18 @@ func (c *restoreCatalog) keysFrom(ctx context.Context, at Route, revision uint64
 	return page, nil
 }
 
-// aligner is the writes that bring keys to what they were.
+// aligner batches the writes of AlignRestore.
 type aligner struct {
 	*restoreCatalog
 	at             Route
 	historySeconds uint64
 	rewrite        bool
-	leases         map[int64]bool // those that were asked for, and whether they are there
+	leases         map[int64]bool // caches whether each lease exists
 	writes         []*flotillav1.TxnOperation
 	bytes          int
 }
 
-// align makes of one key another one; nil is none.
+// align queues the write that turns old into kv. nil means that the key is absent.
 func (a *aligner) align(ctx context.Context, old, kv *flotillav1.KeyValue) error {
 	if kv.GetLease() != 0 {
 		there, err := a.hasLease(ctx, kv.GetLease())
@@ -210,7 +210,7 @@ func (a *aligner) commit(ctx context.Context) error {
 	}
 	_, err := a.client.proposeAt(ctx, a.at, &internalv1.Command{
 		HistorySeconds: a.historySeconds,
-		// With the id the host may send it again when it does not learn what became of it.
+		// The request ID lets the host retry after an unknown outcome.
 		Operation: &internalv1.Command_Txn{Txn: &flotillav1.TxnRequest{RequestId: rand.Text(), Success: a.writes}},
 	})
 	if err != nil {

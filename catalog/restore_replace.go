@@ -16,11 +16,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A namespace is restored in place beside itself: the restore takes its name in one transaction, as it takes that of an
-// empty one. Until then the namespace is served and stays as it is, so nobody sees a part, whenever the restore stops.
+// An in-place restore builds a second namespace, and swaps it in with one transaction. The original is served
+// unchanged until then, so an interrupted restore never exposes partial data.
 
-// Replace has a restore that is complete take the place of a namespace, whose data is removed, and returns its revision. It may be
-// called again if its answer is lost.
+// Replace swaps a complete restore in for a namespace, whose data is purged. It returns the new revision, and is
+// idempotent.
 func (c *restoreCatalog) Replace(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
 	rewind *internalv1.NamespaceRewind,
@@ -50,7 +50,7 @@ func (c *restoreCatalog) Replace(
 	if err != nil {
 		return 0, err
 	}
-	// Without a history, every watch from before is told to start over, wherever it was.
+	// Compacting the history forces every existing watch to start over.
 	_, err = c.client.proposeAt(ctx, at, &internalv1.Command{
 		Operation: &internalv1.Command_Compact{Compact: &flotillav1.CompactRequest{Revision: state.GetRevision()}},
 	})
@@ -112,8 +112,8 @@ func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, lea
 // leasesKeptMax bounds the leases that keepLeases grants, one after the other.
 const leasesKeptMax = 1000
 
-// keepLeases grants in a restore the leases that the namespace has now, without keys: programs that stay connected go on
-// attaching keys to them, a kube-apiserver for a minute.
+// keepLeases grants the live namespace's leases in the restore, without their keys. Connected applications
+// continue to attach keys to them: kube-apiserver does so for a minute.
 func (c *restoreCatalog) keepLeases(ctx context.Context, from, to Route, limits tenancy.Limits) error {
 	var leases [2]*internalv1.LeaseTTLsResponse
 	for i, at := range []Route{to, from} {

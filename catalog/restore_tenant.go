@@ -15,26 +15,22 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// keysOfChangeMax is how many API keys one transaction restores: each takes two of its operations.
+// keysOfChangeMax limits the API keys that one transaction restores. Each key uses two operations.
 const keysOfChangeMax = 400
 
-// errTenantRestoreOver says that a tenant is not being restored, or from another backup.
 var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: it has since been resumed, deleted or restored",
 	"check it with `flotilla tenant get`, and restore it again if necessary")
 
-// errTenantDeleting refuses to restore a tenant whose data is to be removed.
 func errTenantDeleting(id tenancy.TenantID) error {
 	return stateError(fmt.Sprintf("the tenant %s already exists and is being deleted", id),
 		"recover it with `flotilla tenant resume`, restore it under another name, or wait until it is removed")
 }
 
-// errTenantIncomplete refuses to back a tenant up whose namespaces may be missing.
 func errTenantIncomplete(id tenancy.TenantID) error {
 	return stateError(fmt.Sprintf("the tenant %s is being restored, and may lack namespaces", id),
 		"run the restore again until it completes, or activate the incomplete tenant with `flotilla tenant resume`")
 }
 
-// errKeyTaken refuses to let an API key work again whose id somebody else has.
 func errKeyTaken(id, tenant string) error {
 	return &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
@@ -43,37 +39,37 @@ func errKeyTaken(id, tenant string) error {
 	}
 }
 
-// restoring reports whether namespaces of a tenant may be missing that it had.
+// restoring reports whether a tenant has an unfinished restore.
 func restoring(r *internalv1.TenantRecord) bool {
 	return r.GetRestore() != nil && !r.GetRestore().GetDone()
 }
 
-// TenantRestore is a tenant to make from a backup.
+// TenantRestore describes the restore of a tenant.
 type TenantRestore struct {
-	// ID is its name.
+	// ID is the name of the restored tenant.
 	ID tenancy.TenantID
-	// Backup is as ExportTenant has returned it.
+	// Backup is the result of ExportTenant.
 	Backup *internalv1.TenantBackupState
-	// Digest tells the backup from others. It stays the same over versions of the program.
+	// Digest identifies the backup. It is stable across Flotilla versions.
 	Digest []byte
-	// Keys are the API keys that it gets: those of the backup, or others.
+	// Keys are the API keys to install, either from the backup or new.
 	Keys []*internalv1.APIKeyBackup
 }
 
-// TenantFound is what there is of a tenant that is to be restored.
+// TenantFound describes the current state of a restore's target.
 type TenantFound struct {
-	// Replaces says that there was one of its name, without anything in its namespaces.
+	// Replaces is true if the tenant already existed, with only empty namespaces.
 	Replaces bool
-	// Namespaces are those that were restored since this restore began.
+	// Namespaces lists the namespaces restored so far.
 	Namespaces []string
-	// Done says that it was restored from this backup before, and let in.
+	// Done is true if a restore from this backup has already completed.
 	Done bool
-	// Other is the digest of another backup that the tenant is being restored from. It is only told to who looks.
+	// Other is the digest of another backup that the tenant is being restored from. Only a dry run sets it.
 	Other []byte
 }
 
-// BeginTenantRestore makes a tenant as it was, but for its namespaces and API keys, or finds out how far that has come. With
-// dryRun it changes nothing. A tenant that has something in its namespaces is refused, unless it has that from this backup.
+// BeginTenantRestore restores a tenant without its namespaces and API keys, or reports the progress of an earlier
+// attempt. With dryRun it changes nothing. It rejects a tenant with data that did not come from this backup.
 func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore, dryRun bool) (found TenantFound, err error) {
 	if err := tenancy.ValidateTenant(t.ID); err != nil {
 		return found, err
@@ -162,7 +158,7 @@ func (c *restoreCatalog) restoredNamespaces(ctx context.Context, id tenancy.Tena
 	return names, err
 }
 
-// missingAPIKeys are the keys that the tenant is to get and does not have. It returns an error if somebody else has one.
+// missingAPIKeys returns the keys that are not installed yet. It fails if a key's ID is in use by a different key.
 func (c *restoreCatalog) missingAPIKeys(ctx context.Context, t TenantRestore) (missing []*internalv1.APIKeyBackup, err error) {
 	for _, key := range t.Keys {
 		present, err := c.readAPIKey(ctx, key.GetId())
@@ -180,7 +176,7 @@ func (c *restoreCatalog) missingAPIKeys(ctx context.Context, t TenantRestore) (m
 	return missing, nil
 }
 
-// EndTenantRestore lets a tenant in whose namespaces are there, with its API keys. It may be called again.
+// EndTenantRestore installs the API keys and activates a tenant whose namespaces are restored. It is idempotent.
 func (c *restoreCatalog) EndTenantRestore(ctx context.Context, t TenantRestore) (err error) {
 	for more := true; more && err == nil; {
 		err = retryConflicts(ctx, func() error {
@@ -191,7 +187,7 @@ func (c *restoreCatalog) EndTenantRestore(ctx context.Context, t TenantRestore) 
 	return err
 }
 
-// endTenantRestore brings some of the API keys, and lets the tenant in with the last ones.
+// endTenantRestore installs a batch of API keys, and activates the tenant with the last batch.
 func (c *restoreCatalog) endTenantRestore(ctx context.Context, t TenantRestore) (more bool, err error) {
 	owner, err := c.readTenant(ctx, t.ID)
 	if err != nil {

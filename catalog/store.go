@@ -24,21 +24,19 @@ type store struct {
 // systemEpoch is the ownership epoch of the system namespace, which never moves.
 const systemEpoch = 1
 
-// recordsCachedMax bounds the records kept in memory, of about 300 bytes each: those of
-// 100,000 tenants.
+// recordsCachedMax limits the cached records, which use about 300 bytes each. It is enough for 100,000 tenants.
 const recordsCachedMax = 393_216
 
 func (st *store) nowMS() uint64 { return uint64(st.now().UnixMilli()) }
 
-// lookup finds a record in memory, or loads it. A record that it returns may be
-// as old as K2 allows.
+// lookup returns a cached record or loads it. K2 limits how stale the result can be.
 func (st *store) lookup(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
 	f := st.cache.get(key)
 	if st.freshness.usable(f) {
 		return f.value, nil
 	}
 	if st.freshness.unreachable.Load() {
-		// It is not kept: the watch may have shown a change of it already (K1).
+		// Do not cache the result: the watch may already have delivered a newer version (K1).
 		if value, err := load(ctx, shards.Serializable); err == nil {
 			return value, nil
 		}
@@ -49,12 +47,12 @@ func (st *store) lookup(ctx context.Context, key string, load func(context.Conte
 		return value, nil
 	}
 	if f.known && f.value != nil {
-		return f.value, nil // it cannot be reached, so K2 lets the old one be used
+		return f.value, nil // K2 allows a stale record while the shard is unreachable
 	}
 	return nil, err
 }
 
-// find finds what a record says, mostly without leaving memory, or returns missing if there is no such record.
+// find looks up and decodes a record, using the cache. It returns missing if the record does not exist.
 func find[T, R any, M pointer[R]](ctx context.Context, st *store, key string, missing error, decode func(M) (T, error)) (T, error) {
 	value, err := st.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
 		r, err := readAs(ctx, st, as, key, M(new(R)))

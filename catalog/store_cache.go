@@ -8,30 +8,29 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// cache holds decoded records by key, or that a record does not exist.
+// cache holds decoded records by key, including negative entries.
 //
-// K1: an entry that is not old is what the system namespace has, as far as the
-// watch has shown it. What was read before a record's change must not be put in
-// after it, so a reader passes the generation from before its read, and each
-// change ends a generation, and notes that for its key. When changes were missed, all entries become old:
-// they are kept for a time in which nothing newer can be read.
+// K1: an entry that is not stale matches the system namespace as of the watch's position. A value read before a
+// change must not be inserted after it. Each change therefore starts a generation and records it for its key, and
+// a reader passes the generation from before its read. After a gap in the watch, all entries become stale. They
+// are kept as a fallback for outages.
 type cache struct {
 	mu         sync.Mutex
 	generation uint64
-	// since is the generation in which the last gap in the watch was.
+	// since is the generation of the last gap in the watch.
 	since uint64
-	// changedIn is the generation that the last change of a key began, by the key's hash. So changes of other records
-	// hardly ever keep one from being put in.
+	// changedIn has the generation of each key's last change, indexed by hash, so that unrelated changes rarely
+	// prevent a fill.
 	changedIn [1 << 14]uint64
 	seed      maphash.Seed
 	records   *simplelru.LRU[string, entry]
-	// awaited are the records that somebody waits for to change: of namespaces, see Forget.
+	// awaited has the namespace records that Forget is waiting on.
 	awaited map[string]*awaited
-	// written is the revision of the last change that this node made, which it does not forget again.
+	// written is the revision of this node's last write. Older watch events are not cached.
 	written uint64
 }
 
-// awaited is a record that is waited for; changed is closed once it does.
+// awaited tracks the waiters for a record. changed is closed when the record changes.
 type awaited struct {
 	changed chan struct{}
 	waiting int
@@ -39,9 +38,9 @@ type awaited struct {
 
 type entry struct {
 	value any // nil: the record does not exist
-	// filled is the generation in which it was put in.
+	// filled is the generation in which the entry was inserted.
 	filled uint64
-	// revision is that of the change by which the watch has shown it; 0 if it was read.
+	// revision is the revision of the watch event that supplied the entry, or 0 if it was read.
 	revision uint64
 }
 
@@ -53,16 +52,15 @@ func newCache(max int) (*cache, error) {
 	return &cache{seed: maphash.MakeSeed(), records: records, awaited: make(map[string]*awaited)}, nil
 }
 
-// cacheResult is what the cache knows of a record.
+// cacheResult is the result of a cache lookup.
 type cacheResult struct {
 	value any
-	// known tells that there is an entry, and old that changes of it may have
-	// been missed.
+	// known is true if there is an entry, and stale if the watch may have missed changes to it.
 	known, stale bool
 	generation   uint64
 }
 
-// get returns what is cached under the key, and the present generation.
+// get returns the entry for a key, and the current generation.
 func (c *cache) get(key string) cacheResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,7 +68,7 @@ func (c *cache) get(key string) cacheResult {
 	return cacheResult{value: e.value, known: ok, stale: e.filled < c.since, generation: c.generation}
 }
 
-// fill adds what was read, unless the record may have changed since the generation.
+// fill inserts a value, unless the record may have changed since the given generation.
 func (c *cache) fill(key string, value any, generation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,12 +77,12 @@ func (c *cache) fill(key string, value any, generation uint64) {
 	}
 }
 
-// lastChange needs mu.
+// lastChange requires mu to be held.
 func (c *cache) lastChange(key string) *uint64 {
 	return &c.changedIn[maphash.String(c.seed, key)%uint64(len(c.changedIn))]
 }
 
-// drop forgets records that changed.
+// drop evicts changed records and wakes their waiters.
 func (c *cache) drop(keys []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,15 +94,15 @@ func (c *cache) drop(keys []string) {
 	}
 }
 
-// forget has a record be read anew, though nothing is known to have changed.
+// forget evicts a record without recording a change.
 func (c *cache) forget(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.records.Remove(key)
 }
 
-// wrote forgets records that this node has changed at a revision, unless the watch has shown them since. If not it
-// will in an instant, to who waits for it.
+// wrote evicts records that this node has written, unless the watch has already delivered that revision. Waiters
+// are woken when it does.
 func (c *cache) wrote(keys []string, revision uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,7 +116,8 @@ func (c *cache) wrote(keys []string, revision uint64) {
 	}
 }
 
-// observe takes what the watch shows of a record that somebody waits for: so he need not read it. Others are forgotten.
+// observe handles a watch event. If the record has waiters, it caches the new value to save them a read. Otherwise
+// it evicts the record.
 func (c *cache) observe(key string, revision uint64, decode func() (any, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,7 +133,7 @@ func (c *cache) observe(key string, revision uint64, decode func() (any, error))
 	c.wake(key)
 }
 
-// wake needs mu.
+// wake requires mu to be held.
 func (c *cache) wake(key string) {
 	if a := c.awaited[key]; a != nil {
 		close(a.changed)
@@ -142,7 +141,7 @@ func (c *cache) wake(key string) {
 	}
 }
 
-// await returns what is closed when a record is dropped, and how to say that nobody waits for it any more.
+// await returns a channel that is closed when a record changes, and a function to stop waiting.
 func (c *cache) await(key string) (changed <-chan struct{}, leave func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -161,7 +160,7 @@ func (c *cache) await(key string) (changed <-chan struct{}, leave func()) {
 	}
 }
 
-// markAllStale makes all entries old: there may have been changes that nobody tells.
+// markAllStale is called after a gap in the watch.
 func (c *cache) markAllStale() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -6,172 +6,157 @@ import (
 	"time"
 )
 
-// How the catalog finds out whether its watch still shows everything. A watch
-// may hang without an end: the replica that serves it can be cut off from the
-// others.
+// A watch can stall without an error if its replica is partitioned. The catalog detects this with probes, which
+// read the revision of the system namespace.
 const (
-	// probeInterval is how often it asks which revision the system namespace has.
+	// probeInterval is the time between probes.
 	probeInterval = 500 * time.Millisecond
-	// probeTimeout is when a look that is not answered has failed. A change of the
-	// system shard's leader takes about half as long.
+	// probeTimeout is about twice the duration of a leader election.
 	probeTimeout = 2 * time.Second
-	// watchLagMax is how long the watch may take to show what a look has found. Then
-	// memory is not used until it has.
+	// watchLagMax is how long the watch may lag behind a probe before the cache is bypassed.
 	watchLagMax = 200 * time.Millisecond
-	// stallTimeout is how long it may take until another watch takes its place. To
-	// begin one costs more than to read for a moment.
+	// stallTimeout is how long it may lag before it is restarted, which costs more than briefly bypassing the
+	// cache.
 	stallTimeout = time.Second
-	// pendingProbesMax bounds the looks that wait to be shown.
+	// pendingProbesMax limits the probes that the watch has not caught up with.
 	pendingProbesMax = 8
 )
 
-// freshness is how far the memory of records may be believed.
+// freshness decides whether cached records can be used.
 //
-// K2: while the system shard can be reached, a record in memory is used only
-// for FreshFor after a moment at which the watch is known to have shown all that
-// was committed until then, and not while it is known not to have shown in time
-// what a look has found. While the system shard cannot be reached, what is in memory
-// is the best there is, and of what is not, what a replica has that shows itself without
-// a quorum.
+// K2: while the system shard is reachable, a cached record is used only within FreshFor of a time at which the
+// watch was known to be current, and not while the watch is overdue on a probe. While the shard is unreachable,
+// cached records stay in use, and misses use serializable reads.
 //
-// K3: while the system shard can be reached, what is revoked at one node has ended
-// at all within 2 s, open streams included, though no watch may show it:
+// K3: while the system shard is reachable, a revocation takes effect on all nodes within 2 s, including open
+// streams, even if the watch is stalled:
 //
-//	 500 ms  at most until the next look begins: one that is slow holds up no other (probeInterval)
-//	 300 ms  for its answer, and for that of the read below; 200 ms of them pass where this
-//	         node's replica is cut off, until another is asked (gateway/route)
-//	 200 ms  until the watch should have shown it: from then on requests read (watchLagMax)
-//	1000 ms  at most until an open stream asks whether its credential holds, and so reads
+//	 500 ms  until the next probe starts, which a slow probe does not delay (probeInterval)
+//	 300 ms  for the probe and the read below, including 200 ms until gateway/route tries another
+//	         replica if the local replica is partitioned
+//	 200 ms  until the watch is overdue and requests bypass the cache (watchLagMax)
+//	1000 ms  until an open stream checks its credential again, which reads the record
 //
-// A look that is slow or fails says nothing of the watch, and so has nobody read: where
-// answers take longer, the bound is longer by as much, up to FreshFor.
+// A slow or failed probe says nothing about the watch, so it does not disable the cache. Slower responses extend
+// the bound accordingly, up to FreshFor.
 type freshness struct {
 	freshFor time.Duration
 	now      func() time.Time
-	// start is what all moments count from.
+	// start is the origin of all times below.
 	start time.Time
 
-	// Every request asks whether an entry is usable, so that takes no lock.
+	// Every request reads the next two fields, so they need no lock.
 
-	// unreachable tells that the last look failed.
+	// unreachable is true if the last probe failed.
 	unreachable atomic.Bool
-	// freshUntil is the moment until which entries are usable, as a time.Duration.
+	// freshUntil is the time.Duration until which entries are usable.
 	freshUntil atomic.Int64
 
-	// mu guards the rest.
+	// mu protects the following fields.
 	mu sync.Mutex
-	// watched is the revision up to which the watch has shown everything; 0 while
-	// there is none.
+	// watched is the revision that the watch has reached, initially 0.
 	watched uint64
-	// confirmed is the last moment at which it is known to have shown everything;
-	// negative while there is none.
+	// confirmed is the last time at which the watch was known to be current, initially negative.
 	confirmed time.Duration
-	// behind are the looks that the watch has not caught up with, in the order of
-	// their answers.
+	// behind has the probes that the watch has not caught up with, in order of completion.
 	behind []probe
-	// reached is when the last look that was answered began; negative while there is
-	// none.
+	// reached is the start of the last successful probe, initially negative.
 	reached time.Duration
-	// ended is when a watch was last ended because it hung.
+	// ended is when a stalled watch was last canceled.
 	ended time.Duration
 }
 
-// probe is one look at the system namespace: some time between asked and answered it had
-// this revision.
+// probe is a revision that the system namespace had at some time between started and finished.
 type probe struct {
 	started, finished time.Duration
 	revision          uint64
 }
 
-// init sets a trust up that has nothing yet to rest on.
-func (t *freshness) init(freshFor time.Duration, now func() time.Time) {
-	t.freshFor, t.now, t.start = freshFor, now, now()
-	t.confirmed, t.reached, t.ended = -1, -1, -stallTimeout
-	t.freshUntil.Store(-1)
+// init sets the initial state, in which no entry is fresh.
+func (f *freshness) init(freshFor time.Duration, now func() time.Time) {
+	f.freshFor, f.now, f.start = freshFor, now, now()
+	f.confirmed, f.reached, f.ended = -1, -1, -stallTimeout
+	f.freshUntil.Store(-1)
 }
 
-// elapsed is the time since start.
-func (t *freshness) elapsed() time.Duration { return t.now().Sub(t.start) }
+// elapsed returns the time since start.
+func (f *freshness) elapsed() time.Duration { return f.now().Sub(f.start) }
 
-// usable reports whether an entry may be given out as it is.
-func (t *freshness) usable(f cacheResult) bool {
-	if !f.known {
+// usable reports whether an entry can be returned without a read.
+func (f *freshness) usable(cached cacheResult) bool {
+	if !cached.known {
 		return false
 	}
-	if !f.stale && int64(t.elapsed()) <= t.freshUntil.Load() {
+	if !cached.stale && int64(f.elapsed()) <= f.freshUntil.Load() {
 		return true
 	}
-	// That a record does not exist is not held for true any longer: a caller
-	// can try again, but is misled by a wrong no.
-	return t.unreachable.Load() && f.value != nil
+	// Never use a stale negative entry. A caller can retry an error, but would believe a wrong "not found".
+	return f.unreachable.Load() && cached.value != nil
 }
 
-// delivered notes how far the watch is.
-func (t *freshness) delivered(revision uint64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.watched = revision
-	t.update()
+// delivered records the position of the watch.
+func (f *freshness) delivered(revision uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.watched = revision
+	f.update()
 }
 
-// succeeded notes that a look that began at a moment found a revision. It tells
-// whether the system shard could not be reached before.
-func (t *freshness) succeeded(started time.Duration, revision uint64) (again bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l := probe{started: started, finished: t.elapsed(), revision: revision}
-	if len(t.behind) == pendingProbesMax {
-		// The first of them is long overdue, so memory is not used, and will not be
-		// before the watch has shown the last one.
-		t.behind[pendingProbesMax-1] = l
+// succeeded records a successful probe. It reports whether the system shard has become reachable again.
+func (f *freshness) succeeded(started time.Duration, revision uint64) (again bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p := probe{started: started, finished: f.elapsed(), revision: revision}
+	if len(f.behind) == pendingProbesMax {
+		// The oldest probe is long overdue, so the cache stays bypassed until the watch reaches the newest.
+		f.behind[pendingProbesMax-1] = p
 	} else {
-		t.behind = append(t.behind, l)
+		f.behind = append(f.behind, p)
 	}
-	t.update()
-	before := t.reached
-	t.reached = max(t.reached, started)
-	return t.unreachable.Swap(false) && before >= 0
+	f.update()
+	before := f.reached
+	f.reached = max(f.reached, started)
+	return f.unreachable.Swap(false) && before >= 0
 }
 
-// failed notes that a look that began at a moment was not answered. It reports whether
-// that is news: not if one that began later was answered, or none ever was, because a
-// node that starts asks before there is anybody to answer.
-func (t *freshness) failed(started time.Duration) (news bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return started > t.reached && !t.unreachable.Swap(true) && t.reached >= 0
+// failed records a failed probe, and reports whether an outage has just begun. It returns false if a later probe
+// has succeeded, or if none has yet, as is normal at startup.
+func (f *freshness) failed(started time.Duration) (news bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return started > f.reached && !f.unreachable.Swap(true) && f.reached >= 0
 }
 
-// update needs mu.
-func (t *freshness) update() {
-	waiting := t.behind[:0]
-	for _, l := range t.behind {
-		if l.revision > t.watched {
-			waiting = append(waiting, l)
+// update recomputes freshUntil. It requires mu to be held.
+func (f *freshness) update() {
+	waiting := f.behind[:0]
+	for _, p := range f.behind {
+		if p.revision > f.watched {
+			waiting = append(waiting, p)
 		} else {
-			t.confirmed = max(t.confirmed, l.started)
+			f.confirmed = max(f.confirmed, p.started)
 		}
 	}
-	t.behind = waiting
+	f.behind = waiting
 	until := time.Duration(-1)
-	if t.confirmed >= 0 {
-		until = t.confirmed + t.freshFor
-		if len(t.behind) > 0 {
-			until = min(until, t.behind[0].finished+watchLagMax)
+	if f.confirmed >= 0 {
+		until = f.confirmed + f.freshFor
+		if len(f.behind) > 0 {
+			until = min(until, f.behind[0].finished+watchLagMax)
 		}
 	}
-	t.freshUntil.Store(int64(until))
+	f.freshUntil.Store(int64(until))
 }
 
-// stalled reports whether the watch has not shown for too long what it should have.
-// Then the next one is given as long.
-func (t *freshness) stalled() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	now := t.elapsed()
-	if len(t.behind) == 0 || now-max(t.behind[0].finished, t.ended) < stallTimeout {
+// stalled reports whether the watch has lagged for stallTimeout. If so, it restarts the timeout for the next
+// watch.
+func (f *freshness) stalled() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := f.elapsed()
+	if len(f.behind) == 0 || now-max(f.behind[0].finished, f.ended) < stallTimeout {
 		return false
 	}
-	t.ended = now
+	f.ended = now
 	return true
 }

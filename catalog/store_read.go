@@ -22,7 +22,7 @@ type record[M proto.Message] struct {
 
 func (r record[M]) exists() bool { return r.revision != 0 }
 
-// read reads one record, current as of the call.
+// read performs a linearizable read of one record.
 func read[M proto.Message](ctx context.Context, st *store, key string, into M) (record[M], error) {
 	return readAs(ctx, st, shards.Linearizable, key, into)
 }
@@ -36,11 +36,11 @@ func readExisting[M proto.Message](ctx context.Context, st *store, key string, i
 	return r, err
 }
 
-// errBehind says that a replica does not know a record, or less than is known here. What it
-// knows not may be there by now.
+// errBehind means that a serializable read cannot be trusted: the replica lacks the record, or is behind the
+// directory.
 var errBehind = errors.New("the replica may be behind")
 
-// readAs reads one record. A serializable read fails where it could mislead: see errBehind.
+// readAs reads one record with the given consistency. A serializable read can return errBehind.
 func readAs[M proto.Message](ctx context.Context, st *store, as shards.Consistency, key string, into M) (record[M], error) {
 	r := record[M]{message: into}
 	known := st.directory.known()
@@ -58,19 +58,19 @@ func readAs[M proto.Message](ctx context.Context, st *store, as shards.Consisten
 	return r, nil
 }
 
-// pageMax is how many records are asked for at once.
+// pageMax is the page size of listings.
 const pageMax = 1000
 
-// span is a part of the records under a prefix.
+// span is a range of the records under a prefix.
 type span struct {
 	prefix string
-	after  string // no names up to this one
-	limit  uint64 // the most to list; 0 is all
-	// revision is the one to read at; 0 is the newest.
+	after  string // exclusive lower bound
+	limit  uint64 // 0 means no limit
+	// revision is the revision to read at, or 0 for the latest.
 	revision uint64
-	// before is where the span ends, if it is before the end of the prefix.
+	// before is an optional exclusive upper bound.
 	before string
-	// newestFirst is the other order, of names before `before`.
+	// newestFirst lists in descending order.
 	newestFirst bool
 	// in is the namespace; 0 is the system namespace.
 	in tenancy.NamespaceID
@@ -144,7 +144,7 @@ func (st *store) names(ctx context.Context, s span) (list []string, err error) {
 	return list, err
 }
 
-// queryIn reads a namespace of the platform, current as of the call.
+// queryIn performs a linearizable read in one of the platform's namespaces.
 func queryIn[A proto.Message](ctx context.Context, st *store, ns tenancy.NamespaceID, request proto.Message) (A, error) {
 	return queryAs[A](ctx, st, shards.Linearizable, ns, request)
 }
@@ -153,7 +153,7 @@ func queryAs[A proto.Message](ctx context.Context, st *store, as shards.Consiste
 	return responseAs[A](st.host.Query(ctx, shards.SystemShard, ns, as, request))
 }
 
-// responseAs is an answer of the host, whose type is known.
+// responseAs asserts the type of a Host response.
 func responseAs[A proto.Message](response proto.Message, err error) (A, error) {
 	typed, ok := response.(A)
 	if err == nil && !ok {
@@ -162,7 +162,7 @@ func responseAs[A proto.Message](response proto.Message, err error) (A, error) {
 	return typed, err
 }
 
-// decode reads a record out of a stored value.
+// decode unmarshals a stored record.
 func decode[M proto.Message](kind string, value []byte, into M) (M, error) {
 	if err := proto.Unmarshal(value, into); err != nil {
 		return into, fmt.Errorf("decode a record (%s): %w", kind, err)
@@ -175,16 +175,16 @@ func (st *store) get(ctx context.Context, key string) (*flotillav1.GetResponse, 
 	return queryIn[*flotillav1.GetResponse](ctx, st, tenancy.SystemNamespace, &flotillav1.GetRequest{Key: []byte(key)})
 }
 
-// A read takes a round between replicas, however little it reads. So whoever goes through many tenants reads in transactions.
+// Every read costs a ReadIndex round, so code that visits many tenants batches its reads in transactions.
 
 const (
-	// readsAtOnce is how many reads one transaction has.
+	// readsAtOnce limits the reads in one transaction.
 	readsAtOnce = 500
-	// firstRecords is how many records of each span are read with those of the others.
+	// firstRecords is how many records of each span the batched read fetches.
 	firstRecords = 16
 )
 
-// readAll answers reads of a namespace of the platform, in their order.
+// readAll runs reads in batches, and visits the responses in order.
 func (st *store) readAll(
 	ctx context.Context, in tenancy.NamespaceID, reads []*flotillav1.TxnOperation, visit func(i int, response *flotillav1.TxnOperationResponse) error,
 ) error {
@@ -208,7 +208,7 @@ func (st *store) readAll(
 	return nil
 }
 
-// readEach reads the records of a list of things, whose keys keyOf tells. The message of one that does not exist is empty.
+// readEach reads the record at keyOf for each item. A missing record has an empty message.
 func readEach[R any, M pointer[R], T any](ctx context.Context, st *store, of []T, keyOf func(T) string) ([]record[M], error) {
 	return readEachAt[R, M](ctx, st, 0, of, keyOf)
 }
@@ -227,7 +227,7 @@ func readEachAt[R any, M pointer[R], T any](ctx context.Context, st *store, revi
 	})
 }
 
-// listEach visits the records of some spans of one namespace, span by span. Their limits are 0, or above firstRecords.
+// listEach visits the records of several spans in order. Each span's limit must be 0 or greater than firstRecords.
 func (st *store) listEach(ctx context.Context, in tenancy.NamespaceID, spans []span, visit func(i int, name string, kv *flotillav1.KeyValue) error) error {
 	reads := make([]*flotillav1.TxnOperation, len(spans))
 	for i, s := range spans {

@@ -42,7 +42,7 @@ func (st *store) readAPIKey(ctx context.Context, id string) (record[*internalv1.
 	return read(ctx, st, apiKeyKey(id), &internalv1.APIKeyRecord{})
 }
 
-// clusterAtLevel reads the cluster's record, if the cluster has come to a feature level.
+// clusterAtLevel reads the cluster's record. It returns a *shards.LevelError if the feature level is below level.
 func (st *store) clusterAtLevel(ctx context.Context, level uint32) (*internalv1.ClusterRecord, error) {
 	cluster, err := st.readCluster(ctx)
 	if err == nil && cluster.message.GetLevel() < level {
@@ -51,7 +51,7 @@ func (st *store) clusterAtLevel(ctx context.Context, level uint32) (*internalv1.
 	return cluster.message, err
 }
 
-// RequireLevel returns a *shards.LevelError unless the cluster has come to a feature level.
+// RequireLevel returns a *shards.LevelError unless the cluster has reached a feature level.
 func (st *store) RequireLevel(ctx context.Context, level uint32) error {
 	_, err := st.clusterAtLevel(ctx, level)
 	return err
@@ -78,7 +78,7 @@ func (st *store) dataShards(ctx context.Context) ([]shardRecord, error) {
 	return list, err
 }
 
-// Purges lists namespaces whose data is to be removed, at most limit of them.
+// Purges lists up to limit pending purges.
 func (st *store) Purges(ctx context.Context, limit uint64) (list []Purge, err error) {
 	err = st.eachPurge(ctx, span{prefix: purgesPrefix, limit: limit}, func(p Purge) { list = append(list, p) })
 	return list, err
@@ -96,7 +96,7 @@ func (st *store) eachPurge(ctx context.Context, s span, visit func(Purge)) error
 			Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
 			restored: r.GetRestoreUntilMs() != 0, byMonth: r.GetStoredByMonth(),
 		}
-		if r.GetCopyShardId() != 0 { // the other one's turn comes next
+		if r.GetCopyShardId() != 0 { // purge the copy first
 			purge.Then, purge.Shard, purge.Copy = purge.Shard, shards.ShardID(r.GetCopyShardId()), true
 		}
 		visit(purge)

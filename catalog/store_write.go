@@ -6,7 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	chance "math/rand/v2"
+	mathrand "math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -22,8 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// ErrConflict says that a record changed between its reading and the commit of
-// a change, and that nothing was changed.
+// ErrConflict means that a record changed between a read and the commit. Nothing was written.
 var ErrConflict = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted,
 	What:       "the change conflicts with a concurrent catalog update",
@@ -31,18 +30,16 @@ var ErrConflict = &refusal.Error{
 	RetryAfter: 100 * time.Millisecond,
 }
 
-// change is one transaction on the catalog: it commits only if every record
-// that it names is as it was read.
+// change is a catalog transaction. It commits only if all expected revisions match.
 type change struct {
 	request flotillav1.TxnRequest
 	keys    []string
-	// changed are the tenants and namespaces whose backups it outdates.
+	// changed lists the tenants and namespaces that the next incremental backup must include.
 	changed []string
-	err     error // the first record that could not be encoded
+	err     error // the first encoding error
 }
 
-// expect makes the commit depend on a record's revision; 0 says that it must
-// not exist.
+// expect makes the commit conditional on a record's revision. 0 means that the record must not exist.
 func (t *change) expect(key string, revision uint64) {
 	t.request.Compare = append(t.request.Compare, &flotillav1.Compare{
 		Subject:  &flotillav1.Compare_Key{Key: []byte(key)},
@@ -78,7 +75,7 @@ func (t *change) write(request *flotillav1.PutRequest) {
 	t.request.Success = append(t.request.Success, putOp(request))
 }
 
-// replace writes a record if it is still as it was read.
+// replace writes a record on the condition that it still has the given revision.
 func (t *change) replace(key string, revision uint64, message proto.Message) {
 	t.expect(key, revision)
 	t.put(key, message)
@@ -113,8 +110,8 @@ func (st *store) commitOne(ctx context.Context, key string, revision uint64, mes
 	return st.commit(ctx, &t)
 }
 
-// commit applies the transaction, or returns ErrConflict with nothing changed.
-// This node's cache is true again when it returns.
+// commit applies a transaction, or returns ErrConflict and changes nothing. It invalidates this node's cache
+// before returning.
 func (st *store) commit(ctx context.Context, t *change) error {
 	if t.err != nil {
 		return t.err
@@ -125,7 +122,7 @@ func (st *store) commit(ctx context.Context, t *change) error {
 		if !errors.Is(err, ErrConflict) || len(t.changed) == 0 {
 			return err
 		}
-		if other, failed := st.readMark(ctx, mark); !other { // else a backup has begun since
+		if other, failed := st.readMark(ctx, mark); !other { // retry only if a backup has set a new mark
 			return cmp.Or(failed, err)
 		}
 	}
@@ -133,8 +130,7 @@ func (st *store) commit(ctx context.Context, t *change) error {
 
 func (st *store) commitUnder(ctx context.Context, t *change, mark knownMark) error {
 	request := t.listed(mark)
-	// With it the host may send the transaction again when it does not learn
-	// what became of it: it takes effect once.
+	// The request ID lets the host retry safely after an unknown outcome.
 	request.RequestId = rand.Text()
 	response, err := st.propose(ctx, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: request}})
 	txn, ok := response.(*flotillav1.TxnResponse)
@@ -164,7 +160,7 @@ func (st *store) proposeIn(ctx context.Context, ns tenancy.NamespaceID, command 
 	return response, nil
 }
 
-// changeOne changes one record, until nobody else changes it in between. how says whether there is anything to write.
+// changeOne edits one record, and retries on conflicts. how reports whether it has changed the record.
 func changeOne[R any, M pointer[R]](ctx context.Context, st *store, key string, how func(record[M]) (changed bool, err error)) error {
 	return retryConflicts(ctx, func() error {
 		r, err := read(ctx, st, key, M(new(R)))
@@ -178,21 +174,20 @@ func changeOne[R any, M pointer[R]](ctx context.Context, st *store, key string, 
 	})
 }
 
-// How often a change is tried again after a conflict, and what lies between two
-// attempts at most: the more there were, the more others seem to try.
+// The maximum number of attempts, and the cap of the exponential backoff between them.
 const (
 	conflictsMax     = 16
 	conflictPauseMax = 100 * time.Millisecond
 )
 
-// retryConflicts runs a read-and-commit until it meets no conflict.
+// retryConflicts repeats attempt while it returns ErrConflict, up to conflictsMax times.
 func retryConflicts(ctx context.Context, attempt func() error) error {
 	var err error
 	for n := range conflictsMax {
 		if err = attempt(); !errors.Is(err, ErrConflict) {
 			return err
 		}
-		pause(ctx, chance.N(min(time.Millisecond<<n, conflictPauseMax))) //nolint:gosec // chance, not secrecy
+		pause(ctx, mathrand.N(min(time.Millisecond<<n, conflictPauseMax))) //nolint:gosec // not security-sensitive
 		if ctx.Err() != nil {
 			break
 		}
@@ -200,7 +195,7 @@ func retryConflicts(ctx context.Context, attempt func() error) error {
 	return err
 }
 
-// changedName is the TENANT, or TENANT/NAMESPACE, whose backup has a record; "" if none has it.
+// changedName returns the TENANT or TENANT/NAMESPACE whose backup includes a record, or "".
 func changedName(key string, message proto.Message) string {
 	switch kind, name, _ := strings.Cut(key, "/"); kind + "/" {
 	case tenantsPrefix, issuersPrefix, namespacesPrefix:
@@ -218,7 +213,7 @@ func changedName(key string, message proto.Message) string {
 // knownMark is the newest mark that a node has read, and the revision of its record.
 type knownMark struct{ number, revision uint64 }
 
-// listed is the transaction of a change that also lists what it changes under a mark (K2).
+// listed returns the transaction, extended to list its changes under a backup mark (K2 in backup_mark.go).
 func (t *change) listed(mark knownMark) *flotillav1.TxnRequest {
 	all := change{request: flotillav1.TxnRequest{Compare: slices.Clip(t.request.GetCompare()), Success: slices.Clip(t.request.GetSuccess())}}
 	if len(t.changed) > 0 {
@@ -232,7 +227,7 @@ func (t *change) listed(mark knownMark) *flotillav1.TxnRequest {
 	return &all.request
 }
 
-// readMark reads the newest mark anew, and reports whether it is another one than was known.
+// readMark reloads the newest mark, and reports whether it differs from known.
 func (st *store) readMark(ctx context.Context, known knownMark) (other bool, err error) {
 	r, err := read(ctx, st, marksKey, &internalv1.MarksRecord{})
 	if err != nil {
@@ -242,11 +237,11 @@ func (st *store) readMark(ctx context.Context, known knownMark) (other bool, err
 	return r.revision != known.revision, nil
 }
 
-// auditDetailBytesMax bounds what one entry tells, in bytes: entries stay for ever.
+// auditDetailBytesMax limits the detail of an audit log entry, because entries are never deleted.
 const auditDetailBytesMax = 1 << 10
 
-// audit adds the entry of the audit log to the transaction that makes the change, so neither
-// is ever written without the other. The detail must not contain secrets.
+// audit adds an audit log entry to t, so that the entry and the change commit together. detail must not contain
+// secrets.
 func (st *store) audit(ctx context.Context, t *change, tenant tenancy.TenantRef, subject, detail string) {
 	act, _ := ctx.Value(actKey{}).(Act)
 	t.put(auditKey(st.now(), rand.Text()), &internalv1.AuditRecord{Entry: &adminv1.AuditEntry{
@@ -255,8 +250,7 @@ func (st *store) audit(ctx context.Context, t *change, tenant tenancy.TenantRef,
 	}})
 }
 
-// Note writes an entry of its own to the audit log, for an act that has changed something
-// elsewhere. Who gets an error may have to do it again.
+// Note writes an audit log entry for an action outside the catalog. After an error, the caller may have to retry.
 func (st *store) Note(ctx context.Context, tenant tenancy.TenantRef, subject, detail string) error {
 	return st.commitAudited(ctx, &change{}, tenant, subject, detail)
 }
@@ -276,7 +270,7 @@ func (st *store) commitForTenant(ctx context.Context, t *change, tenant tenancy.
 	return st.commitAudited(ctx, t, refOf(tenant, owner.message), subject, detail)
 }
 
-// index adds to a change that the record of a namespace or a tenant can be found by its number.
+// index writes the entry that maps the number of a namespace or tenant to its name.
 func (t *change) index(key string, message proto.Message) {
 	switch r := message.(type) {
 	case *internalv1.NamespaceRecord:

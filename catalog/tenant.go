@@ -22,10 +22,10 @@ type tenantCatalog struct {
 	moves     *moveCatalog
 }
 
-// TenantState is what becomes of a tenant.
+// TenantState is a tenant's lifecycle state.
 type TenantState = internalv1.TenantState
 
-// The states of a tenant. The credentials of one that is not active are refused.
+// Tenant states. Only an active tenant's credentials are accepted.
 const (
 	TenantActive    = internalv1.TenantState_TENANT_STATE_ACTIVE
 	TenantSuspended = internalv1.TenantState_TENANT_STATE_SUSPENDED
@@ -38,37 +38,36 @@ const GraceMax = 90 * 24 * time.Hour
 // WeightMax is the greatest weight of a tenant.
 const WeightMax = 100
 
-// Tenant is a tenant's record. It is shared, and not to be changed.
+// Tenant is a tenant's record. Values are shared and must not be modified.
 type Tenant struct {
 	ID tenancy.TenantID
-	// Number is its number; 0 if it has none yet.
+	// Number is 0 if the tenant has not been numbered yet.
 	Number      tenancy.TenantNumber
 	Description string
 	CreateTime  time.Time
 	State       TenantState
-	// Restoring says that namespaces may be missing that a backup has. It is suspended until they are there.
+	// Restoring is true while the tenant is suspended because its restore is incomplete.
 	Restoring bool
 	// PurgeTime is when the data is removed; zero unless it is being deleted.
 	PurgeTime time.Time
 	Plan      string
-	// Own are the limits that are not the plan's, each that is not 0; nil if there
-	// are none.
+	// Own overrides the plan's limits with its nonzero fields. It can be nil.
 	Own *flotillav1.Limits
-	// Limits are those that hold.
+	// Limits are the effective limits.
 	Limits tenancy.Limits
-	// Weight is its share of a busy shard, as a multiple of others': 1 or more.
+	// Weight is the tenant's relative share of a busy shard, at least 1.
 	Weight     int
 	Namespaces uint64
 	APIKeys    uint64
-	// Usage is where its usage is.
+	// Usage locates the tenant's rows in the ledger.
 	Usage UsageSource
-	// Origins are the sites whose pages may call from a browser with its credentials.
+	// Origins are the browser origins that may use the tenant's credentials.
 	Origins []string
-	// EtcdUser is the user of etcd's Auth API that it was made for; nil for other tenants.
+	// EtcdUser is the etcd user that the tenant was created for, or nil.
 	EtcdUser *internalv1.EtcdUser
 }
 
-// refOf is a tenant by its record.
+// refOf returns a tenant's name and number.
 func refOf(id tenancy.TenantID, r *internalv1.TenantRecord) tenancy.TenantRef {
 	return tenancy.TenantRef{ID: id, Number: tenancy.TenantNumber(r.GetNumber())}
 }
@@ -76,7 +75,7 @@ func refOf(id tenancy.TenantID, r *internalv1.TenantRecord) tenancy.TenantRef {
 func tenantOf(id tenancy.TenantID, r *internalv1.TenantRecord) (*Tenant, error) {
 	plan, err := tenancy.PlanLimits(r.GetPlan())
 	if err != nil {
-		return nil, err // of a newer version
+		return nil, err // written by a newer version
 	}
 	t := &Tenant{
 		ID: id, Number: tenancy.TenantNumber(r.GetNumber()), Description: r.GetDescription(), CreateTime: time.UnixMilli(int64(r.GetCreateTimeMs())),
@@ -86,21 +85,19 @@ func tenantOf(id tenancy.TenantID, r *internalv1.TenantRecord) (*Tenant, error) 
 		Usage: UsageSource{Tenant: refOf(id, r), NamedHour: namedUsageHour(r)}, Origins: r.GetOrigins(),
 		Restoring: restoring(r) && r.GetState() == TenantSuspended, PurgeTime: timeOf(r.GetPurgeTimeMs()), EtcdUser: r.GetEtcdUser(),
 	}
-	if own := t.Own.GetRequestBytesMax(); own > 0 && own < tenancy.RequestBytesMin { // a former version took it
+	if own := t.Own.GetRequestBytesMax(); own > 0 && own < tenancy.RequestBytesMin { // accepted by an older version
 		t.Own = proto.CloneOf(t.Own)
 		t.Own.RequestBytesMax, t.Limits.RequestBytesMax = tenancy.RequestBytesMin, tenancy.RequestBytesMin
 	}
 	return t, nil
 }
 
-// Tenant finds a tenant, mostly without leaving memory. It returns
-// tenancy.ErrTenantNotFound if there is none of this name.
+// Tenant looks up a tenant, using the cache. It returns tenancy.ErrTenantNotFound for an unknown name.
 func (c *tenantCatalog) Tenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
 	return find(ctx, c.store, tenantKey(id), tenancy.ErrTenantNotFound, func(r *internalv1.TenantRecord) (*Tenant, error) { return tenantOf(id, r) })
 }
 
-// ListTenants lists tenants by name, at most limit of them after the name after, and
-// whether there are more.
+// ListTenants returns up to limit tenants whose names follow after, and whether there are more.
 func (c *tenantCatalog) ListTenants(ctx context.Context, after tenancy.TenantID, limit uint64) (list []*Tenant, more bool, err error) {
 	part := span{prefix: tenantsPrefix, after: string(after), limit: limit}
 	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.TenantRecord]) error {
@@ -111,9 +108,8 @@ func (c *tenantCatalog) ListTenants(ctx context.Context, after tenancy.TenantID,
 	return list, more, err
 }
 
-// alter changes a tenant's record, and notes it in the audit log. The function
-// returns what it has changed, or refuses. If it leaves the record as it is nothing is
-// written, and nothing noted.
+// alter edits a tenant's record, and writes the detail that how returns to the audit log. If the record is
+// unchanged, it writes nothing.
 func (c *tenantCatalog) alter(ctx context.Context, id tenancy.TenantID, how func(*internalv1.TenantRecord, *change) (detail string, err error)) (*Tenant, error) {
 	var after *Tenant
 	err := retryConflicts(ctx, func() error {
@@ -137,18 +133,18 @@ func (c *tenantCatalog) alter(ctx context.Context, id tenancy.TenantID, how func
 	return after, err
 }
 
-// TenantLimits is what to change of a tenant's limits; what is nil stays.
+// TenantLimits is an update of a tenant's limits. Nil fields are left unchanged.
 type TenantLimits struct {
 	Plan *string
-	// Own are all limits that are not the plan's.
+	// Own replaces the overrides of the plan's limits.
 	Own *flotillav1.Limits
 	// Only names the fields of Own to set; empty is all of them.
 	Only   []string
 	Weight *uint32
 }
 
-// SetTenantLimits changes what a tenant may do. It returns the tenant as it is then,
-// or tenancy.ErrTenantNotFound or a *tenancy.PlanNotFoundError.
+// SetTenantLimits updates a tenant's limits and returns the updated tenant. It returns tenancy.ErrTenantNotFound
+// or a *tenancy.PlanNotFoundError.
 func (c *tenantCatalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set TenantLimits) (*Tenant, error) {
 	if set.Plan != nil {
 		if _, err := tenancy.PlanLimits(*set.Plan); err != nil {
@@ -178,8 +174,7 @@ func (c *tenantCatalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID
 	})
 }
 
-// SetOrigins sets all sites whose pages may call from a browser with a tenant's
-// credentials. It returns tenancy.ErrTenantNotFound if there is none.
+// SetOrigins replaces a tenant's allowed browser origins, or returns tenancy.ErrTenantNotFound.
 func (c *tenantCatalog) SetOrigins(ctx context.Context, id tenancy.TenantID, origins []string) error {
 	_, err := c.alter(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
 		r.Origins = origins
@@ -188,9 +183,8 @@ func (c *tenantCatalog) SetOrigins(ctx context.Context, id tenancy.TenantID, ori
 	return err
 }
 
-// SuspendTenant has a tenant's credentials refused. It returns
-// tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being
-// deleted. One that is suspended stays so.
+// SuspendTenant disables a tenant's credentials. It is idempotent. It returns tenancy.ErrTenantNotFound, or a
+// *tenancy.WrongStateError if the tenant is being deleted.
 func (c *tenantCatalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
 		if r.GetState() == TenantDeleting {
@@ -204,9 +198,8 @@ func (c *tenantCatalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) 
 	})
 }
 
-// ResumeTenant lets a tenant in again, also one that is being deleted while it still
-// has its data. It returns tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError
-// once its data is being removed.
+// ResumeTenant reactivates a suspended or deleted tenant. It returns tenancy.ErrTenantNotFound, or a
+// *tenancy.WrongStateError after the grace period.
 func (c *tenantCatalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
 		if due := r.GetPurgeTimeMs(); due != 0 {
@@ -220,9 +213,9 @@ func (c *tenantCatalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (
 	})
 }
 
-// DeleteTenant suspends a tenant until its grace period is over, and then has its
-// data removed. It returns tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError
-// if it is being deleted already. It refuses while the only copy of a namespace may be here that moves to another cluster.
+// DeleteTenant suspends a tenant and schedules its removal for the end of the grace period. It returns
+// tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is already being deleted. It also fails
+// during a move to another cluster, while this cluster may have the only copy of a namespace.
 func (c *tenantCatalog) DeleteTenant(ctx context.Context, id tenancy.TenantID, grace time.Duration) (*Tenant, error) {
 	return c.alter(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
 		if r.GetState() == TenantDeleting {
@@ -248,8 +241,8 @@ func wrongState(id tenancy.TenantID, r *internalv1.TenantRecord) error {
 	return &tenancy.WrongStateError{What: fmt.Sprintf("the tenant %q", id), State: state}
 }
 
-// CreateTenant creates a tenant of the plan "unlimited" without namespaces or keys,
-// for a node that is started with one. Its errors are those of one of CreateTenants.
+// CreateTenant creates a node's initial tenant, with the plan "unlimited" and no namespaces or keys. See
+// CreateTenants for the errors.
 func (c *tenantCatalog) CreateTenant(ctx context.Context, id tenancy.TenantID) error {
 	return c.CreateTenants(ctx, []NewTenant{{ID: id, Plan: tenancy.PlanUnlimited}})[0].Err
 }

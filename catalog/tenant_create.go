@@ -14,36 +14,33 @@ import (
 // TenantsCreatedMax bounds the tenants of one CreateTenants.
 const TenantsCreatedMax = 500
 
-// tenantsOfChangeMax is how many tenants one transaction creates: each takes up to
-// ten of its operations.
+// tenantsOfChangeMax limits the tenants that one transaction creates. Each uses up to ten operations.
 const tenantsOfChangeMax = 100
 
 // NewTenant is a tenant to create.
 type NewTenant struct {
 	ID          tenancy.TenantID
 	Description string
-	// Plan is its plan; empty is tenancy.PlanDefault.
+	// Plan defaults to tenancy.PlanDefault.
 	Plan string
-	// Own are the limits that are not the plan's.
+	// Own overrides the plan's limits.
 	Own *flotillav1.Limits
-	// Weight is its share of a busy shard; 0 is 1.
+	// Weight is the tenant's relative share of a busy shard. Default 1.
 	Weight uint32
-	// Namespace is a first namespace; empty for none.
+	// Namespace is an optional first namespace.
 	Namespace string
-	// Key is a first API key, with ID and SecretHash; nil for none.
+	// Key is an optional first API key, with ID and SecretHash set.
 	Key *APIKey
 }
 
-// CreatedTenant is what became of a NewTenant: the tenant, or why there is none.
+// CreatedTenant is the result for one NewTenant.
 type CreatedTenant struct {
 	Tenant *Tenant
 	Err    error
 }
 
-// CreateTenants creates tenants, each by itself: what is wrong with one does not
-// keep the others. An error of one is a *tenancy.InvalidNameError,
-// *tenancy.PlanNotFoundError or *tenancy.AlreadyExistsError, ErrNoShard, or what
-// kept the catalog from being changed.
+// CreateTenants creates tenants, which succeed or fail independently. Each error is a *tenancy.InvalidNameError,
+// *tenancy.PlanNotFoundError, *tenancy.AlreadyExistsError, ErrNoShard or a commit error.
 func (c *tenantCatalog) CreateTenants(ctx context.Context, list []NewTenant) []CreatedTenant {
 	results := make([]CreatedTenant, len(list))
 	var left []int
@@ -80,8 +77,8 @@ func (n *NewTenant) check() error {
 
 func (n *NewTenant) plan() string { return cmp.Or(n.Plan, tenancy.PlanDefault) }
 
-// createPart creates some of the tenants in one transaction. Those that exist are
-// looked for only if the transaction met something: mostly there are none.
+// createPart creates a batch of tenants in one transaction. Existing names are rare, so it checks for them only
+// after a conflict.
 func (c *tenantCatalog) createPart(ctx context.Context, list []NewTenant, part []int, results []CreatedTenant) {
 	err := retryConflicts(ctx, func() error {
 		err := c.createOnce(ctx, list, part, results)

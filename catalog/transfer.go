@@ -27,23 +27,23 @@ type transferCatalog struct {
 	restores   *restoreCatalog
 }
 
-// A namespace moves to another cluster by the steps of a move, with the records of a backup here and of a restore there. The two
-// clusters never talk to each other: whoever moves it (ops/backup/move.go) takes these steps.
+// A move between clusters uses the steps of a move between shards, with a backup record in the source and a
+// restore record in the target. The clusters never communicate. The client (ops/backup/move.go) makes these calls:
 //
-//	gets it  Expect           reserves the name, and gives out a ticket (arrival.go)
-//	has it   BeginDeparture   notes what changes; ReadDeparture gives the parts
-//	         PauseDeparture   has its callers wait; ReadDeparture gives the rest
-//	         CommitDeparture  notes the ticket, and tells callers where the namespace is
-//	gets it  Arrive           uses the ticket up, and serves it
-//	has it   EndDeparture     removes the data, and keeps the name
+//	target  Expect           reserves the name and issues a ticket (transfer_arrival.go)
+//	source  BeginDeparture   starts tracking changes; ReadDeparture returns the data
+//	        PauseDeparture   blocks requests; ReadDeparture returns the remaining data
+//	        CommitDeparture  records the ticket and redirects clients
+//	target  Arrive           redeems the ticket and serves the namespace
+//	source  EndDeparture     removes the data but keeps the name
 //
-// D1: at most one cluster serves it. Before the commit the other one does not, and this one gives the move up if nobody goes on.
-// After the commit this one serves it again only if the other one has voided the ticket, which it does only if that is unused.
+// D1: at most one cluster serves the namespace. Before the commit, the target does not serve it, and the source
+// aborts an abandoned move. After the commit, the source resumes only if the target has voided the ticket, which
+// must be unused.
 //
-// D2: the data is kept from the commit until the other cluster has it. So a move that stopped in between is finished by
-// copying again.
+// D2: the source keeps the data until the target has it, so an interrupted move can be finished by copying again.
 
-// pauseTime is for how long callers may wait for the commit, before the move is given up.
+// pauseTime is how long requests can be blocked before the move is aborted.
 const pauseTime = 10 * time.Second
 
 const (
@@ -52,15 +52,15 @@ const (
 	departureCommitted = internalv1.DepartureStage_DEPARTURE_STAGE_COMMITTED
 )
 
-// ElsewhereError refuses a request to a namespace that another cluster serves. Nothing was applied.
+// ElsewhereError rejects a request for a namespace that another cluster serves. Nothing was applied.
 type ElsewhereError struct {
-	// Address says where it is.
+	// Address identifies the other cluster.
 	Address string
 }
 
 func (e *ElsewhereError) Error() string { return "the namespace is served by " + e.Address }
 
-// Told is what callers are told of it.
+// Told returns the error that clients see.
 func (e *ElsewhereError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
@@ -73,7 +73,7 @@ var (
 	errUnfinished    = stateError("a move of the namespace to another cluster is not finished", "run `flotilla namespace move` again, or with --undo")
 )
 
-// checkHere refuses a namespace that another cluster serves.
+// checkHere returns an *ElsewhereError if another cluster serves the namespace.
 func checkHere(r *internalv1.NamespaceRecord) error {
 	if away := r.GetElsewhere(); away != nil {
 		return &ElsewhereError{Address: away.GetAddress()}
@@ -81,7 +81,7 @@ func checkHere(r *internalv1.NamespaceRecord) error {
 	return nil
 }
 
-// checkHandedOver refuses a namespace that is listed as served elsewhere, though its only copy may be here (D2).
+// checkHandedOver returns an error if a namespace is marked as moved, but its only copy may still be here (D2).
 func checkHandedOver(r *internalv1.NamespaceRecord) error {
 	if r.GetElsewhere().GetDepartureTicket() != "" {
 		return errUnfinished
@@ -89,7 +89,7 @@ func checkHandedOver(r *internalv1.NamespaceRecord) error {
 	return nil
 }
 
-// departing is the records of a namespace and of its move, of which there may be none.
+// departing has the records of a namespace and its move, if any.
 type departing struct {
 	tenant    tenancy.TenantID
 	name      string
@@ -108,7 +108,7 @@ func (c *transferCatalog) departing(ctx context.Context, tenant tenancy.TenantID
 
 func (d *departing) id() tenancy.NamespaceID { return tenancy.NamespaceID(d.namespace.message.GetId()) }
 
-// stage is how far the move is; unspecified if there is none, or it was given up.
+// stage returns the stage of the move. It is unspecified if there is no move or it was aborted.
 func (d *departing) stage() internalv1.DepartureStage {
 	if d.move.message.GetState() != moveCopying {
 		return internalv1.DepartureStage_DEPARTURE_STAGE_UNSPECIFIED
@@ -116,17 +116,17 @@ func (d *departing) stage() internalv1.DepartureStage {
 	return d.move.message.GetDeparture()
 }
 
-// backup names the move.
+// backup returns the ID of the move.
 func (d *departing) backup() Backup {
 	return Backup{namespace: d.id(), epoch: d.move.message.GetEpoch(), since: d.move.message.GetSinceMs()}
 }
 
-// at is the namespace's shard, under an epoch that is later than that of the beginning by more.
+// at returns the source route, with the move's initial epoch increased by more.
 func (d *departing) at(more uint64) Route {
 	return Route{Namespace: d.id(), Shard: shards.ShardID(d.move.message.GetFromShardId()), Epoch: d.move.message.GetEpoch() + more}
 }
 
-// departure finds a move that goes on.
+// departure reads the records of a running move.
 func (c *transferCatalog) departure(ctx context.Context, tenant tenancy.TenantID, name string, b Backup) (departing, error) {
 	d, err := c.departing(ctx, tenant, name)
 	if err == nil && (d.stage() < departureCopying || d.backup() != b) {
@@ -135,7 +135,7 @@ func (c *transferCatalog) departure(ctx context.Context, tenant tenancy.TenantID
 	return d, err
 }
 
-// writeDeparture commits a change with both records, and with an entry of the audit log unless the detail is empty.
+// writeDeparture commits both records, with an audit log entry unless detail is empty.
 func (c *transferCatalog) writeDeparture(ctx context.Context, d *departing, detail string) error {
 	var t change
 	t.replace(namespaceKey(d.tenant, d.name), d.namespace.revision, d.namespace.message)
@@ -146,8 +146,8 @@ func (c *transferCatalog) writeDeparture(ctx context.Context, d *departing, deta
 	return c.commitForTenant(ctx, &t, d.tenant, d.name, detail)
 }
 
-// BeginDeparture begins to move a namespace to another cluster, which needs the feature level that it returns. It gives up an
-// earlier move that is not committed, and goes on with one that is.
+// BeginDeparture starts moving a namespace to another cluster, and returns the feature level that the target
+// needs. It resumes an earlier move that is committed, and aborts one that is not.
 func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.TenantID, name string) (b Backup, level uint32, err error) {
 	cluster, err := c.clusterAtLevel(ctx, machine.LevelDepartures)
 	if err != nil {
@@ -165,7 +165,7 @@ func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.Ten
 			if err := c.abort(ctx, &d); err != nil {
 				return err
 			}
-			return ErrConflict // its epoch is another one now
+			return ErrConflict // retry with the new epoch
 		}
 		if d.move.exists() {
 			return occupied("the namespace cannot be moved", d.move.message)
@@ -183,7 +183,8 @@ func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.Ten
 	return d.backup(), cluster.GetLevel(), err
 }
 
-// ReadDeparture reads the part that begins at a place; nil is the first one. After the pause the last part has a state too.
+// ReadDeparture reads the part that starts at from, which is nil for the first part. After the pause, the last
+// part includes the state.
 func (c *transferCatalog) ReadDeparture(
 	ctx context.Context, tenant tenancy.TenantID, name string, b Backup, from []byte, bytesMax uint32,
 ) (*internalv1.ExportNamespaceResponse, error) {
@@ -204,13 +205,13 @@ func (c *transferCatalog) ReadDeparture(
 		return part, err
 	}
 	move.UntilMs, move.KeysDone, move.Keys = until, part.GetKeysDone(), part.GetKeys()
-	if err := c.writeDeparture(ctx, &d, ""); !errors.Is(err, ErrConflict) { // then the next part tries again
+	if err := c.writeDeparture(ctx, &d, ""); !errors.Is(err, ErrConflict) { // after a conflict, the next read retries
 		return part, err
 	}
 	return part, nil
 }
 
-// PauseDeparture has the namespace's callers wait, so that nothing changes any more.
+// PauseDeparture blocks requests to the namespace, so that it stops changing.
 func (c *transferCatalog) PauseDeparture(ctx context.Context, tenant tenancy.TenantID, name string, b Backup) error {
 	return retryConflicts(ctx, func() error {
 		d, err := c.departure(ctx, tenant, name, b)
@@ -235,7 +236,7 @@ func (c *transferCatalog) leave(ctx context.Context, d *departing) error {
 	return err
 }
 
-// CommitDeparture hands a namespace that is paused over to the cluster that has given out the ticket.
+// CommitDeparture hands a paused namespace over to the cluster that issued the ticket.
 func (c *transferCatalog) CommitDeparture(ctx context.Context, tenant tenancy.TenantID, name string, b Backup, to *internalv1.NamespaceElsewhere) error {
 	return retryConflicts(ctx, func() error {
 		d, err := c.departure(ctx, tenant, name, b)
@@ -249,7 +250,7 @@ func (c *transferCatalog) CommitDeparture(ctx context.Context, tenant tenancy.Te
 		case d.stage() == departureCommitted:
 			return nil
 		}
-		if err := c.leave(ctx, &d); err != nil { // D1 does not depend on what the caller has done
+		if err := c.leave(ctx, &d); err != nil { // D1 must not depend on the client's earlier calls
 			return err
 		}
 		d.namespace.message.Elsewhere = to
@@ -258,8 +259,8 @@ func (c *transferCatalog) CommitDeparture(ctx context.Context, tenant tenancy.Te
 	})
 }
 
-// EndDeparture removes the data of a namespace that another cluster has opened with a ticket. Its name stays, to tell callers where
-// it is.
+// EndDeparture removes a namespace's data after the target has redeemed the ticket. The name stays, to redirect
+// clients.
 func (c *transferCatalog) EndDeparture(ctx context.Context, tenant tenancy.TenantID, name, ticket string) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
@@ -289,15 +290,15 @@ func (c *transferCatalog) EndDeparture(ctx context.Context, tenant tenancy.Tenan
 		t.replace(namespaceKey(tenant, name), d.namespace.revision, &internalv1.NamespaceRecord{
 			Id: nextNumber(cluster.message, c.now()), ShardId: d.namespace.message.GetShardId(), Epoch: 1,
 			CreateTimeMs: c.nowMS(), Elsewhere: away,
-			ArrivalTicket: d.namespace.message.GetArrivalTicket(), // the cluster that it came from may have yet to end its move
+			ArrivalTicket: d.namespace.message.GetArrivalTicket(), // the previous cluster may not have finished its move
 		})
 		t.replace(clusterKey, cluster.revision, cluster.message)
 		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, fmt.Sprintf("has moved to %s, its data here is removed", away.GetAddress()))
 	})
 }
 
-// UndoDeparture has a namespace served here again. If the move is committed, the caller names the ticket that the other cluster
-// has voided (D1). With only, any other move is left alone.
+// UndoDeparture resumes serving a namespace in this cluster. For a committed move, voided must be the ticket that
+// the target has voided (D1). If only is set, other moves are ignored.
 func (c *transferCatalog) UndoDeparture(ctx context.Context, tenant tenancy.TenantID, name string, only *Backup, voided string) error {
 	return retryConflicts(ctx, func() error {
 		d, err := c.departing(ctx, tenant, name)
@@ -313,7 +314,7 @@ func (c *transferCatalog) UndoDeparture(ctx context.Context, tenant tenancy.Tena
 	})
 }
 
-// abort gives a move up. The mover takes the shard's steps if this stops before them.
+// abort cancels a move. If it is interrupted, the mover applies the remaining steps.
 func (c *transferCatalog) abort(ctx context.Context, d *departing) error {
 	d.namespace.message.Elsewhere, d.namespace.message.Epoch = nil, d.move.message.GetEpoch()+abortEpochs
 	d.move.message.State = moveAborted

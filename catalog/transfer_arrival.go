@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// These are the steps of the cluster that gets a namespace from another one: see departure.go. Until the namespace arrives, its
-// name belongs to an empty one whose record says where it is, just as after it has left.
+// This file has the target cluster's steps (see transfer.go). Until the namespace arrives, an empty placeholder
+// holds its name and points to the other cluster, as it does after a departure.
 
 var (
 	errTicketUsed = stateError("the other cluster may have served the namespace since the move began",
@@ -20,7 +20,7 @@ var (
 		"add --force to continue with the old cluster's data")
 )
 
-// Expect reserves the name of a namespace that another cluster serves, and returns the ticket with which it can come from there.
+// Expect reserves the name of a namespace that another cluster serves, and returns a ticket for its arrival.
 func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits, from string) (ticket string, err error) {
 	if err := tenancy.ValidateName("namespace", name); err != nil {
 		return "", err
@@ -52,7 +52,7 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 			owner.message.Namespaces++
 			t.replace(tenantKey(tenant), owner.revision, owner.message)
 		}
-		if away.GetClusterId() != from { // a ticket is for one cluster, or each would take the other's arrival for its own
+		if away.GetClusterId() != from { // a ticket is for one source, so that sources cannot confuse their arrivals
 			away = &internalv1.NamespaceElsewhere{ClusterId: from, Address: "the cluster " + from, VoidedTicket: ticket}
 		}
 		ticket = rand.Text()
@@ -63,7 +63,7 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 	return ticket, err
 }
 
-// Arrive uses a ticket up, and serves a restore that has all parts of the namespace. It returns the revision, and may be called again.
+// Arrive redeems a ticket and starts serving a complete restore. It returns the revision, and is idempotent.
 func (c *transferCatalog) Arrive(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, ticket string, what Restored,
 ) (revision uint64, err error) {
@@ -93,7 +93,7 @@ func (c *transferCatalog) Arrive(
 	})
 }
 
-// VoidTicket withdraws a ticket, so that the namespace does not arrive with it. It refuses if it may have arrived.
+// VoidTicket invalidates a ticket. It fails if the ticket may have been redeemed.
 func (c *transferCatalog) VoidTicket(ctx context.Context, tenant tenancy.TenantID, name, ticket string) error {
 	return changeOne(ctx, c.store, namespaceKey(tenant, name), func(r record[*internalv1.NamespaceRecord]) (bool, error) {
 		if !r.exists() {

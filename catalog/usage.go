@@ -24,29 +24,28 @@ type usageCatalog struct {
 const (
 	// UsageRowsMax bounds the rows of one WriteUsage.
 	UsageRowsMax = 100
-	// usageHours is for how many hours usage is kept: 400 days.
+	// usageHours is the retention period of usage: 400 days.
 	usageHours = 400 * 24
 )
 
-// UsageRow is what one process has counted for a tenant in an hour until now.
+// UsageRow is one process's running total for a tenant and an hour.
 type UsageRow struct {
 	Tenant tenancy.TenantRef
 	// Hour is counted since 1970.
 	Hour uint64
-	// Boot is the process; no two have the same.
+	// Boot uniquely identifies the process.
 	Boot  string
 	Usage *flotillav1.Usage
-	// First tells that the process writes the row for the first time. What the tenant
-	// has of hours that are too old is removed with it.
+	// First is true for the row's first write, which also deletes the tenant's expired rows.
 	First bool
-	// stored is what a deleted namespace has stored in the month that ends with Hour.
+	// stored is a deleted namespace's storage usage in the month that ends with Hour.
 	stored []*internalv1.StoredRun
 }
 
 const usagesPrefix = "usage/"
 
-// usagePrefix is where the usage of a tenant is written: under its number, as another
-// one may have its name later, and under its name while it has no number.
+// usagePrefix returns the prefix of a tenant's usage rows. Names can be reused, so it uses the tenant's number if
+// there is one.
 func usagePrefix(tenant tenancy.TenantRef) string {
 	if tenant.Number == 0 {
 		return usagesPrefix + string(tenant.ID) + "/"
@@ -54,27 +53,27 @@ func usagePrefix(tenant tenancy.TenantRef) string {
 	return fmt.Sprintf("%s#%d/", usagesPrefix, tenant.Number)
 }
 
-// usageHourKey is where the rows of an hour begin.
+// usageHourKey returns the prefix of one hour's rows.
 func usageHourKey(tenant tenancy.TenantRef, hour uint64) string {
 	return fmt.Sprintf("%s%08x/", usagePrefix(tenant), hour)
 }
 
-// UsageSource says where the usage of a tenant is: all that is written under its number,
-// and what was written under its name in the hours in which that was its own.
+// UsageSource locates a tenant's usage: all rows under its number, and the rows under its name for the hours in
+// which it had that name.
 type UsageSource struct {
 	Tenant tenancy.TenantRef
-	// NamedHour is the first of these hours, since 1970; 0 if there are none. EndHour is
-	// the one after the last; 0 if there is no last.
+	// NamedHour is the first of these hours since 1970, or 0 if there are none. EndHour is their exclusive end, or
+	// 0 if unbounded.
 	NamedHour, EndHour uint64
 }
 
-// usageSpan is a part of the usage: some hours of what is under one prefix.
+// usageSpan is a range of hours under one prefix.
 type usageSpan struct {
 	of          tenancy.TenantRef
 	first, last uint64
 }
 
-// spans are the parts that have the hours from first to last.
+// spans returns the spans that cover the hours from first to last.
 func (s UsageSource) spans(first, last uint64) []usageSpan {
 	var spans []usageSpan
 	if s.Tenant.Number != 0 {
@@ -92,10 +91,10 @@ func (s UsageSource) spans(first, last uint64) []usageSpan {
 	return spans
 }
 
-// WriteUsage writes rows, up to UsageRowsMax, all or none, over what they were. To
-// write them again does no harm, so after an unknown outcome that is what to do.
+// WriteUsage atomically overwrites up to UsageRowsMax rows. It is idempotent, so retry it after an unknown
+// outcome.
 func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
-	// With an id the host may send it again by itself.
+	// The request ID lets the host retry.
 	txn := &flotillav1.TxnRequest{RequestId: rand.Text()}
 	for _, row := range rows {
 		value, err := proto.Marshal(&internalv1.UsageRecord{Usage: row.Usage, Stored: row.stored})
@@ -111,8 +110,8 @@ func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 	return err
 }
 
-// removeOldUsage removes a tenant's rows of before an hour, unless it is known to have none: every replica would search for them, each
-// hour and for each tenant that is used.
+// removeOldUsage returns operations that delete a tenant's rows before an hour. It omits ranges that are known to
+// be empty, which every replica would otherwise scan hourly for each active tenant.
 func (c *usageCatalog) removeOldUsage(tenant tenancy.TenantRef, before uint64) (removals []*flotillav1.TxnOperation) {
 	known, _ := c.cache.get(tenantKey(tenant.ID)).value.(*Tenant)
 	if known == nil || known.Number != tenant.Number {
@@ -127,8 +126,8 @@ func (c *usageCatalog) removeOldUsage(tenant tenancy.TenantRef, before uint64) (
 	return removals
 }
 
-// removeUsage removes a tenant's rows of before an hour. They were removed up to the
-// hour before, mostly, so they are few.
+// removeUsage returns an operation that deletes a tenant's rows before an hour. Usually only one hour's rows are
+// left.
 func removeUsage(tenant tenancy.TenantRef, before uint64) *flotillav1.TxnOperation {
 	return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: &flotillav1.DeleteRequest{
 		Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{
@@ -137,8 +136,8 @@ func removeUsage(tenant tenancy.TenantRef, before uint64) *flotillav1.TxnOperati
 	}}}
 }
 
-// Usage is what all processes have written of a tenant's usage in the hours from first
-// to last, by the hour since 1970; those without usage are left out.
+// Usage returns a tenant's usage from first to last, summed over all processes and keyed by hour since 1970. Hours
+// without usage are omitted.
 func (c *usageCatalog) Usage(ctx context.Context, of UsageSource, first, last uint64) (map[uint64]*flotillav1.Usage, error) {
 	byHour := make(map[uint64]*flotillav1.Usage)
 	for _, part := range of.spans(first, last) {
@@ -159,7 +158,7 @@ func (c *usageCatalog) Usage(ctx context.Context, of UsageSource, first, last ui
 	return byHour, nil
 }
 
-// withMonths is the part with the rest of its last month, where rows of that month lie.
+// withMonths extends the span to the end of its last month, where that month's rows are stored.
 func (s usageSpan) withMonths() usageSpan {
 	if s.of.Number != 0 {
 		s.last = min(lastHourOfMonth(s.last), usageHourMax)
@@ -167,7 +166,7 @@ func (s usageSpan) withMonths() usageSpan {
 	return s
 }
 
-// each visits what a row has of the part's hours: so much was used in each of those from start on and before end.
+// each visits the part of a row that is within the span. used applies to each hour in [start, end).
 func (s usageSpan) each(name string, row *internalv1.UsageRecord, visit func(start, end uint64, used *flotillav1.Usage)) error {
 	for _, run := range row.GetStored() {
 		if start, end := max(run.GetStartHour(), s.first), min(run.GetEndHour(), s.last+1); start < end {
@@ -181,16 +180,16 @@ func (s usageSpan) each(name string, row *internalv1.UsageRecord, visit func(sta
 	return err
 }
 
-// span is the rows of the part.
+// span returns the key range of the rows.
 func (s usageSpan) span() span {
 	return span{
 		in: tenancy.LedgerNamespace, prefix: usagePrefix(s.of),
-		// The name before the first hour's rows is one that none has.
+		// No row is named by the hour alone, so the exclusive bound skips nothing.
 		after: fmt.Sprintf("%08x", s.first), before: fmt.Sprintf("%08x", s.last+1),
 	}
 }
 
-// usageHourOf is the hour of a row, by its name under its tenant's prefix.
+// usageHourOf parses the hour in a row's name, relative to the tenant's prefix.
 func usageHourOf(name string) (uint64, error) {
 	text, _, _ := strings.Cut(name, "/")
 	hour, err := strconv.ParseUint(text, 16, 64)

@@ -17,28 +17,30 @@ import (
 )
 
 const (
-	// billedNamespacesOfTenant ends a page of a bill early: it has so many namespaces for each tenant that was asked for, and those of one more tenant.
+	// billedNamespacesOfTenant limits a page to this many namespaces per requested tenant. The last tenant can
+	// exceed the limit.
 	billedNamespacesOfTenant = 4
-	// billedAtOnce is how many parts of a page are read side by side. Each waits for its shards about half of the time.
+	// billedAtOnce is how many parts of a page are read concurrently. Each spends about half its time waiting for
+	// shards.
 	billedAtOnce = 8
 )
 
-// Billed is a line of a bill: what a tenant has used in some hours, its storage included.
+// Billed is one tenant's total usage in a period, including storage.
 type Billed struct {
 	Tenant tenancy.TenantRef
 	Plan   string
 	Total  *flotillav1.Usage
-	// Entries is how many of the ledger's are in the total.
+	// Entries is the number of ledger entries in the total.
 	Entries uint64
 
 	source UsageSource
-	// namespaces is how many it has at the revision of the page.
+	// namespaces is the tenant's namespace count at the page's revision.
 	namespaces uint64
 }
 
-// BillPresent bills the hours from first to last of the tenants that exist, up to limit of them after a number. next is the number to go on after;
-// 0 at the end. They come in the order in which they were created. In this order their data lies on disk too, mostly: by name, each tenant of a
-// large cluster would cost a read of its own.
+// BillPresent returns the usage from hour first to last, for up to limit existing tenants numbered above after.
+// next is the after of the next page, or 0 at the end. Tenants are listed in creation order, which mostly matches
+// their order on disk. Listing by name would cost a disk read per tenant in a large cluster.
 func (c *usageCatalog) BillPresent(ctx context.Context, after tenancy.TenantNumber, limit, first, last uint64) (page []Billed, next tenancy.TenantNumber, err error) {
 	cluster, err := c.clusterAtLevel(ctx, machine.LevelPacks)
 	if err != nil {
@@ -51,7 +53,7 @@ func (c *usageCatalog) BillPresent(ctx context.Context, after tenancy.TenantNumb
 	if err != nil {
 		return nil, 0, err
 	}
-	var beside errgroup.Group // after many deletions it steps over many tombstones
+	var beside errgroup.Group // listing purges can be slow because of tombstones
 	likely := after + tenancy.TenantNumber(2*limit)
 	beside.Go(func() error { return t.listPurges(ctx, after, likely) })
 	listed, more, err := c.numberedTenants(ctx, after, limit, t.revision)
@@ -69,7 +71,7 @@ func (c *usageCatalog) BillPresent(ctx context.Context, after tenancy.TenantNumb
 	return page, nextAfter(page, more || len(page) < len(listed)), err
 }
 
-// BillRemoved is BillPresent for the tenants that are gone.
+// BillRemoved is BillPresent for removed tenants.
 func (c *usageCatalog) BillRemoved(ctx context.Context, after tenancy.TenantNumber, limit, first, last uint64) (page []Billed, next tenancy.TenantNumber, err error) {
 	if err := c.RequireLevel(ctx, machine.LevelPacks); err != nil {
 		return nil, 0, err
@@ -81,7 +83,7 @@ func (c *usageCatalog) BillRemoved(ctx context.Context, after tenancy.TenantNumb
 	listed := make([]Billed, len(removed))
 	for i, r := range removed {
 		listed[i] = Billed{Tenant: r.Tenant, Plan: r.Plan}
-		if r.RemoveTime.Add(24 * time.Hour).After(time.Unix(int64(first)*3600, 0)) { // its data goes a little after it
+		if r.RemoveTime.Add(24 * time.Hour).After(time.Unix(int64(first)*3600, 0)) { // the data is purged shortly after the tenant
 			listed[i].source = r.Usage
 		}
 	}
@@ -110,8 +112,8 @@ func lastNumber(page []Billed) tenancy.TenantNumber {
 	return page[len(page)-1].Tenant.Number
 }
 
-// BillLimit is the limit for a page of tenants that are as busy as those of this one. With it, each part has half as many entries
-// as it may: a page ends in the first part that has too many, and what the later parts have read is lost.
+// BillLimit returns a page size for tenants as busy as those in page. It aims for half the entry limit in each
+// part, because the page ends in the first part that exceeds the limit, which wastes the reads of later parts.
 func BillLimit(page []Billed) uint64 {
 	entries := uint64(1)
 	for _, b := range page {
@@ -134,7 +136,7 @@ func (c *usageCatalog) numberedTenants(ctx context.Context, after tenancy.Tenant
 	return list, more, inParts(list, func(part []Billed) error {
 		records, err := readEachAt[internalv1.TenantRecord](ctx, c.store, revision, part, func(b Billed) string { return tenantKey(b.Tenant.ID) })
 		for i, found := range records {
-			if b, r := &part[i], found.message; r.GetNumber() == uint64(b.Tenant.Number) { // else it is billed as one that is gone
+			if b, r := &part[i], found.message; r.GetNumber() == uint64(b.Tenant.Number) { // otherwise it is billed as a removed tenant
 				b.Plan, b.namespaces = cmp.Or(r.GetPlan(), tenancy.PlanUnlimited), r.GetNamespaces()
 				b.source = UsageSource{Tenant: b.Tenant, NamedHour: namedUsageHour(r)}
 			}
@@ -143,7 +145,7 @@ func (c *usageCatalog) numberedTenants(ctx context.Context, after tenancy.Tenant
 	})
 }
 
-// inParts works on the parts of a page side by side.
+// inParts processes the parts of a page concurrently.
 func inParts(page []Billed, work func(part []Billed) error) error {
 	var working errgroup.Group
 	for part := range slices.Chunk(page, len(page)/billedAtOnce+1) {

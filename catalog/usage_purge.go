@@ -15,22 +15,21 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// deletedBoot stands in place of a process, before a number, in the rows of what a deleted namespace has stored.
+// deletedBoot and a namespace number replace the boot ID in the rows for a deleted namespace's storage.
 const deletedBoot = "namespace-"
 
-// deletedOf is the namespace whose storage a row of the ledger has, by the row's name; 0 for a row of a process.
+// deletedOf returns the deleted namespace in a ledger row's name, or 0 for a row written by a process.
 func deletedOf(name string) tenancy.NamespaceID {
 	_, number, ok := strings.Cut(name, "/"+deletedBoot)
 	if !ok {
 		return 0
 	}
-	id, _ := strconv.ParseUint(number, 10, 64) // 0 if it is none
+	id, _ := strconv.ParseUint(number, 10, 64) // 0 if invalid
 	return tenancy.NamespaceID(id)
 }
 
-// keepStoredUsage writes down what a deleted namespace has stored, as its tenant's
-// usage, before the data goes and the account of it with it. Done twice it writes the
-// same rows; once a slice was dropped there is nothing more to ask for.
+// keepStoredUsage copies a deleted namespace's storage usage to the ledger, before the purge deletes it. It is
+// idempotent, and does nothing once the purge has started.
 func (c *usageCatalog) keepStoredUsage(ctx context.Context, p Purge) error {
 	now := uint64(max(c.now().UnixMilli(), 0))
 	last := now / hourMS
@@ -65,7 +64,7 @@ func rowsByHour(like UsageRow, runs []*internalv1.StoredRun) (rows []UsageRow) {
 	return rows
 }
 
-// rowsByMonth makes 13 rows of a year's rest, and not 8,760.
+// rowsByMonth stores an idle year in 13 rows instead of 8,760.
 func rowsByMonth(like UsageRow, runs []*internalv1.StoredRun) (rows []UsageRow) {
 	for _, run := range runs {
 		for start := run.GetStartHour(); start < run.GetEndHour(); start = like.Hour + 1 {

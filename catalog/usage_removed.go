@@ -16,19 +16,18 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// RemovedTenant is a tenant that is gone. Its name may be another's by now.
+// RemovedTenant is a tenant that no longer exists. Its name may have been reused.
 type RemovedTenant struct {
 	Tenant      tenancy.TenantRef
 	Description string
 	Plan        string
 	CreateTime  time.Time
 	RemoveTime  time.Time
-	// Usage is where its usage is.
+	// Usage locates the tenant's rows in the ledger.
 	Usage UsageSource
 }
 
-// ErrRemovedTenantNotFound says that no tenant of this number was removed, or that its
-// usage is not kept any more.
+// ErrRemovedTenantNotFound means that no tenant with this number was removed, or that its usage has expired.
 var ErrRemovedTenantNotFound = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND, Code: codes.NotFound,
 	What:   "no tenant with this number was removed within 400 days",
@@ -49,7 +48,7 @@ func putRemoved(t *change, number tenancy.TenantNumber, r *internalv1.RemovedTen
 	t.put(usageEndKey(r.GetRemoveTimeMs(), number), nil)
 }
 
-// RemovedTenant finds a tenant that is gone, or returns ErrRemovedTenantNotFound.
+// RemovedTenant returns a removed tenant or ErrRemovedTenantNotFound.
 func (c *usageCatalog) RemovedTenant(ctx context.Context, number tenancy.TenantNumber) (*RemovedTenant, error) {
 	r, err := readExisting(ctx, c.store, removedTenantKey(number), &internalv1.RemovedTenantRecord{}, ErrRemovedTenantNotFound)
 	if err != nil {
@@ -58,8 +57,7 @@ func (c *usageCatalog) RemovedTenant(ctx context.Context, number tenancy.TenantN
 	return removedTenantOf(number, r.message), nil
 }
 
-// ListRemovedTenants lists the tenants that are gone by number, at most limit of them
-// after the number after, and whether there are more.
+// ListRemovedTenants returns up to limit removed tenants numbered above after, and whether there are more.
 func (c *usageCatalog) ListRemovedTenants(ctx context.Context, after tenancy.TenantNumber, limit uint64) (list []*RemovedTenant, more bool, err error) {
 	part := span{prefix: removedPrefix, after: fmt.Sprintf("%016x", uint64(after)), limit: limit}
 	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.RemovedTenantRecord]) error {
@@ -76,8 +74,8 @@ func (c *usageCatalog) ListRemovedTenants(ctx context.Context, after tenancy.Ten
 // usageForgottenMax bounds the rows of usage that one ForgetUsage removes.
 const usageForgottenMax = 1000
 
-// ForgetUsage removes a slice of the usage of a tenant that was removed longer ago than
-// usage is kept, and last the record of the tenant. It reports whether there may be more.
+// ForgetUsage deletes a batch of a removed tenant's usage after the retention period, and finally its record. It
+// reports whether there may be more.
 func (c *usageCatalog) ForgetUsage(ctx context.Context) (more bool, err error) {
 	before := c.now().Add(-usageHours * time.Hour).UnixMilli()
 	first, err := c.names(ctx, span{prefix: usageEndsPrefix, before: fmt.Sprintf("%016x", max(before, 0)), limit: 1})
@@ -105,8 +103,7 @@ func (c *usageCatalog) ForgetUsage(ctx context.Context) (more bool, err error) {
 	return true, c.commit(ctx, &t)
 }
 
-// forgetRows removes the first rows of a part of the usage, and reports whether there were
-// any.
+// forgetRows deletes the first rows of a span, and reports whether there were any.
 func (c *usageCatalog) forgetRows(ctx context.Context, part usageSpan) (some bool, err error) {
 	rows := part.span()
 	rows.limit = usageForgottenMax

@@ -18,29 +18,28 @@ import (
 )
 
 const (
-	// totalledRowsMax is how many rows of the ledger one part of a page sums up, and then the rest of the tenant that it is at.
+	// totalledRowsMax limits the ledger rows for one part of a page. The current tenant is always finished.
 	totalledRowsMax = 100_000
-	// totalledNamespacesMax is of how many namespaces a shard is asked at once.
+	// totalledNamespacesMax limits the namespaces in one shard query.
 	totalledNamespacesMax = 1000
 )
 
 var (
-	errEnoughRows = errors.New("row limit reached")
-	// errMovedMeanwhile says that a namespace is not where it was a moment ago.
+	errEnoughRows     = errors.New("row limit reached")
 	errMovedMeanwhile = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
 		What: "a namespace was moved or deleted while usage was being calculated", Advice: "try again",
 	}
 )
 
-// totals sums up what tenants have used in the hours from first to last.
+// totals sums the usage of tenants in the hours from first to last.
 //
-// A namespace's storage is told by its shard until its data goes, and by the ledger from just before that. So the namespaces are
-// listed as they were before the ledger is read, and none is missed or counted twice.
+// A namespace's storage usage is on its shard until the purge, and in the ledger from just before the purge.
+// Namespaces are listed at a revision from before the ledger is read, so none is missed or counted twice.
 type totals struct {
 	*usageCatalog
 	first, last uint64
-	// revision is as of which the namespaces are listed, and purges are those that were deleted then and still had data.
+	// revision is the revision for listing namespaces. purges has the purges that were pending at that revision.
 	revision uint64
 	purges   map[tenancy.TenantRef][]Purge
 }
@@ -53,7 +52,7 @@ func (c *usageCatalog) beginTotals(ctx context.Context, first, last uint64) (*to
 	return &totals{usageCatalog: c, first: first, last: last, revision: before.GetRevision(), purges: make(map[tenancy.TenantRef][]Purge)}, nil
 }
 
-// listPurges adds those of the tenants whose numbers are above after, up to until. It comes before sumUp.
+// listPurges loads the purges of the tenants numbered in (after, until]. Call it before sumUp.
 func (t *totals) listPurges(ctx context.Context, after, until tenancy.TenantNumber) error {
 	if until <= after {
 		return nil
@@ -65,7 +64,7 @@ func (t *totals) listPurges(ctx context.Context, after, until tenancy.TenantNumb
 	})
 }
 
-// sumUp gives the first tenants of a list their totals, at least one, and returns these.
+// sumUp computes the totals for a prefix of list, at least one tenant, and returns that prefix.
 func (t *totals) sumUp(ctx context.Context, list []Billed) ([]Billed, error) {
 	err := inParts(list, func(part []Billed) error {
 		return (&partTotals{totals: t, of: part, deleted: make(map[tenancy.NamespaceID]uint64), dropped: make(map[tenancy.NamespaceID]int)}).run(ctx)
@@ -83,9 +82,10 @@ func (t *totals) sumUp(ctx context.Context, list []Billed) ([]Billed, error) {
 type partTotals struct {
 	*totals
 	of []Billed
-	// deleted is the storage that the ledger has told of deleted namespaces.
+	// deleted has the storage usage of deleted namespaces that was found in the ledger.
 	deleted map[tenancy.NamespaceID]uint64
-	// dropped are the deleted namespaces that neither the ledger nor their shards have told of, with the places of their tenants.
+	// dropped maps deleted namespaces that were found neither in the ledger nor on their shard to their tenant's
+	// index.
 	dropped map[tenancy.NamespaceID]int
 }
 
@@ -98,7 +98,7 @@ func (t *partTotals) run(ctx context.Context) error {
 		return err
 	}
 	for shard, all := range byShard {
-		slices.SortFunc(all, func(a, b billedNamespace) int { return cmp.Compare(a.id, b.id) }) // as they lie on disk
+		slices.SortFunc(all, func(a, b billedNamespace) int { return cmp.Compare(a.id, b.id) }) // in disk order
 		for part := range slices.Chunk(all, totalledNamespacesMax) {
 			if err := t.addStored(ctx, shard, part); err != nil {
 				return err
@@ -108,15 +108,15 @@ func (t *partTotals) run(ctx context.Context) error {
 	return t.addDropped(ctx)
 }
 
-// billedNamespace is a namespace, and the place of its tenant.
+// billedNamespace is a namespace with the index of its tenant.
 type billedNamespace struct {
 	id      tenancy.NamespaceID
 	owner   int
 	deleted bool
 }
 
-// eachUsed visits what the ledger has of some of the tenants, in their order, and returns those that are left after too many rows.
-// deleted is the namespace whose storage a row has, or 0.
+// eachUsed visits the tenants' ledger rows in order, and returns the tenants that remain after the row limit.
+// deleted is the namespace whose storage a row records, or 0.
 func (t *partTotals) eachUsed(ctx context.Context, tenants []int, visit func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage)) (left []int, err error) {
 	var parts []usageSpan
 	var spans []span
@@ -148,7 +148,7 @@ func (t *partTotals) eachUsed(ctx context.Context, tenants []int, visit func(own
 	return left, err
 }
 
-// addLedger begins the totals, and leaves out the tenants that come after too many rows.
+// addLedger initializes the totals from the ledger, and drops the tenants beyond the row limit.
 func (t *partTotals) addLedger(ctx context.Context) error {
 	all := make([]int, len(t.of))
 	for i := range all {
@@ -167,7 +167,7 @@ func (t *partTotals) addLedger(ctx context.Context) error {
 	return err
 }
 
-// addDropped reads the ledger again for the namespaces whose data went before their shards were asked.
+// addDropped reads the ledger again for namespaces that were purged before their shard was queried.
 func (t *partTotals) addDropped(ctx context.Context) (err error) {
 	for left := slices.Compact(slices.Sorted(maps.Values(t.dropped))); len(left) > 0 && err == nil; {
 		left, err = t.eachUsed(ctx, left, func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage) {
@@ -179,7 +179,7 @@ func (t *partTotals) addDropped(ctx context.Context) (err error) {
 	return err
 }
 
-// namespaces lists those of the tenants' namespaces that have data, also if they were deleted.
+// namespaces lists the tenants' namespaces by shard, including deleted namespaces that still have data.
 func (t *partTotals) namespaces(ctx context.Context) (map[shards.ShardID][]billedNamespace, error) {
 	byShard := make(map[shards.ShardID][]billedNamespace)
 	add := func(owner int, r *internalv1.NamespaceRecord) {
@@ -198,7 +198,8 @@ func (t *partTotals) namespaces(ctx context.Context) (map[shards.ShardID][]bille
 			others = append(others, owner)
 		}
 	}
-	// Most tenants have only the namespace that they began with. To read a key costs a part of what a range does, which no filter of the store helps.
+	// Most tenants have only the default namespace. A get is much cheaper than a range read, which cannot use
+	// Bloom filters.
 	defaults, err := readEachAt[internalv1.NamespaceRecord](ctx, t.store, t.revision, single, func(owner int) string {
 		return namespaceKey(t.of[owner].Tenant.ID, tenancy.DefaultNamespace)
 	})
@@ -224,7 +225,7 @@ func (t *partTotals) namespaces(ctx context.Context) (map[shards.ShardID][]bille
 	})
 }
 
-// addStored adds what some namespaces of a shard have stored.
+// addStored adds the storage usage of namespaces on one shard.
 func (t *partTotals) addStored(ctx context.Context, shard shards.ShardID, list []billedNamespace) error {
 	req := &internalv1.StoredTotalsRequest{StartHour: t.first, EndHour: t.last + 1, NowMs: t.nowMS()}
 	for _, one := range list {

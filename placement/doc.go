@@ -1,121 +1,103 @@
-// Package placement keeps the shards of a cluster where they should be, and knows
-// who belongs to it. Its main parts are these; Agent and Loop run on nodes that host replicas:
+// Package placement manages cluster membership, and places replicas and namespaces. It has these parts:
 //
-//   - Membership answers nodes that want to join: who is here, and may they come in.
-//   - Life keeps the node's sign of life in the catalog.
-//   - Agent does on its node what the records ask for: it starts and drops
-//     replicas, and changes the Raft groups of the shards that the node leads.
-//   - Loop decides, only on the node that leads the system shard: it reads the
-//     records, lets placement/plan plan, and writes down the steps.
-//   - Mover brings namespaces from shard to shard, on the node that leads the system shard.
-//   - Reaper removes what was deleted, on that node too.
+//   - Membership handles discovery and join requests.
+//   - Life maintains the node's liveness lease.
+//   - Agent runs on each node that hosts replicas. It starts and drops them, and changes the Raft groups that the
+//     node leads.
+//   - Loop reads the records, runs placement/plan and writes the resulting steps. It is active only on the system
+//     shard's leader, as are Mover and Reaper.
+//   - Mover moves namespaces between shards.
+//   - Reaper removes deleted tenants and namespaces.
 //
-// They communicate only through the records of the catalog. Each step of a replica's life
-// belongs to one of them (see ReplicaState in proto/flotilla/internal/v1/record.proto). It is a compare-and-set of the
-// record, and does no harm if it is done twice. So any of them may stop at any moment, on any node, and
-// another goes on.
+// The parts communicate only through catalog records. Each state transition of a replica belongs to one part (see
+// ReplicaState in proto/flotilla/internal/v1/record.proto), and is an idempotent compare-and-set. Any part can
+// therefore stop at any time, and another node can continue.
 //
-// # A step of placement
+// # A placement step
 //
-// A cluster whose shards are to have three replicas has one node, and two more join. The files are in the order in
-// which the step passes them; those without a directory are in this package.
+// In this example, two nodes join a single-node cluster with a replication factor of three.
 //
-//  1. loop.go runs on the node that leads the system shard. It looks when a record has changed, and once a
-//     second. It reads all records (catalog/cluster.go), and observe.go makes a view of them: which
-//     nodes live, and which replicas each shard has. load.go adds what the nodes have to do.
-//  2. plan/plan.go gives the next steps for that view, each with its reason. plan/replica.go finds that the shard has one
-//     of three replicas, and plan/spread.go chooses the node.
-//  3. loop.go writes the step down (plan/step.go): the shard's record gets a replica in the state ADDING, in one
-//     transaction with an entry in the history of placement. If somebody has changed the record meanwhile, nothing is
-//     written, and the loop looks again.
-//  4. Every node watches the records (catalog/follower.go) and keeps them in memory (catalog/directory.go), which wakes its agent (agent.go).
-//     action.go tells each agent what the record asks of its node. Here it is the turn of the node that leads the shard.
-//  5. act.go reads the record once more, adds the replica to the Raft group as a non-voting member
-//     (shards/host/members.go), and then changes its state to CATCHING_UP.
-//  6. That wakes the agent of the new node. It starts the replica (shards/host/shard.go), which gets the state from the leader, waits
-//     until the replica is current, and notes CAUGHT_UP.
-//  7. The second new replica comes in the same way. When both have caught up, the loop makes them voters, one right after
-//     the other: it writes PROMOTING, and the agent of the leading node changes the group and notes VOTER.
-//  8. Now that three nodes can lead, plan/leader.go shares out who does. The loop notes the node in the shard's record, and
-//     the agent of the present leader hands over (act.go). Then nothing is left to plan.
+//  1. loop.go runs after each record change, and once per second. It reads the records (catalog/cluster.go).
+//     observe.go builds a view of live nodes and replicas, and load.go adds their load.
+//  2. plan/plan.go computes the next steps and their reasons. plan/replica.go finds that the shard has one of
+//     three replicas, and plan/spread.go chooses a node.
+//  3. loop.go adds a replica in the state ADDING to the shard's record (plan/step.go), in one transaction with an
+//     entry in the placement history. After a conflict, it plans again.
+//  4. On every node, the catalog watch (catalog/follower.go) updates the directory (catalog/directory.go), which
+//     wakes the agent (agent.go). action.go determines the agent's next action.
+//  5. On the shard's leader, act.go reads the record again, adds a non-voting member to the Raft group
+//     (shards/host/members.go), and sets the state to CATCHING_UP.
+//  6. The new node's agent starts the replica (shards/host/shard.go), waits for it to catch up with the leader,
+//     and sets CAUGHT_UP.
+//  7. When both new replicas have caught up, the loop promotes them one after the other. It sets PROMOTING, and
+//     the leader's agent changes the group and sets VOTER.
+//  8. plan/leader.go balances leadership across the three nodes. The loop records the preferred leader, and the
+//     current leader's agent transfers leadership (act.go).
 //
-// # The life of a replica
+// # Replica lifecycle
 //
-// The catalog says which replicas each shard has, on which nodes, and how far each is in its
-// life; nobody acts on anything else. Three parties take the steps, each its own: the loop (P)
-// decides, the agent of the node that leads the shard (L) changes the Raft group, and the agent of
-// the replica's node (N) runs it.
+// The catalog is the only source of truth for each shard's replicas, their nodes and their states. The loop (P)
+// decides, the agent on the shard's leader (L) changes the Raft group, and the agent on the replica's node (N)
+// runs the replica.
 //
 //	     P           L              N            P            L         P, or N          L        N
 //	add ──→ ADDING ──→ CATCHING_UP ──→ CAUGHT_UP ──→ PROMOTING ──→ VOTER ──→ REMOVING ──→ gone ──→ dropped
 //	                  non-voting                                             if its log is lost
 //
-// The record follows the group: it is changed after the group was, and a change that was already made is
-// not made again. So a crash between the two is repaired by the next leader, two loops at once do
-// no harm, and a replica that no record knows is removed from its group and dropped from its node.
+// The record is updated after the Raft group, and completed changes are not repeated. The next leader therefore
+// recovers from a crash between the two, and concurrent loops are harmless. A replica without a record is removed
+// from its group and dropped from its node.
 //
-// placement/plan is a pure function of the view; its scenarios in testdata can be read alone. A
-// group grows by two voters at a time, because an even number survives no more failures than one
-// less. A dead voter is removed before its replacement votes, a living one after. After each step the
-// living voters are a quorum (Q1); a shard that has lost its quorum is left alone. Replicas are
-// spread over zones first and nodes second, leaders over nodes. A difference of one moves
-// nothing, so a cluster comes to rest.
+// placement/plan documents the rules for adding and replacing voters, and has readable scenarios in testdata.
+// Replicas are spread across zones first and nodes second, and leaders across nodes. A difference of one causes no
+// move, so the cluster converges.
 //
-// Nodes measure the load of their replicas (shards/host/load.go) and how much room they have themselves.
-// The loop asks all nodes at once, every ten seconds, and so does a node that answers an operator
-// (placement.Loads); none of it is written down. By these figures leaders are shared out by what they
-// cost, and replicas leave nodes that are short of disk or memory. A node whose disk is nearly full has others lead
-// its shards by itself (ops/node/room.go); ops/datadir/disk.go says from when on.
+// Nodes measure the load of their replicas (shards/host/load.go) and their own free capacity. The loop polls all
+// nodes every ten seconds, as does a node that serves an operator's request (Loads). The figures are not stored.
+// They are used to balance leaders, and to move replicas off nodes that are low on disk or memory. A node with a
+// nearly full disk gives up leadership by itself. ops/datadir/disk.go has the thresholds.
 //
-// # The life of a node
+// # Node lifecycle
 //
-// A node shows that it lives by a key on a lease of 10 s. When the key has been gone for 5 s, the node is recorded as dead:
-// others lead its shards, and it is asked last. After --replace-after its
-// replicas are replaced. A node that joins under the name of one that is dead or was wiped takes
-// its place at once. If two processes have one identity, because the data directory was copied, the second
-// is refused while the first answers. If the first does not answer, it stops when it
+// Each node holds a liveness key with a 10 s lease. Once the key has been missing for 5 s, the node is marked as
+// dead: other nodes lead its shards, and it is tried last. Its replicas are replaced after --replace-after. A node
+// that joins with the name of a dead or wiped node replaces it immediately. If a copied data directory gives two
+// processes one identity, the second is rejected while the first responds. Otherwise the first stops when it
 // learns of the second.
 //
-// A data directory that has never seen the process under which the catalog knows
-// its node is an older copy. Its replicas have forgotten votes and entries, so they take no part,
-// and are replaced, unless most of the shard's voters are such copies (ops/node/older_copy.go). What the
-// directory says about other nodes is just as old. So replicas with voters elsewhere hear nobody
-// until another node has said as which process it knows this one. A copy of a node that went on running is
-// found only by a heartbeat: the leader knows of entries that the replica had acknowledged.
+// A data directory that has never seen the boot ID in its node's record is an older copy. Its replicas have lost
+// votes and entries, so they stay out of their groups and are replaced, unless most of the shard's voters are such
+// copies (see ops/node). Its information about other nodes is equally old. Replicas with remote voters are
+// therefore isolated until another node reports this node's recorded boot ID. A copy taken from a node that kept
+// running is detected only by a heartbeat, which refers to entries that the replica had acknowledged.
 //
-// A group that has lost its quorum for good is repaired from outside, on stopped nodes
-// (ops/recovery). The surviving replica votes and commits with a stand-in for the others
-// (shards/host/standin.go), which keeps its whole log, and removes them. The cluster gets a new id, which
-// keeps the lost nodes out on all ports.
+// Permanent quorum loss is repaired offline (ops/recovery). The surviving replica uses a stand-in for the other
+// members (shards/host/standin.go) to commit its whole log and remove them. The cluster gets a new ID, which locks
+// the lost nodes out on all ports.
 //
-// Each node follows the catalog by one watch, which keeps its cache of routes and API keys up to date,
-// and its directory of nodes and replicas. Twice a second it checks whether the watch shows
-// everything (K2). While it does not, records are read, so that revoked credentials end in time (K3),
-// and a watch that stays behind is ended. While the system shard cannot be reached, what is known stays
-// in use (decision 0007: ops/decisions/0007-routes-and-keys-outlive-the-system-shard.md).
+// Each node watches the catalog to update its directory and its cache of routes and API keys. It checks twice per
+// second that the watch is current (K2). While the watch lags, the cache is bypassed so that revocations take
+// effect in time (K3), and a stalled watch is restarted. While the system shard is unreachable, cached records
+// stay in use (ops/decisions/0007-routes-and-keys-outlive-the-system-shard.md).
 //
-// # The move of a namespace
+// # Moving a namespace
 //
-// A namespace moves to another shard while it is used (shards/machine/move.go has the steps,
-// placement/mover.go takes them). Its shard notes every change. The namespace is exported part by
-// part, first everything that there is, then what has changed since. Each part is a command of the other
-// shard, which knows how far the two have come. Once little is missing, the first shard stops serving the namespace, the
-// other one gets the rest and serves it, and one transaction of the catalog records the new route.
-// Callers that the first shard refuses wait until the catalog shows that route; watches and waits go
-// on there. Until that transaction the move can be given up, under a greater epoch. Its
-// progress is only in the catalog and on the two shards, so another node can take over at any
-// moment.
+// A namespace stays available while it moves. shards/machine/move.go defines the steps, and mover.go runs them.
+// The source shard tracks changes, and exports first the existing data and then the changes. Each part is a
+// command on the target shard, which tracks the progress. When little remains, the source stops serving the
+// namespace, the target receives the rest, and one catalog transaction records the new route. Rejected requests
+// wait for that route, and watches and waits resume on the target. Until that transaction, the move can be aborted
+// with a higher epoch. All progress is stored in the catalog and the two shards, so another node can take over at
+// any time.
 //
-// Each shard has a clock of its own. A namespace keeps its own time: its row says how far that is ahead of the
-// shard's clock.
+// Each shard has its own clock. A namespace keeps its time across a move by storing an offset from the shard
+// clock.
 //
-// # The end of a namespace
+// # Deleting a namespace
 //
-// Its record goes at once, which frees its name. A record under its number says what has to be
-// purged. The reaper, on the node that leads the system shard, has the machine drop the data slice by
-// slice, under an epoch that is higher than any before, so late commands are refused.
-// Numbers are never used again. A deleted tenant first waits for its grace period. Then its
-// namespaces, keys and records go the same way, and a record under its number keeps what its final
-// bill needs. Small tenants and namespaces go fifty at a time. Each step may be taken twice, so the
-// reaper may stop at any moment.
+// The record is deleted immediately, which frees the name, and a purge record is stored under the namespace's
+// number. The reaper deletes the data in batches at a higher epoch, so late commands are rejected. Numbers are
+// never reused. After a deleted tenant's grace period, its namespaces, keys and records are removed in the same
+// way, and a record under its number keeps the data for its final bill. Small tenants and namespaces are removed
+// 50 at a time. Every step is idempotent.
 package placement

@@ -1,4 +1,4 @@
-// Package catalogtest gives a catalog the shards of a test, and takes them away.
+// Package catalogtest runs a catalog on a test's shards, and injects faults into its access to them.
 package catalogtest
 
 import (
@@ -17,8 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Host reaches the shards of one host as a router reaches those of many: not
-// always.
+// Host is a catalog.Host for local shards that can simulate outages.
 type Host struct {
 	shards *host.Host
 

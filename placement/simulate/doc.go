@@ -1,10 +1,8 @@
-// Package simulate shows what placement would do with a cluster before it happens: the planner of
-// package plan works on an invented or recorded cluster, while nodes die, come back, join
-// and are drained. It is pure; the same cluster, events and chance give the same result.
+// Package simulate runs the planner on a synthetic or recorded cluster, while nodes fail, recover, join and are
+// drained. It is pure: the same cluster, events and random numbers give the same result.
 //
-// Time goes from event to event: a plan is made only when something has changed, or when a time of
-// the policy has come. So a day of a cluster at rest costs nothing.
+// The simulation is event-driven. It plans only after a change or when a policy timeout expires, so idle time
+// costs nothing.
 //
-// It leaves out load, so the planner knows none; disks that fill up; networks that
-// get slower under load; and elections, which take a moment.
+// It does not model load, full disks, network congestion or election delays.
 package simulate

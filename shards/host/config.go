@@ -19,10 +19,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Config is how a node hosts shards. Zero fields take the defaults.
+// Config configures a Host. Zero fields use the defaults.
 type Config struct {
-	// NodeID is the node's UUID, from its identity file. Raft addresses name
-	// nodes by it, so that a node may come back under another address.
+	// NodeID is the UUID from the node's identity file. Raft addresses nodes by ID, so their network addresses can
+	// change.
 	NodeID string
 	// Dir is the directory of the Raft logs.
 	Dir string
@@ -32,8 +32,7 @@ type Config struct {
 	Exit func(error)
 	// Now reads the wall clock. Default: the real one.
 	Now func() time.Time
-	// Transport carries what replicas say to those of other nodes, which it finds
-	// by their ids. Default: this node has no peers.
+	// Transport sends Raft messages to other nodes, by node ID. By default, the node has no peers.
 	Transport config.TransportFactory
 
 	// RTT is the tick of the Raft groups: see electionTicks. Default 30 ms.
@@ -42,46 +41,40 @@ type Config struct {
 	// has; each syncs by itself. It can never change on a deployed node, so
 	// it is kept in the identity file. Default 1: one sync serves all shards.
 	LogStores uint64
-	// SnapshotEntries is after how many log entries the state is flushed and
-	// the log before it dropped. Default 16,384.
+	// SnapshotEntries is the number of entries after which the state is flushed and the log is compacted. Default
+	// 16,384.
 	SnapshotEntries uint64
-	// LogBytesMax is after how many bytes of log entries the same happens.
-	// Default 256 MiB.
+	// LogBytesMax is the log size that triggers the same compaction. Default 256 MiB.
 	LogBytesMax int64
 
-	// InFlightMax is how many entries a shard has on their way at once.
-	// Default 4.
+	// InFlightMax limits a shard's entries in flight. Default 4.
 	InFlightMax int
 	// EntryCommandsMax is how many commands one entry holds at most.
 	// Default 512.
 	EntryCommandsMax int
-	// Queue bounds what waits for a shard.
+	// Queue limits the commands queued for a shard.
 	Queue fair.Config
-	// ProposeTimeout is after how long the outcome of an entry counts as
-	// unknown. Default 10 s.
+	// ProposeTimeout is the time after which an entry's outcome is reported as unknown. Default 10 s.
 	ProposeTimeout time.Duration
 
-	// Ask asks other nodes. Default: none is asked, as there is none.
+	// Ask queries other nodes. It is nil for a node without peers.
 	Ask Asker
-	// StaleAfter is how long a replica that has just started waits for a leader before
-	// it shows what it has, which may be older than what it showed before. Default 10 s.
+	// StaleAfter is how long a restarted replica waits for a leader before it serves data that may be older than
+	// before the restart. Default 10 s.
 	StaleAfter time.Duration
 
-	// LongReadsMax is how many reads that visit many keys run at a time, of each
-	// tenant at most one. Default one less than there are processors. Beside them run
-	// half as many that visit very many keys.
+	// LongReadsMax limits concurrent long reads, of which each tenant can run one. The default is one less than
+	// the number of CPUs. Very long reads have a second pool of half that size.
 	LongReadsMax int
 
-	// Slow tells of what others ask of this node, and the platform itself, if it takes long;
-	// nil tells nothing.
+	// Slow logs slow requests from other nodes and from the platform. It can be nil.
 	Slow *shards.SlowLog
 
-	// Watch bounds what waits for watches.
+	// Watch limits the buffers of watches.
 	Watch watch.Config
 
-	// CompactionAge is how long old revisions stay readable: namespaces are
-	// compacted by age, and later by as much as their tenants' limit is over its
-	// default. Negative keeps them for ever. Default 1 h.
+	// CompactionAge is how long old revisions stay readable. It is extended by the amount by which a tenant's
+	// history limit exceeds the default. A negative value disables compaction by age. Default 1 h.
 	CompactionAge time.Duration
 	// MaintenanceInterval is how often a shard's leader looks for revisions
 	// to compact and to purge. Default 1 s.
@@ -117,7 +110,7 @@ func (c Config) WithDefaults() Config {
 	return c
 }
 
-// Validate names every field that cannot be.
+// Validate returns an error that lists all invalid fields.
 func (c Config) Validate() error {
 	var errs []error
 	if c.NodeID == "" {

@@ -32,38 +32,37 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A Host runs this node's replicas: it proposes commands to those that lead,
-// makes them current for reads, and drives their maintenance. Which replicas
-// there are is told by StartReplica and DropReplica.
+// A Host runs this node's replicas. It proposes commands, serves reads and drives maintenance. StartReplica and
+// DropReplica determine which replicas it has.
 type Host struct {
 	cfg      Config
 	log      *slog.Logger
 	store    atomic.Pointer[store.Store]
 	engine   engine.Engine
 	node     *dragonboat.NodeHost
-	logs     raftio.ILogDB // nil for the library's own store, which it does not let others read
+	logs     raftio.ILogDB // nil for dragonboat's built-in log store, which is not accessible
 	markers  Markers
 	metrics  *metrics
 	watching *watch.Metrics
 	onHalt   func(error)
 
-	diskSpace atomic.Uint32 // a Room
+	diskSpace atomic.Uint32 // a shards.Room
 	level     atomic.Uint32
-	agreed    atomic.Uint32 // the level that SetLevel told, 0 before it
+	agreed    atomic.Uint32 // set by SetLevel, initially 0
 	// repairedLog is what RepairedLog returns.
 	repairedLog atomic.Pointer[raftlog.DamagedError]
-	// terms is what SetTerms told.
+	// terms is set by SetTerms.
 	terms atomic.Pointer[Terms]
-	// levelChanged holds a token when shards may have to come to it.
+	// levelChanged is signaled when shards may have to raise their feature level.
 	levelChanged chan struct{}
 	accounts     watch.Accounts
 	readSlots    *turns.Turns
-	slices       chan struct{} // has one element for each slice of compaction on its way
+	slices       chan struct{} // limits the compaction slices in flight
 	waitBudget   *waitBudget
 	ctx          context.Context //nolint:containedctx // the host's own life
 	stop         context.CancelFunc
 	workers      sync.WaitGroup
-	deposed      chan *shard  // replicas that lead no more
+	deposed      chan *shard  // replicas that have lost leadership
 	lost         chan *shard  // replicas that have lost entries, or are halted
 	loaded       atomic.Int64 // replicas that the engine has not closed yet
 
@@ -73,19 +72,17 @@ type Host struct {
 	mu       sync.RWMutex
 	shards   map[shards.ShardID]*shard
 	retired  map[replicaKey]bool // see retireLost
-	ended    bool                // no replica starts any more
+	ended    bool                // no more replicas may start
 
-	// reading is held shared by each read for as long as it uses the store,
-	// so that the store is not closed under it.
+	// Each read holds a read lock on reading, so that the store is not closed while it is in use.
 	reading sync.RWMutex
 	stopped bool
 }
 
 type replicaKey struct{ shard, replica uint64 }
 
-// Start starts a node's consensus engine over its store, without replicas. The
-// store must outlive the host. onHalt is called if a replica cannot go on: the
-// process should end.
+// Start starts the Raft engine without replicas. The store must outlive the host. onHalt is called if a replica
+// cannot continue, and should exit the process.
 func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, reg prometheus.Registerer, log *slog.Logger, onHalt func(error)) (*Host, error) {
 	cfg = cfg.WithDefaults()
 	if err := cfg.Validate(); err != nil {
@@ -119,7 +116,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	}
 	h.node, h.logs = h.engine.Node, h.engine.Log.ILogDB
 	h.metrics.tornTails.Add(float64(raftlog.TornTails(h.logs)))
-	// Maintenance ends by Stop, in its turn, not with the caller's context.
+	// The workers run until Stop, regardless of the caller's context.
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	h.ctx, h.stop = ctx, stop
 	h.engine.Gate.Open()
@@ -145,9 +142,8 @@ func proposerID() uint64 {
 // The engine clears its fields without a lock when it closes, so nothing may be calling it then.
 const stopGrace = 250 * time.Millisecond
 
-// Stop lets the commands in line go their way for as long as ctx
-// lasts, then stops the replicas. No accepted command is lost: each was
-// answered, or its caller was told that its outcome is unknown.
+// Stop drains queued commands until ctx is done, and then stops the replicas. Every accepted command gets a
+// response, or an error saying that its outcome is unknown.
 func (h *Host) Stop(ctx context.Context) error {
 	grace := time.NewTimer(stopGrace)
 	defer grace.Stop()
@@ -173,7 +169,7 @@ func (h *Host) Stop(ctx context.Context) error {
 		case <-grace.C:
 		}
 	}
-	h.node.Close() // ends what still waits
+	h.node.Close() // fails the remaining requests
 	<-drained
 	h.reading.Lock()
 	h.stopped = true
@@ -181,7 +177,7 @@ func (h *Host) Stop(ctx context.Context) error {
 	return err
 }
 
-// shard is this node's replica of a shard, if it has one.
+// shard returns this node's replica of a shard.
 func (h *Host) shard(id shards.ShardID) (*shard, error) {
 	h.mu.RLock()
 	s, ok := h.shards[id]
@@ -205,21 +201,20 @@ func (h *Host) running() []*shard {
 	return list
 }
 
-// SetRoom tells what the disk has room for.
+// SetRoom sets which writes the free disk space allows.
 func (h *Host) SetRoom(room shards.Room) {
 	h.diskSpace.Store(uint32(room))
 	h.engine.Gate.SetPaused(room == shards.RoomForNothing)
 }
 
-// Room is what SetRoom told.
+// Room returns the value set by SetRoom.
 func (h *Host) Room() shards.Room { return shards.Room(h.diskSpace.Load()) }
 
-// ReadOnly reports whether writes are refused for want of room.
+// ReadOnly reports whether writes are rejected because disk space is low.
 func (h *Host) ReadOnly() bool { return h.Room() != shards.RoomForAll }
 
-// SetLevel lets in commands up to a feature level, and has the shards come to it that
-// this node leads. It is what every node knows; until it is set, commands are let in
-// that this one does.
+// SetLevel sets the feature level that all nodes support. The host accepts commands up to that level, and raises
+// the shards that it leads to it. Until the first call, it accepts all commands that this version supports.
 func (h *Host) SetLevel(level uint32) {
 	h.level.Store(level)
 	if agreed := min(level, machine.Level); h.agreed.Swap(agreed) != agreed {
@@ -227,8 +222,7 @@ func (h *Host) SetLevel(level uint32) {
 	}
 }
 
-// Submit puts a call in its tenant's line, if this node leads the shard. An
-// error says that it was refused, and that Done will not be called.
+// Submit adds a call to its tenant's queue, if this node leads the shard. After an error, Done is not called.
 func (h *Host) Submit(id shards.ShardID, c *shards.Call) error {
 	c.Arrive()
 	s, err := h.shard(id)
@@ -244,9 +238,8 @@ func (h *Host) Submit(id shards.ShardID, c *shards.Call) error {
 	return s.proposer.submit(c)
 }
 
-// Propose applies one command and waits for its answer. When ctx ends while
-// the command is in line it was not applied; when it ends later the error is
-// shards.ErrOutcomeUnknown.
+// Propose applies one command and waits for its response. If ctx is done while the command is queued, it is not
+// applied. If ctx is done later, the error is shards.ErrOutcomeUnknown.
 func (h *Host) Propose(ctx context.Context, id shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (proto.Message, error) {
 	return shards.Await(ctx, tenant, command, func(c *shards.Call) error { return h.Submit(id, c) })
 }

@@ -11,24 +11,20 @@ import (
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 )
 
-// A StandIn is the transport of a node whose others are lost for good. At first it reaches
-// nobody. Once it speaks, it answers for every member of a group that is elsewhere: each
-// gives its vote to the replica here, and acknowledges what that one sends.
+// A StandIn is the transport of a node whose peers are permanently lost. It drops all messages until Speak is
+// called. Then it impersonates the other members, which vote for the local replica and acknowledge its entries.
 //
-// A group without a quorum cannot remove those that it has lost, as that takes a quorum. With
-// the stand-in the replica here leads, commits all that its log has, and removes the others as
-// any leader does. That keeps more than the engine's own tool, which puts an exported snapshot
-// in the place of the log: what the replica had acknowledged, and not heard to be committed, would
-// be lost. And the log is at each moment one that a whole group could have written, so the node may
-// be killed while it happens.
+// Removing lost members requires a quorum. With the stand-in, the local replica becomes leader, commits its whole
+// log, and removes them normally. dragonboat's own tool replaces the log with an exported snapshot, which loses
+// acknowledged entries that were not yet known to be committed. The log also stays valid at every step, so the
+// node can crash during recovery.
 //
-// It is sound only if none of the others ever comes back as a member: they have made, or may yet
-// make, other decisions.
+// This is safe only if the other members never return, because they may have committed different entries.
 type StandIn struct{ speaks atomic.Bool }
 
 var _ config.TransportFactory = (*StandIn)(nil)
 
-// Speak has it answer from now on.
+// Speak starts responding on behalf of the other members.
 func (s *StandIn) Speak() { s.speaks.Store(true) }
 
 // Create implements config.TransportFactory.
@@ -78,8 +74,8 @@ func (c *standInConn) SendMessageBatch(batch raftpb.MessageBatch) error {
 	return nil
 }
 
-// agree is what a member answers that has all that the sender has, and has voted for nobody else.
-// ok is false for what needs no answer.
+// agree returns the response of a member that is up to date and has not voted. ok is false if the message needs no
+// response.
 func agree(m *raftpb.Message) (response raftpb.Message, ok bool) {
 	response = raftpb.Message{ShardID: m.ShardID, From: m.To, To: m.From, Term: m.Term}
 	switch m.Type {

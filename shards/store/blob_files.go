@@ -7,15 +7,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// blobFiles is the file system of Pebble's part of a store. Pebble tries again when it could not write a table. When it
-// could not end a file of values it panics, and files of which it wrote a part stay until it is opened again. So the
-// first such failure ends the database, as one of the manifest does: nothing is lost that the Raft log does not have.
+// blobFiles makes every error in writing a blob file fatal. Pebble retries a failed table write, but panics if it
+// cannot finish a blob file, and leaves partial files until it is reopened. No data is lost, because the Raft log
+// has it.
+//
+// Unlike failstop.FS, it covers Close and errors other than disk failures, and works without Config.Exit.
 type blobFiles struct {
 	vfs.FS
 	fail func(error)
 }
 
-// blobSuffix ends the names of files of values.
+// blobSuffix is the extension of blob files, which hold separated values.
 const blobSuffix = ".blob"
 
 // Create implements vfs.FS.
@@ -36,7 +38,7 @@ type blobWriter struct {
 	fail func(error)
 }
 
-// check returns only if there is no error: Pebble must not go on with one.
+// check blocks forever after an error, because Pebble must not continue.
 func (f *blobWriter) check(err error) error {
 	if err != nil {
 		f.fail(&FatalError{Reason: fmt.Sprintf("write the values in %s: %v", f.name, err)})

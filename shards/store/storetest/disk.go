@@ -1,5 +1,4 @@
-// Package storetest gives tests of what stands on a store disks in memory, and
-// lets them crash. It is never part of the product.
+// Package storetest provides in-memory disks that can simulate crashes, for tests that use a store.
 package storetest
 
 import (

@@ -89,7 +89,8 @@ func Start(cfg Config, log *slog.Logger) (Engine, error) {
 	return e, nil
 }
 
-// FindLogs returns what opens the Raft logs in a directory, wherever they were written.
+// FindLogs returns the factory for the Raft logs in dir, even if they were written under another hostname. It
+// returns nil for dragonboat's built-in log store.
 func FindLogs(files store.FS, dir string, log *slog.Logger) (config.LogDBFactory, error) {
 	name, err := os.Hostname()
 	if err != nil {
@@ -101,17 +102,16 @@ func FindLogs(files store.FS, dir string, log *slog.Logger) (config.LogDBFactory
 	return raftlog.FactoryOn(files, dir, log)
 }
 
-// snapshotWorkers is how many replicas the engine starts, or has save or restore their
-// state, at a time. A replica takes one worker at most, and a node has about half as many
-// replicas: so none waits for another one's. How many take memory at a time is the store's
-// business. Sending state to others takes no worker: see streams.
+// snapshotWorkers limits how many replicas start, save or restore their state concurrently. Each replica uses at
+// most one worker, and a node has about half this many replicas, so none has to wait. The store limits their
+// memory use. Sending a snapshot does not occupy a worker: see Streams.
 const snapshotWorkers = 128
 
 func (c *Config) nodeHost(registry *Registry, transport config.TransportFactory) config.NodeHostConfig {
 	logs := config.GetSmallMemLogDBConfig()
 	logs.Shards = c.LogStores
-	// This is for the library's own store. Entries are dropped soon after they are
-	// applied, so larger buffers would hold memory and little else.
+	// This applies to the built-in log store. Entries are compacted soon after they are applied, so larger buffers
+	// would waste memory.
 	logs.KVWriteBufferSize = 8 << 20
 	return config.NodeHostConfig{
 		NodeHostID:     c.NodeID,

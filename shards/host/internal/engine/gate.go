@@ -13,10 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// Gate keeps what other nodes send from the engine until it has started, and from
-// other nodes what harms. The engine starts its transport before the rest of itself,
-// and takes a message that comes in between, as on a busy node that starts again, for
-// the end of the world. Raft sends again what is dropped.
+// Gate wraps the Raft transport to filter incoming and outgoing traffic. It starts closed, because dragonboat
+// starts its transport first and crashes if a message arrives before the rest is ready. Raft resends dropped
+// messages.
 type Gate struct {
 	config.TransportFactory
 	hooks      Hooks
@@ -43,7 +42,7 @@ func (g *Gate) Forget(id shards.ShardID) { g.heartbeats.forget(id) }
 
 func (g *Gate) passes() bool { return g.open.Load() && !g.paused.Load() }
 
-// isolates reports whether a shard's replica here hears nobody.
+// isolates reports whether a shard's incoming traffic is dropped.
 func (g *Gate) isolates(shard uint64) bool {
 	isolated := g.isolated.Load()
 	return isolated != nil && slices.Contains(*isolated, shards.ShardID(shard))
@@ -75,7 +74,7 @@ func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler,
 	return &streamTransport{&filterTransport{transport, g.sends}, g.streams}
 }
 
-// sends reports whether a message goes out, once it may.
+// sends waits until a message may be sent. It returns false to drop the message.
 func (g *Gate) sends(m *raftpb.Message) bool {
 	return g.hooks.AwaitSaved(m) && g.heartbeats.passes(m, time.Now())
 }

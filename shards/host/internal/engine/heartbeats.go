@@ -10,59 +10,53 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// behindEntries is how many entries a replica may lack of what is committed and
-// still be asked by every round of reads. Fewer are in memory, so that sending them
-// anew costs little; and as many commit while messages wait to be sent.
+// behindEntries is how far a replica can lag behind the commit index and still take part in every ReadIndex round.
+// That many entries are in memory and cheap to resend, and can commit while messages are queued.
 const behindEntries = 64
 
-// heartbeats keeps rounds of reads from asking replicas that are behind, again and
-// again, for a sign of life.
+// heartbeats throttles the heartbeats that ReadIndex rounds send to lagging replicas.
 //
-// Each round (ReadIndex) is a heartbeat to every replica, and there are thousands a
-// second. The engine answers the reply of a replica that is behind by reading all
-// that this one lacks from disk, up to 64 MiB, and sending it: also if the same is
-// on its way, and for each of the replies that came in together. So a node that comes
-// back after a second, under load, can keep the engine of a leader busy with that for
-// half a minute, in which none of its node's shards does anything else.
+// Each round sends a heartbeat to every replica, thousands of times per second. For each response from a lagging
+// replica, dragonboat reads up to 64 MiB of missing entries from disk and sends them, even if they are already in
+// flight. Under load, a node that was down for a second can block all shards on the leader's node for half a
+// minute.
 //
-// No round needs such a replica: what is committed is on a quorum, and so a quorum
-// has all of it. A heartbeat tells how much the replica is known to have of what is
-// committed, so that one which is behind is recognized; the engine's own heartbeats,
-// and a round now and then, still reach it.
+// A round does not need a lagging replica, because a quorum has all committed entries. A heartbeat's commit index
+// reveals whether its recipient lags. Periodic heartbeats and occasional rounds still reach that replica.
 //
-// While the entries are on their way to it, the engine sees of its replies only that the replica is alive: where
-// processors are scarce, reading the entries can take longer than the time between two heartbeats, for ever.
+// While entries are in flight, the replica's responses only show dragonboat that it is alive. Otherwise, with few
+// CPUs, reading the entries could take longer than the heartbeat interval indefinitely.
 type heartbeats struct {
-	interval time.Duration // between the rounds that ask a replica that is behind
+	interval time.Duration // between rounds that include a lagging replica
 
 	mu     sync.Mutex
 	groups map[uint64]*beats // by shard
 }
 
-// beats is what is known of one shard, which this node's replica leads, or led.
+// beats is the state for a shard that this node leads or has led.
 type beats struct {
-	committed uint64              // the highest index that a message named
+	committed uint64              // the highest commit index sent
 	behind    map[uint64]*laggard // by replica
 }
 
 // laggard is a replica that is behind.
 type laggard struct {
-	sent time.Time // when it was sent its last heartbeat
-	// responded is when the engine got a reply of it that it has not sent entries for yet, and rests until when it gets
-	// no other one.
+	sent time.Time // time of the last heartbeat
+	// responded is when dragonboat got a response for which it has not sent entries yet. Further responses are
+	// masked until pausedUntil.
 	responded, pausedUntil time.Time
 }
 
 const (
-	// resendPause is after how long without an answer entries count as lost, and resendPauseMax where reading them
-	// took long.
+	// resendPause is the time after which unacknowledged entries count as lost. It grows up to resendPauseMax if
+	// reading them was slow.
 	resendPause    = time.Second
 	resendPauseMax = 10 * time.Second
-	// resendShare bounds the time that the engine spends with reading them for one replica: one part in so many.
+	// resendShare limits the time spent reading entries for one replica to 1/resendShare.
 	resendShare = 4
 )
 
-// passes reports whether a message goes to its replica, at this moment.
+// passes reports whether an outgoing message should be sent.
 func (b *heartbeats) passes(m *raftpb.Message, now time.Time) bool {
 	if m.Type != raftpb.Heartbeat && m.Type != raftpb.Replicate {
 		return true
@@ -106,7 +100,7 @@ func (b *heartbeats) passes(m *raftpb.Message, now time.Time) bool {
 	return true
 }
 
-// receive is given what other replicas send, before the engine. It may change messages, but not those of the caller.
+// receive masks heartbeat responses from replicas with entries in flight. It does not modify the caller's slice.
 func (b *heartbeats) receive(messages []raftpb.Message, now time.Time) []raftpb.Message {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -128,7 +122,7 @@ func (b *heartbeats) receive(messages []raftpb.Message, now time.Time) []raftpb.
 			if !changed {
 				messages, changed = slices.Clone(messages), true
 			}
-			// It says that the replica has the first entry's predecessor, which changes nothing.
+			// Acknowledging index 0 shows that the replica is alive, and has no other effect.
 			messages[i] = raftpb.Message{Type: raftpb.ReplicateResp, From: m.From, To: m.To, ShardID: m.ShardID, Term: m.Term}
 		default:
 			l.responded = now
@@ -137,7 +131,7 @@ func (b *heartbeats) receive(messages []raftpb.Message, now time.Time) []raftpb.
 	return messages
 }
 
-// forget drops what is known of a shard.
+// forget discards a shard's state.
 func (b *heartbeats) forget(shard shards.ShardID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -16,9 +16,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/raftlog"
 )
 
-// The engine keeps its files in a directory that is named after the machine, notes that name in a file beside it, and
-// refuses to start under another one. But a container gets a new name each time, a laptop in each network, and a node
-// is known by its id. So both are given the present name before the engine starts.
+// dragonboat names its directory after the hostname, records the name in a status file, and fails to start under
+// another name. Hostnames of containers and laptops change, and nodes are identified by ID. So the directory and
+// the file are updated before dragonboat starts. The file's format is:
 //
 //	| the last 8 bytes of the MD5 of the rest | raftpb.RaftDataStatus |
 const (
@@ -39,7 +39,7 @@ func CutStatusSum(content []byte) (encoded []byte, ok bool) {
 	return content[statusSumBytes:], bytes.Equal(content[:statusSumBytes], statusSum(content[statusSumBytes:]))
 }
 
-// AdoptHostname makes the engine's directory that of a machine with this name. After a crash it can be called again.
+// AdoptHostname updates the engine's directory for a hostname. It can be repeated after a crash.
 func AdoptHostname(dir, name string) error {
 	path := filepath.Join(dir, statusName)
 	content, err := os.ReadFile(path)
@@ -64,7 +64,7 @@ func AdoptHostname(dir, name string) error {
 	return renameSynced(path+".new", path)
 }
 
-// renameEngineFiles moves the engine's files from under the noted name to the present one.
+// renameEngineFiles renames the engine's directory from the recorded hostname to the current one.
 func renameEngineFiles(dir, noted, name string) error {
 	deployments, err := fs.Glob(os.DirFS(dir), "*/"+strings.Repeat("[0-9]", 20))
 	if err != nil {
@@ -78,15 +78,15 @@ func renameEngineFiles(dir, noted, name string) error {
 	switch {
 	case hasName && !hasNoted: // they were moved before a crash
 		return nil
-	case hasName && strings.EqualFold(noted, name): // the engine does not mind the case, and has begun anew there
+	case hasName && strings.EqualFold(noted, name): // the engine ignores case, and has started a new log there
 		return nil
-	case hasName: // an empty log, which the engine has made before it refused to start
+	case hasName: // an empty log left by a failed start
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return err
 		}
-	case !hasNoted && len(names) == 1: // moved before a crash, and the machine has yet another name
+	case !hasNoted && len(names) == 1: // the hostname changed again after a crash
 		noted = names[0]
-	case !hasNoted: // replicas find out that their logs are gone
+	case !hasNoted: // the replicas will detect their missing logs
 		return nil
 	}
 	return renameSynced(filepath.Join(dir, noted), filepath.Join(dir, name))

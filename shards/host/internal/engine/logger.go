@@ -9,8 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/logger"
 )
 
-// The consensus library has one logger factory for the process, and it can be
-// set once: so it is pointed at the logger of the node that started last.
+// dragonboat's logger factory is global and can be set only once. It forwards to the logger of the node that
+// started last.
 var (
 	libraryLoggerOnce sync.Once                   //nolint:gochecknoglobals // the library's own logger is global
 	libraryLogger     atomic.Pointer[slog.Logger] //nolint:gochecknoglobals // likewise
@@ -23,7 +23,7 @@ func logLibraryTo(log *slog.Logger) {
 	})
 }
 
-// libraryLog passes the library's log on. Its information is detail for us.
+// libraryLog adapts dragonboat's logging to slog. Info messages are logged at debug level.
 type libraryLog struct{ pkg string }
 
 // SetLevel implements logger.ILogger; slog's handler decides instead.
@@ -37,14 +37,14 @@ func (l libraryLog) Infof(format string, args ...any) {
 	l.log((*slog.Logger).Debug, format, args)
 }
 
-// Warningf implements logger.ILogger. The library warns of what every election
-// and restart brings with it; the host tells what an operator wants to know.
+// Warningf implements logger.ILogger. It logs at debug level, because dragonboat warns during every election and
+// restart. The host logs the relevant events.
 func (l libraryLog) Warningf(format string, args ...any) {
 	l.log((*slog.Logger).Debug, format, args)
 }
 
-// Errorf implements logger.ILogger. Which nodes are not reached is told by this
-// program's own transport, with what to do and not again and again.
+// Errorf implements logger.ILogger. Transport errors are logged at debug level, because shards/transport reports
+// unreachable nodes with advice and without repetition.
 func (l libraryLog) Errorf(format string, args ...any) {
 	if l.pkg == "transport" {
 		l.log((*slog.Logger).Debug, format, args)

@@ -12,8 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// Registry tells the consensus library where replicas are. Replicas are named
-// by their node's id, which outlives its address.
+// Registry maps replicas to nodes for dragonboat. It uses node IDs, because addresses can change.
 type Registry struct {
 	mu    sync.RWMutex
 	nodes map[replicaKey]string // node id
@@ -29,8 +28,7 @@ func (r *Registry) Create(string, uint64, config.TargetValidator) (raftio.INodeR
 // Close implements raftio.INodeRegistry.
 func (r *Registry) Close() error { return nil }
 
-// Add implements raftio.INodeRegistry. It is called for every message that comes
-// in, and mostly says what is known.
+// Add implements raftio.INodeRegistry. It is called for every incoming message, usually with a known node.
 func (r *Registry) Add(shard, replica uint64, node string) {
 	key := replicaKey{shard, replica}
 	r.mu.RLock()
@@ -44,7 +42,7 @@ func (r *Registry) Add(shard, replica uint64, node string) {
 	r.nodes[key] = node
 }
 
-// Node is the id of the node that a replica is on, "" if that is not known.
+// Node returns the ID of a replica's node, or "" if unknown.
 func (r *Registry) Node(shard shards.ShardID, replica uint64) string {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -92,8 +90,7 @@ func (r *Registry) Resolve(shard, replica uint64) (address, connection string, e
 	return node, node, nil
 }
 
-// NoPeers is the transport of a node without peers: it opens no port and
-// reaches nobody.
+// NoPeers is the transport of a single node. It opens no port, and all connections fail.
 type NoPeers struct{}
 
 var errNoPeers = errors.New("this node has no peers")

@@ -13,8 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/raftlog"
 )
 
-// SafeLog is the engine's view of the Raft logs. It hides damaged entries, on which the engine would panic, and keeps the
-// engine from compacting the log of a halted replica.
+// SafeLog is the engine's view of the Raft logs. It hides damaged entries, on which the engine would panic, and
+// prevents log compaction for halted replicas. ILogDB is the underlying log, or nil if the node uses dragonboat's
+// built-in log store.
 type SafeLog struct {
 	raftio.ILogDB
 	damaged chan struct{}
@@ -24,7 +25,7 @@ type SafeLog struct {
 	frozen map[replicaKey]raftpb.Snapshot
 }
 
-// safeLogFactory puts a guardedLog in front of the logs that the engine creates.
+// safeLogFactory wraps the logs that the engine creates in a SafeLog.
 type safeLogFactory struct {
 	config.LogDBFactory
 	log *SafeLog

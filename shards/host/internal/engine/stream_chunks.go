@@ -11,26 +11,26 @@ import (
 	"github.com/lni/dragonboat/v4/statemachine"
 )
 
-// The file that the engine makes of the chunks of a snapshot, and checks:
+// The receiving engine assembles a snapshot's chunks into this file, and verifies it:
 //
 //	| header  | blocks, of which the last is shorter  | end                          |
 //	| 1024 B  | 2 MiB of data | crc32 of it, 4 B | .. | bytes of blocks, 8 B | magic |
 //
-// Numbers in the end are little endian. Header, magic and the data before the promise are
-// the engine's own, so the blocks are all that is made here. Where a chunk ends does not matter.
+// The trailer is little-endian. The header, the magic and the data before the promise are copied from the engine,
+// so only the blocks are built here. Chunk boundaries are arbitrary.
 const (
 	headerBytes  = 1024
 	blockBytes   = 2 << 20
 	sumBytes     = crc32.Size
 	trailerBytes = 16
 
-	// streamChunkBytes is how much is sent at once, and so what a stream keeps in memory.
+	// streamChunkBytes is the chunk size, and therefore a stream's buffer size.
 	streamChunkBytes = 256 << 10
 )
 
 var errEngineFormat = errors.New("the Raft engine uses an unknown snapshot format")
 
-// cutPromise splits the engine's first chunk in what it begins with and the promise's number.
+// cutPromise splits the engine's first chunk into its prefix and the promise's number.
 func cutPromise(data []byte) (head []byte, number uint64, ok bool) {
 	end := len(data) - sumBytes
 	begin := end - promiseBytes
@@ -40,18 +40,18 @@ func cutPromise(data []byte) (head []byte, number uint64, ok bool) {
 	return data[:begin], binary.BigEndian.Uint64(data[begin:end]), true
 }
 
-// snapshotChunks sends what is written to it as the chunks of a snapshot.
+// snapshotChunks is an io.Writer that sends snapshot chunks.
 type snapshotChunks struct {
 	conn  raftio.ISnapshotConnection
 	next  raftpb.Chunk
-	data  []byte // not yet sent; connections keep nothing of a chunk
+	data  []byte // unsent; reused, because connections do not retain chunks
 	sum   hash.Hash32
-	block int    // bytes of data in the present block
-	total uint64 // bytes of the blocks before
-	err   error  // the connection's
+	block int    // data bytes in the current block
+	total uint64 // bytes in completed blocks
+	err   error  // the last send error
 }
 
-// newSnapshotChunks begins with what the engine's first chunk does.
+// newSnapshotChunks starts a snapshot with the prefix of the engine's first chunk.
 func newSnapshotChunks(conn raftio.ISnapshotConnection, first raftpb.Chunk, head []byte) *snapshotChunks {
 	w := &snapshotChunks{conn: conn, next: first, sum: crc32.NewIEEE()}
 	w.data = append(make([]byte, 0, streamChunkBytes+sumBytes+trailerBytes), head...)
@@ -61,7 +61,7 @@ func newSnapshotChunks(conn raftio.ISnapshotConnection, first raftpb.Chunk, head
 	return w
 }
 
-// Write implements io.Writer. Its error is the engine's for another side that has gone.
+// Write implements io.Writer. It returns ErrSnapshotStreaming if a send fails, as the engine expects.
 func (w *snapshotChunks) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		n := min(len(rest), blockBytes-w.block, streamChunkBytes-len(w.data))
@@ -86,7 +86,7 @@ func (w *snapshotChunks) endBlock() {
 	w.block = 0
 }
 
-// end sends the end of the file: what the engine would end it with, but for the size.
+// end sends the engine's trailer with the corrected size.
 func (w *snapshotChunks) end(trailer []byte) error {
 	if len(trailer) != trailerBytes {
 		return errEngineFormat

@@ -19,38 +19,34 @@ import (
 )
 
 const (
-	// nodeStreamsMax is how many snapshots are sent to one node at a time, which restores as
-	// many: the first are there sooner than if all shared the way. The engine makes up to 64
-	// connections, and each takes about 3 MiB.
+	// nodeStreamsMax limits concurrent snapshots to one node, which restores the same number concurrently. The
+	// first snapshots finish sooner than if all shared the bandwidth. The engine opens up to 64 connections, of
+	// about 3 MiB each.
 	nodeStreamsMax = 4
-	// catchUpMax is for how long after a snapshot was sent the log behind it is kept, for the
-	// replica that restores it to go on from there.
+	// catchUpMax is how long the log after a sent snapshot is retained, so that the receiver can catch up.
 	catchUpMax = 5 * time.Minute
-	// CatchUpLogs is how many times as long as usual a log may become for that.
+	// CatchUpLogs is the factor by which the log may exceed its normal size during that time.
 	CatchUpLogs = 4
 )
 
 var errUnknownSnapshot = errors.New("the Raft engine tried to send an unknown snapshot")
 
-// Streams are the snapshots that this node's replicas send to others.
+// Streams manages the snapshots that this node sends.
 //
-// The engine has the workers send them that also start replicas and shorten logs, and keeps
-// a worker, and up to eight chunks of 2 MiB, for as long as the other side takes. So a
-// replica gives the worker no more than a promise of its state, which goes at once into the
-// buffer of the engine's connection. The connection, which has a goroutine of its own,
-// replaces it by the state.
+// dragonboat sends snapshots on the workers that also start replicas and compact logs. A slow receiver would hold
+// a worker and up to eight 2 MiB chunks. So a replica writes only a promise, a small placeholder that fits in the
+// connection's buffer. The connection's own goroutine replaces it with the state.
 //
-// What is not sent for a reason of this node's own passes for sent: the other replica says
-// that it misses entries, and Raft sends a snapshot again. An error would have the engine
-// send that node no messages at all for a while.
+// A snapshot that is skipped for a local reason is reported as sent. The receiver still lacks entries, so Raft
+// sends another. An error would make dragonboat pause all messages to that node.
 type Streams struct {
 	mu       sync.Mutex
 	promised map[uint64]promise // by number
 	promises uint64
-	open     map[*stream]struct{} // those that send
-	// awaited are the snapshots that were sent last, by the replicas that they are for.
+	open     map[*stream]struct{} // active streams
+	// awaited has the last snapshot sent to each replica.
 	awaited map[replicaKey]awaited
-	// ended is asked of each replica that begins to send.
+	// ended reports whether a replica must not start a stream.
 	ended func(replicaKey) bool
 }
 
@@ -61,14 +57,14 @@ func newStreams(ended func(replicaKey) bool) *Streams {
 	}
 }
 
-// promise is state that is to be sent.
+// promise is a snapshot that is waiting to be sent.
 type promise struct {
 	replica  *replica.Replica
 	snapshot *store.Snapshot
-	applied  int64 // bytes, by then
+	applied  int64 // bytes applied when it was taken
 }
 
-// awaited is a snapshot whose receiver needs the log behind it.
+// awaited is a snapshot whose receiver needs the entries that follow it.
 type awaited struct {
 	index   uint64
 	applied int64
@@ -77,7 +73,7 @@ type awaited struct {
 
 const promiseBytes = 8
 
-// Promise keeps what a replica has prepared, and writes its number.
+// Promise registers a prepared snapshot, and writes its number to w.
 func (s *Streams) Promise(r *replica.Replica, prepared any, w io.Writer) error {
 	snapshot, ok := prepared.(*store.Snapshot)
 	if !ok {
@@ -103,7 +99,7 @@ func (s *Streams) redeem(number uint64) (promise, bool) {
 	return p, ok
 }
 
-// admit lets a stream begin, unless its node is sent enough already.
+// admit registers a stream, unless its target has reached nodeStreamsMax.
 func (s *Streams) admit(c *stream) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,15 +116,15 @@ func (s *Streams) admit(c *stream) bool {
 	return true
 }
 
-// await notes that a replica will need the log behind a snapshot.
+// await records that a replica will need the entries after a snapshot.
 func (s *Streams) await(receiver replicaKey, a awaited) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.awaited[receiver] = a
 }
 
-// FirstNeeded is the first entry of a shard's log that a replica needs which is sent a snapshot, or
-// was, unless more than bytesMax have been applied since; 0 if there is none.
+// FirstNeeded returns the lowest log index that a snapshot receiver still needs, or 0. It gives up on a receiver
+// once more than bytesMax have been applied since its snapshot.
 func (s *Streams) FirstNeeded(id shards.ShardID, applied, bytesMax int64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +142,7 @@ func (s *Streams) FirstNeeded(id shards.ShardID, applied, bytesMax int64) uint64
 	return first
 }
 
-// Cancel ends what a replica sends that is on the host's list no more.
+// Cancel stops a replica's streams. Hooks.WithholdsSnapshots must already return true for the replica.
 func (s *Streams) Cancel(shard shards.ShardID, replicaID uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,36 +153,36 @@ func (s *Streams) Cancel(shard shards.ShardID, replicaID uint64) {
 	}
 }
 
-// streamTransport is a transport that sends what was promised.
+// streamTransport replaces promises with snapshot data.
 type streamTransport struct {
 	raftio.ITransport
 	streams *Streams
 }
 
-// GetSnapshotConnection implements raftio.ITransport. It connects when there is something to
-// send: were there an error before, nobody would know which promise is void.
+// GetSnapshotConnection implements raftio.ITransport. It connects on the first chunk, because after an earlier
+// error it would not know which promise to release.
 func (t *streamTransport) GetSnapshotConnection(ctx context.Context, target string) (raftio.ISnapshotConnection, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	return &stream{transport: t, ctx: ctx, cancel: cancel, target: target}, nil
 }
 
-// stream is one of the connections.
+// stream is one snapshot connection.
 type stream struct {
 	transport *streamTransport
 	ctx       context.Context //nolint:containedctx // the connection's life
 	cancel    context.CancelFunc
 	target    string
-	sender    replicaKey // set before it is open
+	sender    replicaKey // set before admit
 	conn      raftio.ISnapshotConnection
-	chunks    *snapshotChunks // nil before the first
-	unsent    bool            // the rest is not sent either
+	chunks    *snapshotChunks // nil before the first chunk
+	unsent    bool            // discard the remaining chunks
 }
 
-// SendChunk implements raftio.ISnapshotConnection. The engine has three chunks: the promise,
-// the end of the file that the other side makes of all, and one that says that it is the last.
+// SendChunk implements raftio.ISnapshotConnection. The engine sends three chunks: the promise, the file's trailer,
+// and an empty last chunk.
 func (c *stream) SendChunk(chunk raftpb.Chunk) error {
 	err := c.send(chunk)
-	if err != nil && c.ctx.Err() != nil { // it was ended here
+	if err != nil && c.ctx.Err() != nil { // canceled locally
 		c.unsent, err = true, nil
 	}
 	return err
@@ -205,7 +201,7 @@ func (c *stream) send(chunk raftpb.Chunk) error {
 	}
 }
 
-// sendState sends what the first chunk promises.
+// sendState sends the snapshot that the first chunk refers to.
 func (c *stream) sendState(first raftpb.Chunk) error {
 	head, number, ok := cutPromise(first.Data)
 	p, known := c.transport.streams.redeem(number)
@@ -213,7 +209,7 @@ func (c *stream) sendState(first raftpb.Chunk) error {
 		return errUnknownSnapshot
 	}
 	c.sender = replicaKey{first.ShardID, first.From}
-	// It may have ended just before it was among those that are open.
+	// Check the sender after admit, because Cancel may have run just before.
 	if !c.transport.streams.admit(c) || c.transport.streams.ended(c.sender) {
 		c.unsent = true
 		return p.snapshot.Close()
@@ -229,7 +225,7 @@ func (c *stream) sendState(first raftpb.Chunk) error {
 	if c.chunks.err != nil {
 		return c.chunks.err
 	}
-	c.unsent = err != nil // the replica has told why
+	c.unsent = err != nil // the replica has reported the error
 	return nil
 }
 

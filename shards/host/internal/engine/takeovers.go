@@ -9,27 +9,27 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// takeoverInterval is how soon a replica is asked once more to take over.
+// takeoverInterval is the minimum time between repetitions of a request.
 const takeoverInterval = 5 * time.Millisecond
 
-// takeovers are the requests to replicas here to take over a leadership. The engine asks a replica once, which then
-// does nothing if it has committed entries to apply, as it mostly has under load; and the leader takes no command
-// until an election timeout is over. So for half of that the replica is asked again, with whatever else comes in. Raft
-// drops what comes late by its term. The zero value has none.
+// takeovers repeats incoming leadership transfer requests (TimeoutNow). dragonboat sends the request once, and a
+// replica ignores it if it has committed entries to apply, which is common under load. The leader then rejects
+// commands for an election timeout. So the request is redelivered with other incoming messages for half that time.
+// Raft drops late duplicates by their term. The zero value is ready to use.
 type takeovers struct {
-	lasts time.Duration // for how long it is asked
+	lasts time.Duration // how long a request is repeated
 
-	some atomic.Bool // each message asks
+	some atomic.Bool // whether open is not empty; read for every batch
 	mu   sync.Mutex
 	open []takeover
 }
 
 type takeover struct {
-	batch       raftpb.MessageBatch // with nothing else
+	batch       raftpb.MessageBatch // contains only the request
 	next, until time.Time
 }
 
-// receive notes the requests that have come, and returns those to be made again.
+// receive records the requests in a batch, and returns the requests to redeliver.
 func (s *takeovers) receive(batch *raftpb.MessageBatch, now time.Time) (again []raftpb.MessageBatch) {
 	at := slices.IndexFunc(batch.Requests, func(m raftpb.Message) bool { return m.Type == raftpb.TimeoutNow })
 	if at < 0 && !s.some.Load() {

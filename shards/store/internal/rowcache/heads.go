@@ -6,15 +6,13 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// Heads remembers the heads of the keys that were written or looked up last, so
-// that a put of a key that it knows reads nothing. Finding the version that a
-// put replaces was three fifths of applying one: a seek through all levels, and
-// mostly a block from disk, for a dozen bytes. A key takes 20 to 25 bytes, mostly.
+// Heads caches the heads of recently used keys, so that a put to a cached key needs no read. Without it, finding
+// the previous version took 60% of the time to apply a put: a seek through all levels, and usually a disk read. A
+// key typically uses 20 to 25 bytes.
 //
-// It shows the state of each shard's open batch, which is the only one that
-// changes or asks it (S4): a batch that is given up takes its keys out again.
-// So it cannot serve views. A version that is written is its key's head, because
-// versions are written in the order of their revisions (see mvcc.Writer).
+// The cache reflects each shard's open batch, which is its only user (S4) and evicts its keys if it is discarded.
+// Views therefore cannot use it. A written version is always the head, because versions are written in revision
+// order (see mvcc.Writer).
 type Heads struct{ *packed }
 
 // NewHeads returns a cache that grows to at most the given size.
@@ -27,7 +25,7 @@ func NewTinyHeads(buckets int) Heads {
 	return h
 }
 
-// Find returns a key's head, if it is known.
+// Find returns a key's head, if it is cached.
 func (h Heads) Find(k Key) (mvcc.Head, bool) {
 	var buffer [ValueBytesMax]byte
 	b, ok := h.get(buffer[:0], k)
@@ -37,14 +35,13 @@ func (h Heads) Find(k Key) (mvcc.Head, bool) {
 	return decodeHead(b), true
 }
 
-// IsAt reports whether a key's head is known to be of the revision.
+// IsAt reports whether a key's cached head has the given revision.
 func (h Heads) IsAt(k Key, rev mvcc.Revision) bool {
 	head, ok := h.Find(k)
 	return ok && head.ModRevision == rev
 }
 
-// Put remembers a key's head. A key that does not exist is forgotten: it is
-// found in no table, which the filters tell without reading any.
+// Put caches a key's head. A missing key is evicted, because Bloom filters make its lookup cheap.
 func (h Heads) Put(k Key, head mvcc.Head) {
 	if !head.Exists {
 		h.Remove(k)

@@ -8,57 +8,52 @@ import (
 	"sync"
 )
 
-// packed remembers a few bytes for each of many keys, in as little memory as can be: what
-// it keeps of ten million keys is to fit into a node. So entries are packed as they come
-// into buckets of a few cache lines, which are searched from one end to the other. The
-// memory is not Go's, whose garbage may grow with what is in use. It grows with the
-// entries up to its bound; then what was set longest ago in the same bucket makes room.
+// packed is a compact hash table for small values, designed to hold ten million keys per node. Entries are
+// appended to buckets of a few cache lines, which are searched linearly. The memory is outside the Go heap, so it
+// does not raise the garbage collector's target. The table grows up to its limit, and then evicts the oldest
+// entries of a bucket.
 //
-// A key is known by 80 bits of two hashes with secret seeds, not by its bytes: of 2^60
-// searches for a key that is not there one is expected to find another one.
+// Keys are identified by 80 bits of two hashes with secret seeds. About one in 2^60 lookups of an absent key is a
+// false match.
 //
-// Safe for concurrent use: shards share it.
+// It is safe for concurrent use.
 type packed struct {
 	seed  maphash.Seed
 	parts []packedPart
 }
 
 const (
-	// packedParts is among how many parts, each with a lock, the keys are divided. A part
-	// grows by itself, which takes a millisecond at most.
+	// packedParts is the number of separately locked parts. Each grows independently, in at most a millisecond.
 	packedParts = 64
 	// packedBucketBytes is large enough that buckets are about equally full.
 	packedBucketBytes = 256
-	// packedPartBucketsMax is how many buckets of a part the stored bits of a hash can tell.
+	// packedPartBucketsMax is the number of buckets that the stored hash bits can address.
 	packedPartBucketsMax = 1 << 16
-	// A part gets more buckets when five eighths of its bytes are in use: few buckets are
-	// full before.
+	// A part grows at a load factor of 5/8, below which few buckets overflow.
 	packedBytesPerBucket = packedBucketBytes * 5 / 8
 
 	packedKeyBytes = 2 + 8
-	// packedEntryBytes is what an entry takes beside what it remembers.
+	// packedEntryBytes is the overhead of an entry.
 	packedEntryBytes = 1 + packedKeyBytes
-	// ValueBytesMax leaves room for others in a bucket.
+	// ValueBytesMax limits a value in Heads or Rows, so that several entries fit in a bucket.
 	ValueBytesMax = 100
 )
 
 type packedPart struct {
 	sync.Mutex
-	memory  []byte // of all the buckets that there may be
-	buckets int    // a power of two: those in use
-	used    int    // bytes in them
+	memory  []byte // reserved for the maximum number of buckets
+	buckets int    // buckets in use, a power of two
+	used    int    // bytes in use
 	_       [16]byte
 }
 
-// packedBucket is how many bytes are in use, and the entries one after the other, those
-// that were set last at the end:
+// packedBucket is a byte with the used length, followed by the entries, oldest first:
 //
-//	| size | hash | tag | what is remembered |
-//	| 1 B  | 2 B  | 8 B | the rest           |
+//	| size | hash | tag | value    |
+//	| 1 B  | 2 B  | 8 B | the rest |
 type packedBucket []byte
 
-// newPacked makes one that takes so many bytes at most, rounded down to a power of two,
-// and 16 KiB at least.
+// newPacked returns a table with the given size limit, rounded down to a power of two but at least 16 KiB.
 func newPacked(bytes int64) *packed {
 	buckets := packedPartBucketsMax
 	for buckets > 1 && int64(buckets)*packedBucketBytes*packedParts > bytes {
@@ -66,7 +61,7 @@ func newPacked(bytes int64) *packed {
 	}
 	p := &packed{seed: maphash.MakeSeed(), parts: make([]packedPart, packedParts)}
 	memory, free := reserve(packedParts * buckets * packedBucketBytes)
-	// Whoever uses the memory has one of the parts, but maybe nothing else of this.
+	// Attach the cleanup to the parts, because a caller can be using a part after p has become unreachable.
 	runtime.AddCleanup(&p.parts[0], func(free func()) { free() }, free)
 	for i := range p.parts {
 		size := buckets * packedBucketBytes
@@ -75,15 +70,15 @@ func newPacked(bytes int64) *packed {
 	return p
 }
 
-// Key is what a key is known by. Its hash tells its bucket.
+// Key identifies a key in Heads or Rows. Its hash selects the bucket.
 type Key struct{ tag, hash uint64 }
 
-// Key makes a key's packedKey of its prefix, and of recents' hash of that.
+// Key builds a Key from a row's prefix and the store's hash of that prefix.
 func (p *packed) Key(prefix []byte, hash uint64) Key {
 	return Key{tag: maphash.Bytes(p.seed, prefix), hash: hash}
 }
 
-// get appends what is remembered of a key to b.
+// get appends a key's value to b.
 func (p *packed) get(b []byte, k Key) ([]byte, bool) {
 	part := p.part(k)
 	part.Lock()
@@ -96,7 +91,7 @@ func (p *packed) get(b []byte, k Key) ([]byte, bool) {
 	return append(b, bucket[at+packedEntryBytes:at+int(bucket[at])]...), true
 }
 
-// set remembers up to packedValueBytesMax bytes of a key, in the place of what was there.
+// set inserts or replaces a value of up to ValueBytesMax bytes.
 func (p *packed) set(k Key, value []byte) {
 	var b [packedEntryBytes + ValueBytesMax]byte
 	b[0] = byte(packedEntryBytes + len(value))
@@ -106,7 +101,7 @@ func (p *packed) set(k Key, value []byte) {
 	p.replace(k, b[:b[0]])
 }
 
-// Remove forgets a key.
+// Remove evicts a key.
 func (p *packed) Remove(k Key) { p.replace(k, nil) }
 
 func (p *packed) replace(k Key, entry []byte) {
@@ -125,12 +120,12 @@ func (p *packed) replace(k Key, entry []byte) {
 	}
 }
 
-// Clear forgets all keys, and gives the memory back.
+// Clear evicts all keys and releases the memory.
 func (p *packed) Clear() {
 	for i := range p.parts {
 		part := &p.parts[i]
 		part.Lock()
-		if part.buckets > 1 { // else it is a system call for nothing, and there is a clear for each namespace that is dropped
+		if part.buckets > 1 { // avoid a useless system call: Clear runs for every dropped namespace
 			release(part.memory)
 		}
 		part.buckets, part.used = 1, 0
@@ -140,7 +135,7 @@ func (p *packed) Clear() {
 }
 
 func (p *packed) part(k Key) *packedPart {
-	i, _ := bits.Mul64(k.hash, uint64(len(p.parts))) // as evenly as the hashes
+	i, _ := bits.Mul64(k.hash, uint64(len(p.parts))) // maps hashes uniformly to parts
 	return &p.parts[i]
 }
 
@@ -152,7 +147,7 @@ func (p *packedPart) bucket(k Key) packedBucket {
 	return p.at(int(uint16(k.hash)) & (p.buckets - 1))
 }
 
-// grow makes twice as many buckets, and moves to the new ones what belongs there.
+// grow doubles the buckets and redistributes the entries.
 func (p *packedPart) grow() {
 	old := p.buckets
 	p.buckets *= 2
@@ -172,7 +167,7 @@ func (p *packedPart) grow() {
 
 func (b packedBucket) used() int { return int(b[0]) }
 
-// place is where a key is, or -1.
+// place returns the offset of a key, or -1.
 func (b packedBucket) place(k Key) int {
 	for at := 1; at < 1+b.used(); at += int(b[at]) {
 		if binary.LittleEndian.Uint64(b[at+3:]) == k.tag && binary.LittleEndian.Uint16(b[at+1:]) == uint16(k.hash) {
@@ -188,7 +183,7 @@ func (b packedBucket) remove(at int) {
 	b[0] -= byte(size)
 }
 
-// add appends an entry, for which the first ones make room.
+// add appends an entry, evicting the oldest entries if necessary.
 func (b packedBucket) add(entry []byte) {
 	for 1+b.used()+len(entry) > len(b) {
 		b.remove(1)

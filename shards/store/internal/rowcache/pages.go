@@ -3,24 +3,24 @@ package rowcache
 import "sync"
 
 const (
-	// poolChunkBytes is fetched from the system at once. It takes no memory before it is used.
+	// poolChunkBytes is how much address space is reserved at a time. It uses no memory until it is written.
 	poolChunkBytes = 32 << 20
-	// sparePagesMax is how many pages that nobody needs stay in memory for the next ones who do.
+	// sparePagesMax limits the free pages that stay resident.
 	sparePagesMax = 256
 )
 
-// pagePool has the memory of slots' pages. Parts share it, so that pages which are used one after the other lie side by
-// side: the system can then give memory in large pieces. In small ones it took a tenth of the time of writing new keys.
+// pagePool allocates the pages of slots. All parts share it, so consecutive pages are adjacent and can use huge
+// pages. With small pages, page faults took 10% of the time to write new keys.
 type pagePool struct {
 	mu    sync.Mutex
-	rest  []byte // of what was fetched last
+	rest  []byte // the unallocated part of the last chunk
 	spare [][]byte
-	// released are further ones, which take no memory until they are used.
+	// released has free pages that are not resident.
 	released [][]byte
 	free     []func()
 }
 
-// take returns a page's memory; what it holds is not known.
+// take returns a page with undefined contents.
 func (s *pagePool) take() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -41,7 +41,7 @@ func (s *pagePool) take() []byte {
 	return page
 }
 
-// put gives a page back.
+// put returns a page to the pool.
 func (s *pagePool) put(page []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,8 +2,8 @@
 
 package rowcache
 
-// reserve returns memory, and a function that gives it back.
+// reserve allocates memory, and returns a function that frees it.
 func reserve(bytes int) ([]byte, func()) { return make([]byte, bytes), func() {} }
 
-// release has nothing to do with memory of Go's.
+// release does nothing for memory on the Go heap.
 func release([]byte) {}

@@ -4,8 +4,8 @@ package rowcache
 
 import "golang.org/x/sys/unix"
 
-// reserve returns memory that Go does not see, and that takes room once it is written.
-// The function gives it back.
+// reserve maps memory outside the Go heap, and returns a function that unmaps it. Pages become resident when
+// written.
 func reserve(bytes int) ([]byte, func()) {
 	memory, err := unix.Mmap(-1, 0, bytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil { // such as a limit to the process's address space
@@ -14,6 +14,5 @@ func reserve(bytes int) ([]byte, func()) {
 	return memory, func() { _ = unix.Munmap(memory) }
 }
 
-// release tells that what is in memory, which reserve returned, is not needed. What it holds
-// then is not known.
+// release returns reserved pages to the operating system. Their contents become undefined.
 func release(memory []byte) { _ = unix.Madvise(memory, unix.MADV_DONTNEED) }

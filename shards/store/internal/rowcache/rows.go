@@ -1,27 +1,24 @@
 package rowcache
 
-// Rows remembers the plain rows that were written last, so that applying a command
-// reads no memtable for them: a lock that is taken and given back, or a lease that is kept
-// alive, is the same few rows again and again. Each lookup would walk a skip list, and
-// step over the whole pile that a row leaves there which comes and goes.
+// Rows caches recently written unversioned rows, so that applying a command does not search the memtables. Locks
+// and lease renewals rewrite the same few rows, and each lookup would have to skip all their obsolete versions.
 //
-// It shows the state of each shard's open batch, as heads does. What it does not know is
-// looked up.
+// Like Heads, it reflects each shard's open batch.
 type Rows struct{ *packed }
 
-// rowsBytes is enough for some ten thousand rows.
+// rowsBytes is enough for tens of thousands of rows.
 const rowsBytes = 4 << 20
 
 // NewRows returns an empty cache.
 func NewRows() Rows { return Rows{newPacked(rowsBytes)} }
 
-// What is remembered of a row is whether it is there, and its value then.
+// An entry starts with one of these bytes. The value follows if the row exists.
 const (
 	rowAbsent byte = iota
 	rowPresent
 )
 
-// Put remembers a row, unless it is too large.
+// Put caches a row, or evicts it if the value is too large.
 func (r Rows) Put(k Key, value []byte) {
 	if len(value) >= ValueBytesMax {
 		r.Remove(k)
@@ -32,7 +29,7 @@ func (r Rows) Put(k Key, value []byte) {
 	r.set(k, b[:1+copy(b[1:], value)])
 }
 
-// PutAbsent remembers that there is no such row.
+// PutAbsent caches that a row does not exist.
 func (r Rows) PutAbsent(k Key) { r.set(k, []byte{rowAbsent}) }
 
 // Find returns a row's value and whether the row exists, if the row is cached. The value is stored in buffer.

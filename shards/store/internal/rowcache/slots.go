@@ -7,43 +7,41 @@ import (
 	"sync"
 )
 
-// slots remembers rows: whole keys with their values, of any size up to slotBytesMax. Their memory
-// is not Go's, grows with them up to its bound, and shrinks with them. When it is full, the
-// page that was begun first makes room. An index of some bytes for each row comes on top.
+// slots caches complete keys and values of up to slotBytesMax. Its memory is outside the Go heap, and grows and
+// shrinks with the rows. At the limit, the oldest page is evicted. The index adds a few bytes per row.
 //
-// Rows lie in slots of a few dozen sizes, and slots of one size in pages, so that a row that is
-// replaced by one of about its size stays where it is, and others leave no holes that
-// nothing fits into.
+// Each page has slots of one size class. A row that keeps about the same size is updated in place, and freed slots
+// can always be reused.
 //
-// Safe for concurrent use: shards share it.
+// It is safe for concurrent use.
 type slots struct {
 	parts []slotsPart
 	pages pagePool
 }
 
 const (
-	// slotsPartsMax is among how many parts, each with a lock, rows are divided at most, and slotsPartPages how many pages a part
-	// has then at least: with fewer, rows of many sizes would throw out each other's pages.
+	// slotsPartsMax limits the number of separately locked parts. slotsPartPages is the minimum size of a part:
+	// with fewer pages, size classes would evict each other.
 	slotsPartsMax  = 64
 	slotsPartPages = 160
 
 	PageBytes    = 64 << 10
 	slotBytesMin = 64
 	slotBytesMax = 16 << 10
-	// slotSizes is how many there are: eight from each power of two to the next.
+	// slotSizes is the number of size classes, eight per power of two.
 	slotSizes = 65
 
-	// A slot begins with 4 bytes of the row's hash, 2 of the size of its key and 2 of its value's.
+	// A slot's header has the hash (4 bytes), the key size (2) and the value size (2).
 	slotHeaderBytes = 8
-	// slotIsFree stands for the size of a key. The value's is then the next free slot of the page.
+	// slotIsFree is the key size of a free slot. Its value size is the number of the page's next free slot.
 	slotIsFree = 1<<16 - 1
 	noSlot     = 1<<16 - 1
 	noPage     = -1
 )
 
-// slotsPart has an index, an open hash table of cells:
+// slotsPart is one separately locked part. Its index is an open-addressing hash table of cells:
 //
-//	| 4 bytes of the hash | 0, or 1 + where the slot is: its page and its number there |
+//	| 4 bytes of the hash | 0 if empty, or 1 + the slot's position (page and number) |
 type slotsPart struct {
 	sync.Mutex
 	index     slotIndex
@@ -53,27 +51,27 @@ type slotsPart struct {
 	pool     *pagePool
 	pages    []slotPage
 	pagesMax int
-	// open is the first page of each size that has free slots. They are linked.
+	// open has, for each size class, the head of the list of pages with free slots.
 	open [slotSizes]int32
-	// unused are the numbers of pages whose memory was given back.
+	// unused lists the pages whose memory was returned to the pool.
 	unused []int32
-	// hand is the page that makes room next.
+	// hand is the next page to evict.
 	hand int
 }
 
 type slotPage struct {
 	memory       []byte
-	next, before int32 // of the same size, with free slots
-	size         uint8 // which one
+	next, before int32 // links of the open list
+	size         uint8 // size class
 	rows         uint16
-	free         uint16 // the first slot that was given up
-	begun        uint16 // how many slots were in use ever; the others have nothing in them
+	free         uint16 // head of the free list
+	begun        uint16 // number of slots ever used; the others are uninitialized
 }
 
 // slotPlaces bounds the slots of a page.
 const slotPlaces = PageBytes / slotBytesMin
 
-// newSlots makes one that takes about so many bytes at most.
+// newSlots returns a cache that grows to about the given size.
 func newSlots(bytes int64) *slots {
 	pages := bytes / PageBytes
 	s := &slots{parts: make([]slotsPart, min(max(pages/slotsPartPages, 1), slotsPartsMax))}
@@ -96,7 +94,8 @@ func (s *slots) get(b []byte, hash uint64, key []byte) ([]byte, bool) {
 	return b, false
 }
 
-// set remembers a row whose value has two parts, in the place of what was there, if it is allowed to.
+// set inserts or replaces a row whose value is first followed by rest. If allowed is not nil, it is called under
+// the lock and can cancel the write.
 func (s *slots) set(hash uint64, key, first, rest []byte, allowed func() bool) {
 	p := s.part(hash)
 	p.Lock()
@@ -122,7 +121,7 @@ func (s *slots) set(hash uint64, key, first, rest []byte, allowed func() bool) {
 	slot.write(uint32(hash), key, first, rest)
 }
 
-// Remove forgets a row, if its value begins so.
+// Remove evicts a row if its value starts with first.
 func (s *slots) Remove(hash uint64, key, first []byte) {
 	p := s.part(hash)
 	p.Lock()
@@ -132,7 +131,7 @@ func (s *slots) Remove(hash uint64, key, first []byte) {
 	}
 }
 
-// Close gives the memory back. Nothing is remembered then.
+// Close frees the memory. The cache stays empty afterwards.
 func (s *slots) Close() {
 	for i := range s.parts {
 		p := &s.parts[i]
@@ -145,7 +144,7 @@ func (s *slots) Close() {
 	s.pages.close()
 }
 
-// Bytes is what the rows take.
+// Bytes returns the memory in use.
 func (s *slots) Bytes() (sum int64) {
 	for i := range s.parts {
 		p := &s.parts[i]
@@ -157,11 +156,11 @@ func (s *slots) Bytes() (sum int64) {
 }
 
 func (s *slots) part(hash uint64) *slotsPart {
-	i, _ := bits.Mul64(hash, uint64(len(s.parts))) // as evenly as the hashes
+	i, _ := bits.Mul64(hash, uint64(len(s.parts))) // maps hashes uniformly to parts
 	return &s.parts[i]
 }
 
-// slotSize returns the number of the smallest slot size that holds this many bytes.
+// slotSize returns the smallest size class that holds the given size.
 func slotSize(bytes int) int {
 	if bytes <= slotBytesMin {
 		return 0
@@ -170,7 +169,7 @@ func slotSize(bytes int) int {
 	return (shift-3)*8 + (bytes-1)>>shift - 7
 }
 
-// slotBytes returns the bytes of a slot, given the number of its size.
+// slotBytes returns the slot size of a size class.
 func slotBytes(size int) int {
 	if size == 0 {
 		return slotBytesMin
@@ -178,7 +177,7 @@ func slotBytes(size int) int {
 	return (8 + (size-1)%8 + 1) << ((size-1)/8 + 3)
 }
 
-// slot is a row, and maybe room behind it.
+// slot holds a row, followed by padding.
 type slot []byte
 
 func (s slot) keyBytes() int   { return int(binary.LittleEndian.Uint16(s[4:])) }
@@ -203,13 +202,13 @@ func (s slot) write(hash uint32, key, first, rest []byte) {
 	copy(s[at:], rest)
 }
 
-// setFree notes the next free one of the page.
+// setFree marks the slot as free and links it to the next free slot.
 func (s slot) setFree(next uint16) {
 	binary.LittleEndian.PutUint16(s[4:], slotIsFree)
 	binary.LittleEndian.PutUint16(s[6:], next)
 }
 
-// slotIndex is a power of two of cells.
+// slotIndex is an array of cells whose length is a power of two.
 type slotIndex []byte
 
 const slotCellBytes = 8
@@ -234,7 +233,7 @@ func (p *slotsPart) slot(page, number int) slot {
 	return slot(of.memory[number*bytes : (number+1)*bytes])
 }
 
-// find returns a row's cell and slot, or no slot.
+// find returns a row's cell and slot. The slot is nil if the row is absent.
 func (p *slotsPart) find(hash uint32, key []byte) (cell int, found slot) {
 	mask := p.index.mask()
 	for cell = int(hash) & mask; p.index.at(cell) != 0; cell = (cell + 1) & mask {
@@ -257,7 +256,7 @@ func (p *slotsPart) pageOf(cell int) int {
 	return page
 }
 
-// add makes room for a row that is not there.
+// add allocates a slot for a new row.
 func (p *slotsPart) add(hash uint32, size int) slot {
 	page := p.open[size]
 	if page == noPage {
@@ -283,7 +282,7 @@ func (p *slotsPart) add(hash uint32, size int) slot {
 	return p.slot(int(page), int(number))
 }
 
-// put notes in the index where a row is.
+// put inserts an index entry.
 func (p *slotsPart) put(entry uint64) {
 	mask := p.index.mask()
 	cell := int(entry>>32) & mask
@@ -304,7 +303,7 @@ func (p *slotsPart) growIndex() {
 	free()
 }
 
-// remove forgets the row of a cell.
+// remove evicts the row of a cell.
 func (p *slotsPart) remove(cell int) {
 	page, number := p.place(cell)
 	p.clearCell(cell)
@@ -315,7 +314,7 @@ func (p *slotsPart) remove(cell int) {
 	p.slot(page, number).setFree(of.free)
 	of.free = uint16(number)
 	of.rows--
-	// The only page of a size stays, for the next row.
+	// Keep the last open page of a size class for the next row.
 	if of.rows == 0 && (of.next != noPage || of.before != noPage) {
 		p.unlink(int32(page))
 		p.pool.put(of.memory)
@@ -324,7 +323,7 @@ func (p *slotsPart) remove(cell int) {
 	}
 }
 
-// clearCell empties a cell, and moves those behind it that are to be found by what was there.
+// clearCell empties a cell, and shifts later cells back to keep their probe sequences intact.
 func (p *slotsPart) clearCell(cell int) {
 	p.rows--
 	mask := p.index.mask()
@@ -338,7 +337,7 @@ func (p *slotsPart) clearCell(cell int) {
 	p.index.set(cell, 0)
 }
 
-// newPage begins a page of a size, in the place of another one if there is no room.
+// newPage allocates a page for a size class, evicting another page if the part is full.
 func (p *slotsPart) newPage(size int) int32 {
 	var page int32
 	var memory []byte
@@ -361,7 +360,7 @@ func (p *slotsPart) newPage(size int) int32 {
 	return page
 }
 
-// empty forgets all rows of a page.
+// empty evicts all rows of a page.
 func (p *slotsPart) empty(page int32) {
 	of := &p.pages[page]
 	if of.free != noSlot || int(of.begun) < PageBytes/slotBytes(int(of.size)) {

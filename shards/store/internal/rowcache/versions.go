@@ -9,37 +9,35 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// Versions remembers the newest versions of the keys that were written or read last, with their
-// values, so that a read of such a key asks no table: that takes a search in each level, and
-// mostly a few blocks that no processor's cache holds.
+// Versions caches the latest versions of recently used keys, with their values. A hit avoids a search in each LSM
+// level, which usually causes several CPU cache misses.
 //
-//	N1: what is remembered of a key is its newest committed version, or one of the open
-//	    batch, which no view of a committed state has reached. So whoever reads a state of a
-//	    revision that is not older finds in it what the state has.
+// N1: a cached version is the key's latest committed version, or belongs to the open batch, whose revision no view
+// has reached. It is therefore correct for any read at its revision or later.
 //
-// A batch notes what it writes before it is committed, and forgets it if it is given up. A reader
-// notes what it found only if no batch was open since before its view was opened: otherwise it might be
-// older than what a batch has written, and has been forgotten since.
+// A batch caches its writes before it commits, and evicts them if it is discarded. A reader fills the cache only
+// if no batch has been open since before its view was opened. Otherwise it could insert a version older than one
+// that was written and then evicted.
 type Versions struct {
 	*slots
-	shards [256]Shard // by their numbers; some share one
+	shards [256]Shard // by shard number; shards can share an element
 }
 
-// Shard counts the batches, and other changes, of a shard that have begun and ended.
+// Shard is the per-shard state of Versions. It counts the batches and other changes that have begun and ended.
 type Shard struct {
 	begun, ended atomic.Uint64
-	// generation grows when all that was remembered of the shard is outdated.
+	// generation is incremented to invalidate all entries of the shard.
 	generation atomic.Uint32
 
 	mu sync.Mutex // held to replace dropped
-	// dropped are the namespaces of which nothing is remembered any more, although it may be there; nil for none.
+	// dropped has the namespaces whose entries must be ignored. It can be nil.
 	dropped atomic.Pointer[map[Namespace]struct{}]
 }
 
 // Namespace is the prefix that all keys of a namespace share: the shard number and the namespace ID.
 type Namespace = [4 + 8]byte
 
-// DroppedMax is from how many dropped namespaces of a shard on all that is remembered of it is outdated.
+// DroppedMax limits the dropped namespaces tracked per shard. Beyond it, the whole shard is invalidated.
 const DroppedMax = 1000
 
 // NewVersions returns a cache that grows to about the given size.
@@ -48,14 +46,13 @@ func NewVersions(bytes int64) *Versions { return &Versions{slots: newSlots(bytes
 // Shard returns the state for a shard number.
 func (v *Versions) Shard(shard uint32) *Shard { return &v.shards[shard%uint32(len(v.shards))] }
 
-// Stamp is what a view notes of its shard before it is opened.
+// Stamp is the state of a Shard just before a view was opened.
 type Stamp struct {
 	begun      uint64
-	idle       bool // no change was under way
+	idle       bool // no change was in progress
 	generation uint32
 	dropped    *map[Namespace]struct{}
-	// unsure says that a namespace was dropped, or all was replaced, while the view was opened: nothing that is
-	// remembered is used then.
+	// unsure is true if an invalidation raced with opening the view, which then bypasses the cache.
 	unsure bool
 }
 
@@ -66,12 +63,12 @@ func (s *Shard) Stamp() Stamp {
 	return Stamp{begun: begun, idle: begun == ended, generation: generation, dropped: dropped}
 }
 
-// Opened notes that the view is open.
+// Opened completes a stamp after its view has been opened.
 func (s *Shard) Opened(stamp *Stamp) {
 	stamp.unsure = s.generation.Load() != stamp.generation || s.dropped.Load() != stamp.dropped
 }
 
-// covers reports whether what is remembered of a namespace is of the view's state.
+// covers reports whether the view can use the entries of a key's namespace.
 func (s *Stamp) covers(prefix []byte) bool {
 	if s.unsure || s.dropped == nil {
 		return !s.unsure
@@ -86,8 +83,8 @@ func (s *Shard) Begin() { s.begun.Add(1) }
 // End records that a batch was committed or discarded.
 func (s *Shard) End() { s.ended.Add(1) }
 
-// Replace runs a change of all that the shard has. Views that are opened meanwhile may have the
-// old state or the new one, so they have a generation of their own.
+// Replace runs a change that replaces all data of the shard. A view opened during the change can see either state,
+// so that period has its own generation.
 func (s *Shard) Replace(change func() error) error {
 	s.begun.Add(1)
 	defer s.ended.Add(1)
@@ -96,7 +93,7 @@ func (s *Shard) Replace(change func() error) error {
 	return change()
 }
 
-// versionHeaderBytes is what is remembered beside a version: its revision, and the shard's generation.
+// versionHeaderBytes is the size of the revision and generation that precede a cached value.
 const versionHeaderBytes = 8 + 4
 
 func versionHeader(rev mvcc.Revision, generation uint32) (b [versionHeaderBytes]byte) {
@@ -105,7 +102,7 @@ func versionHeader(rev mvcc.Revision, generation uint32) (b [versionHeaderBytes]
 	return b
 }
 
-// Find returns a key's newest version, if it is known and not newer than at. It uses the buffer.
+// Find returns a key's latest version, if it is cached and not newer than at. The result is stored in buffer.
 func (v *Versions) Find(stamp *Stamp, buffer *[]byte, hash uint64, prefix []byte, at mvcc.Revision) (rev mvcc.Revision, stored []byte, ok bool) {
 	if !stamp.covers(prefix) {
 		return 0, nil, false
@@ -118,7 +115,7 @@ func (v *Versions) Find(stamp *Stamp, buffer *[]byte, hash uint64, prefix []byte
 	return rev, b[versionHeaderBytes:], rev <= at && binary.BigEndian.Uint32(b[8:]) == stamp.generation
 }
 
-// Fill notes what a reader found to be the newest version in its view.
+// Fill caches the latest version that a reader found in its view, if N1 allows it.
 func (v *Versions) Fill(s *Shard, stamp *Stamp, hash uint64, prefix []byte, rev mvcc.Revision, stored []byte) {
 	if !stamp.idle || !stamp.covers(prefix) {
 		return
@@ -133,12 +130,12 @@ func (v *Versions) Put(s *Shard, hash uint64, prefix []byte, rev mvcc.Revision, 
 	v.set(hash, prefix, header[:], stored, nil)
 }
 
-// DeleteVersion forgets a version.
+// DeleteVersion evicts a key if its cached version has the given revision.
 func (v *Versions) DeleteVersion(hash uint64, prefix []byte, rev mvcc.Revision) {
 	v.Remove(hash, prefix, binary.BigEndian.AppendUint64(nil, uint64(rev)))
 }
 
-// Drop has nothing remembered of a namespace any more.
+// Drop invalidates the entries of a namespace.
 func (s *Shard) Drop(ns Namespace) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +149,7 @@ func (s *Shard) Drop(ns Namespace) {
 	s.dropped.Store(&dropped)
 }
 
-// Invalidate forgets all that is remembered of the shard, and so what was dropped of it.
+// Invalidate invalidates all entries of the shard, and clears its set of dropped namespaces.
 func (s *Shard) Invalidate() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
