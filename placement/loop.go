@@ -109,7 +109,7 @@ func (l *Loop) runOnce(ctx context.Context, seen *sightings) {
 	}
 	if seen.nodes == nil {
 		if _, seen.place, err = l.records.Steps(ctx); err != nil {
-			l.log.Debug("placement cannot read its history", "err", err)
+			l.log.Debug("placement cannot read its past steps", "err", err)
 		}
 	}
 	view := seen.view(records, l.now())

@@ -133,7 +133,7 @@ func (h *Host) compare(ctx context.Context, s *shard) (known bool) {
 	case shards.VerdictAgrees:
 		h.log.Info("replicas agree again", "shard_id", uint64(s.id), "replica_id", s.replicaID)
 	case shards.VerdictOutvoted:
-		h.log.Error("replica has diverged from a quorum and stopped serving", "shard_id", uint64(s.id), "replica_id", s.replicaID)
+		h.log.Error("replica history has diverged from a quorum, so the replica stopped serving", "shard_id", uint64(s.id), "replica_id", s.replicaID)
 		s.watches.EndAll(&shards.NotLeaderError{Shard: s.id})
 	case shards.VerdictSplit:
 		h.log.Error("shard is rejecting writes", "err", &shards.DifferError{Shard: s.id})
@@ -290,7 +290,7 @@ func (h *Host) giveWay(ctx context.Context, s *shard) {
 	// The others may as well be away, or on their way to this one's state, which a new leader begins anew.
 	s.giveWayPause = min(max(2*s.giveWayPause, 2*compareEvery), giveWayPauseMax)
 	s.giveWayAt = time.Now().Add(s.giveWayPause)
-	h.log.Warn("leader does not match any other replica, transferring leadership", "shard_id", uint64(s.id), "replica_id", s.replicaID)
+	h.log.Warn("no other replica agrees with the leader, transferring leadership", "shard_id", uint64(s.id), "replica_id", s.replicaID)
 	s.deaf.Store(true)
 	defer s.deaf.Store(false)
 	pause(ctx, 4*electionTicks*h.cfg.RTT)
