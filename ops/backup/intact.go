@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
@@ -37,8 +38,8 @@ const readBackMax = 64 << 20
 func intact(ctx context.Context, place Place, b *Found) (err error) {
 	if dir, ok := place.(Dir); ok {
 		// F2: its writer may have been killed before it synced the manifest's name. If the folder is gone, the checks below say so.
-		if err := syncDir(filepath.Join(string(dir), b.Folder)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
+		if err := fsync.Dir(filepath.Join(string(dir), b.Folder)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("make a backup durable: %w", advised(err))
 		}
 	}
 	chain := b.chain

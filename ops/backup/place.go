@@ -49,17 +49,12 @@ func OpenPlace(ctx context.Context, a Address) (Place, error) {
 // Dir is a directory of this machine. It is made with the first file.
 type Dir string
 
-const (
-	dirMode  = 0o700 // the files have all that the namespaces have
-	fileMode = 0o600
-)
-
 // Claim implements Place.
 func (d Dir) Claim(_ context.Context, folder string) (bool, error) {
 	path := filepath.Join(string(d), folder)
-	err := makeParent(path)
+	err := fsync.MkdirAll(filepath.Dir(path))
 	if err == nil {
-		err = makeDir(path)
+		err = fsync.Mkdir(path)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return false, nil
@@ -73,72 +68,13 @@ func (d Dir) Claim(_ context.Context, folder string) (bool, error) {
 // Write implements Place.
 func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 	path := filepath.Join(string(d), filepath.FromSlash(name))
-	if err := makeDirs(filepath.Dir(path)); err != nil {
-		return fmt.Errorf("make a directory for a backup: %w", advised(err))
+	if info, err := os.Stat(filepath.Dir(path)); err != nil || !info.IsDir() { // Claim has synced an existing folder
+		if err := fsync.MkdirAll(filepath.Dir(path)); err != nil {
+			return fmt.Errorf("make a directory for a backup: %w", advised(err))
+		}
 	}
-	temporary := path + ".tmp"
-	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileMode)
-	if err != nil {
+	if err := fsync.WriteFile(path, data); err != nil { // F2
 		return fmt.Errorf("write a file of a backup: %w", advised(err))
-	}
-	_, err = file.Write(data)
-	if err == nil {
-		err = fsync.File(file)
-	}
-	if err = errors.Join(err, file.Close()); err == nil {
-		err = os.Rename(temporary, path)
-	}
-	if err != nil {
-		return fmt.Errorf("write a file of a backup: %w", errors.Join(advised(err), os.Remove(temporary)))
-	}
-	if err := syncDir(filepath.Dir(path)); err != nil {
-		return errors.Join(err, os.Remove(path)) // F2
-	}
-	return nil
-}
-
-// makeDirs creates a directory and its parents durably, unless it exists.
-func makeDirs(path string) error {
-	info, err := os.Stat(path)
-	if err == nil && !info.IsDir() {
-		return &fs.PathError{Op: "mkdir", Path: path, Err: syscall.ENOTDIR}
-	}
-	if !errors.Is(err, fs.ErrNotExist) || filepath.Dir(path) == path {
-		return err
-	}
-	if err := makeParent(path); err != nil {
-		return err
-	}
-	if err := makeDir(path); !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return nil
-}
-
-// makeParent makes sure that the parent of path exists durably. The process that created it may have been killed before its sync.
-func makeParent(path string) error {
-	if err := makeDirs(filepath.Dir(path)); err != nil {
-		return err
-	}
-	return syncName(filepath.Dir(path))
-}
-
-// syncName makes a directory's own name durable, unless its parent is unreadable or read-only.
-func syncName(path string) error {
-	if err := syncDir(filepath.Dir(path)); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS) {
-		return err
-	}
-	return nil
-}
-
-// makeDir creates a directory durably. Its error is fs.ErrExist if the directory exists.
-func makeDir(path string) error {
-	if err := os.Mkdir(path, dirMode); err != nil {
-		return err
-	}
-	if err := syncName(path); err != nil {
-		_ = os.Remove(path) // F2; its error could be mistaken for fs.ErrExist
-		return err
 	}
 	return nil
 }
@@ -153,24 +89,6 @@ func advised(err error) error {
 	default:
 		return err
 	}
-}
-
-// syncDir makes the names of a directory's files durable, where there is such a thing.
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("make a backup durable: %w", err)
-	}
-	err = fsync.File(dir)
-	for _, unsupported := range []error{errors.ErrUnsupported, syscall.EINVAL, syscall.EBADF, fs.ErrPermission} {
-		if errors.Is(err, unsupported) { // some network file systems, and Windows
-			err = nil
-		}
-	}
-	if err := errors.Join(err, dir.Close()); err != nil {
-		return fmt.Errorf("make a backup durable: %w", advised(err))
-	}
-	return nil
 }
 
 // Read implements Place.
@@ -199,7 +117,7 @@ func (d Dir) Remove(_ context.Context, folder string) error {
 	path := filepath.Join(string(d), folder)
 	err := os.Remove(filepath.Join(path, manifestName))
 	if err == nil {
-		err = syncDir(path) // or a crash could leave the manifest without its parts
+		err = fsync.Dir(path) // or a crash could leave the manifest without its parts
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete a backup: %w", advised(err))

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/ops/textfile"
 )
 
@@ -103,22 +104,13 @@ func writeNew(path, kind string, der []byte, mode os.FileMode) error {
 	if err != nil {
 		return fmt.Errorf("write a new file: %w", err)
 	}
-	return errors.Join(pem.Encode(file, &pem.Block{Type: kind, Bytes: der}), file.Sync(), file.Close())
+	return errors.Join(fsync.Close(file, pem.Encode(file, &pem.Block{Type: kind, Bytes: der})), fsync.Dir(filepath.Dir(path)))
 }
 
-// replace puts a file that everybody may read in the place of another, at once.
+// replace atomically replaces a world-readable file.
 func replace(path string, content []byte) error {
-	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
-		return fmt.Errorf("write a new file: %w", err)
-	}
-	_, err = file.Write(content)
-	err = errors.Join(err, file.Chmod(0o644), file.Sync(), file.Close())
-	if err == nil {
-		err = os.Rename(file.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("replace %s: %w", path, err), os.Remove(file.Name()))
+	if err := fsync.WriteShared(path, content, 0o644); err != nil {
+		return fmt.Errorf("replace %s: %w", path, err)
 	}
 	return nil
 }

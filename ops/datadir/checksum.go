@@ -11,7 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // The last line of a JSON file is the CRC-32C of the rest, with a space for each 0 bit and a tab for each 1 bit. Released versions
@@ -26,7 +27,7 @@ func withChecksum(text []byte) []byte {
 // readChecked returns a JSON file without its checksum. Its errors include fs.ErrNotExist and *DamagedError.
 func readChecked(path string) ([]byte, error) {
 	text, err := os.ReadFile(path)
-	if errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) {
+	if fsync.IsUnreadable(err) {
 		return nil, &DamagedError{Path: path, Err: err}
 	}
 	if err != nil {

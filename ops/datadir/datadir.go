@@ -78,7 +78,7 @@ func Open(path string, opts Options) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the data directory: %w", err)
 	}
-	if err := makeDir(path); err != nil {
+	if err := fsync.MkdirAll(path); err != nil {
 		return nil, fmt.Errorf("make the data directory: %w", err)
 	}
 	lock, err := takeLock(path)
@@ -125,7 +125,7 @@ func (d *Dir) load(opts Options) (err error) {
 		subs = []string{d.Raft()}
 	}
 	for _, sub := range subs {
-		if err := makeDir(sub); err != nil {
+		if err := fsync.MkdirAll(sub); err != nil {
 			return fmt.Errorf("make the data directory: %w", err)
 		}
 	}
@@ -183,40 +183,6 @@ const (
 	stateName = "state"
 	raftName  = "raft"
 )
-
-// makeDir makes a directory and those above it, and makes sure that it stays.
-func makeDir(path string) error {
-	info, err := os.Stat(path)
-	switch {
-	case err == nil && info.IsDir():
-		return syncParent(path) // the process that created it may have been killed before its sync
-	case err == nil:
-		return &fs.PathError{Op: "mkdir", Path: path, Err: errors.New("is not a directory")}
-	case !errors.Is(err, fs.ErrNotExist):
-		return err
-	}
-	parent := filepath.Dir(path)
-	if err := makeDir(parent); err != nil {
-		return err
-	}
-	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	if err := fsync.Dir(parent); err != nil {
-		return errors.Join(err, os.Remove(path))
-	}
-	return nil
-}
-
-// syncParent makes the name of an existing directory durable. A parent that is unreadable, read-only or cannot be
-// synced is not an error: someone else has created the directory there.
-func syncParent(path string) error {
-	err := fsync.Dir(filepath.Dir(path))
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL) {
-		return nil
-	}
-	return err
-}
 
 // checkWorkingDir refuses a working directory that holds settings of the
 // consensus library: it would read them without asking, and they change the

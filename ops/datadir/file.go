@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -37,47 +36,9 @@ func formatJSON(value any) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// WriteSecret writes a file that only its owner can read. After a crash it is there
-// as a whole or not at all. If it fails, a file that did not exist before does not exist afterwards.
-func WriteSecret(path string, data []byte) error {
-	_, err := os.Lstat(path)
-	isNew := errors.Is(err, fs.ErrNotExist)
-	temporary := path + ".tmp"
-	if err := writeSynced(temporary, data); err != nil {
-		return err
-	}
-	if err := os.Rename(temporary, path); err != nil {
-		return err
-	}
-	err = fsync.Dir(filepath.Dir(path))
-	if err != nil && isNew {
-		return errors.Join(err, os.Remove(path))
-	}
-	return err
-}
-
-// removeFile removes a file durably. If it fails, the file still exists, so that the next attempt removes it again.
-func removeFile(path string) error {
-	temporary := path + ".tmp"
-	if err := os.Rename(path, temporary); err != nil {
-		return err
-	}
-	if err := fsync.Dir(filepath.Dir(path)); err != nil {
-		return errors.Join(err, os.Rename(temporary, path))
-	}
-	return os.Remove(temporary)
-}
-
-func writeSynced(path string, data []byte) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if _, err = file.Write(data); err == nil {
-		err = fsync.File(file)
-	}
-	return errors.Join(err, file.Close())
-}
+// WriteSecret atomically and durably writes a file that only its owner can read. If it fails, a file that did
+// not exist before does not exist afterwards.
+func WriteSecret(path string, data []byte) error { return fsync.WriteFile(path, data) }
 
 // readJSON reads a file of the directory, if it is there. Its errors say what that file has.
 func readJSON(dir, name, what string, value any) (found bool, err error) {

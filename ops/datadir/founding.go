@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // foundingName is a file that is there from when a node is chosen to make a cluster until
@@ -15,7 +17,7 @@ const foundingName = "founding"
 
 // BeginFounding notes in a directory that is new that its node is to make a cluster.
 func BeginFounding(path string) error {
-	if err := makeDir(path); err != nil {
+	if err := fsync.MkdirAll(path); err != nil {
 		return fmt.Errorf("make the data directory: %w", err)
 	}
 	if err := WriteSecret(filepath.Join(path, foundingName), nil); err != nil {
@@ -32,7 +34,7 @@ func (d *Dir) IsFounding() bool {
 
 // EndFounding takes back what BeginFounding has noted, if anything.
 func EndFounding(path string) error {
-	err := removeFile(filepath.Join(path, foundingName))
+	err := fsync.Remove(filepath.Join(path, foundingName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("note that the node makes no cluster: %w", err)
 	}

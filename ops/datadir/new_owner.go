@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 const newOwnerName = "new-owner.json"
@@ -49,7 +51,7 @@ func (d *Dir) FinishOwner(name string) error {
 	if pending, found, err := d.RequestedOwner(); !found || pending.Name != name {
 		return err
 	}
-	if err := removeFile(filepath.Join(d.path, newOwnerName)); !errors.Is(err, fs.ErrNotExist) {
+	if err := fsync.Remove(filepath.Join(d.path, newOwnerName)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

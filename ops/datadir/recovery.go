@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 const (
@@ -81,7 +83,7 @@ func (d *Dir) FinishRecovery(givenUp []Replica) error {
 	if err != nil {
 		return err
 	}
-	if err := removeFile(filepath.Join(d.path, recoveryName)); err != nil {
+	if err := fsync.Remove(filepath.Join(d.path, recoveryName)); err != nil {
 		return fmt.Errorf("finish the recovery of the data directory: %w", err)
 	}
 	d.recovering = recoveryFile{}

@@ -127,7 +127,7 @@ func recordBirths(dir string) error {
 func (s *starts) identityBirth() string {
 	recorded, actual := readBirths(s.dir)
 	switch {
-	case s.file.Birth != "" && s.file.Birth == birthOf(filepath.Join(s.dir, identityName+".tmp")):
+	case s.file.Birth != "" && s.file.Birth == birthOf(filepath.Join(s.dir, identityName+fsync.TempSuffix)):
 		return s.file.Birth
 	case actual.Identity != "":
 		return actual.Identity
@@ -142,8 +142,8 @@ func (s *starts) identityBirth() string {
 // rename, and identityBirth finds the temporary file after a crash. It needs mu.
 func (s *starts) replaceIdentity(data []byte) error {
 	path := filepath.Join(s.dir, identityName)
-	temporary := path + ".tmp"
-	if err := errors.Join(writeSynced(temporary, data), fsync.Dir(s.dir)); err != nil {
+	temporary := path + fsync.TempSuffix
+	if err := errors.Join(fsync.Overwrite(temporary, data), fsync.Dir(s.dir)); err != nil {
 		return err
 	}
 	birth := birthOf(temporary)
@@ -154,8 +154,5 @@ func (s *starts) replaceIdentity(data []byte) error {
 		}
 	}
 	s.birth = birth
-	if err := os.Rename(temporary, path); err != nil {
-		return err
-	}
-	return fsync.Dir(s.dir)
+	return fsync.Rename(temporary, path)
 }

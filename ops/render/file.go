@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 const (
@@ -104,7 +106,7 @@ func stage(path, suffix string, content []byte, mode fs.FileMode) (*Staged, erro
 	if err != nil {
 		return nil, fmt.Errorf("write into its directory: %w", err)
 	}
-	if err := errors.Join(fill(file, content, old, mode), file.Close()); err != nil {
+	if err := fsync.Close(file, fill(file, content, old, mode)); err != nil {
 		s.Discard()
 		return nil, err
 	}
@@ -121,11 +123,9 @@ func fill(file *os.File, content []byte, old fs.FileInfo, mode fs.FileMode) erro
 		}
 	}
 	if mode != 0 {
-		if err := file.Chmod(mode); err != nil {
-			return err
-		}
+		return file.Chmod(mode)
 	}
-	return file.Sync()
+	return nil
 }
 
 func keepOwner(file *os.File, old fs.FileInfo) error {
@@ -146,18 +146,14 @@ func keepOwner(file *os.File, old fs.FileInfo) error {
 
 // Commit puts the new version in the place of the file (W2).
 func (s *Staged) Commit() error {
-	err := os.Rename(s.Path, s.target)
+	err := fsync.Rename(s.Path, s.target)
+	if !errors.As(err, new(*os.LinkError)) {
+		return nil // the file is replaced, so the reload must follow even if the directory could not be synced
+	}
 	if errors.Is(err, syscall.EBUSY) {
 		return fmt.Errorf("a file that is mounted cannot be replaced, so mount its directory: %w", err)
 	}
-	if err != nil {
-		return err
-	}
-	// The file is replaced whatever happens now, and some file systems cannot sync a directory.
-	if dir, err := os.Open(filepath.Dir(s.target)); err == nil {
-		_, _ = dir.Sync(), dir.Close()
-	}
-	return nil
+	return err
 }
 
 // Discard removes the new version, unless it was committed.

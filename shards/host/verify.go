@@ -11,6 +11,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/raftlog"
@@ -148,7 +149,7 @@ func verifySnapshotFiles(dir string, replicas []shards.ReplicaSpec, state store.
 			if errors.Is(err, fs.ErrNotExist) && path == found[len(found)-1] { // the newest came from a leader
 				_, err = engine.CheckSnapshotFile(dir, path+"/*.gbsnap")
 			}
-			if err != nil && !errors.Is(err, fs.ErrNotExist) && !raftlog.IsUnreadable(err) {
+			if err != nil && !errors.Is(err, fs.ErrNotExist) && !fsync.IsUnreadable(err) {
 				return err
 			}
 			var snapshot raftpb.Snapshot

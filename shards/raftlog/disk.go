@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // A directory has the files of a store. Tests have one that loses what was not synced.
@@ -33,11 +35,6 @@ type file interface {
 	sync() error
 }
 
-// IsUnreadable reports whether a failed read means that the file is damaged, such as by a bad sector.
-func IsUnreadable(err error) bool {
-	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG)
-}
-
 // diskDirectory is a directory on disk. It stays open, so that a sync needs no file descriptor of its own.
 type diskDirectory struct {
 	handle vfs.File
@@ -50,7 +47,7 @@ func makeDirectory(files vfs.FS, path string) (diskDirectory, error) {
 	if err := files.MkdirAll(path, 0o700); err != nil {
 		return diskDirectory{}, err
 	}
-	if err := syncParent(files, path); err != nil {
+	if err := fsync.DirWith(files.OpenDir, filepath.Dir(path)); err != nil {
 		return diskDirectory{}, err
 	}
 	return openDirectory(files, path)
@@ -59,15 +56,6 @@ func makeDirectory(files vfs.FS, path string) (diskDirectory, error) {
 func openDirectory(files vfs.FS, path string) (diskDirectory, error) {
 	handle, err := files.OpenDir(path)
 	return diskDirectory{handle: handle, files: files, name: path}, err
-}
-
-// syncParent makes the name of a file or directory durable.
-func syncParent(files vfs.FS, path string) error {
-	parent, err := files.OpenDir(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(parent.Sync(), parent.Close())
 }
 
 func (d diskDirectory) path(name string) string { return filepath.Join(d.name, name) }

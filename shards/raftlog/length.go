@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 )
 
@@ -64,7 +65,7 @@ func readLength(dir directory) (position, error) {
 	}
 	content := make([]byte, lengthSlots*blockBytes)
 	n, err := f.ReadAt(content, 0)
-	if errors.Is(err, io.EOF) || IsUnreadable(err) {
+	if errors.Is(err, io.EOF) || fsync.IsUnreadable(err) {
 		err = nil
 	}
 	return parseLength(content[:n]), errors.Join(err, f.Close())

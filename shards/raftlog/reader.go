@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // quarantined separates the name of a store's directory from a number, once the store is quarantined.
@@ -127,7 +129,7 @@ func (r *Reader) Quarantine() (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return to, syncParent(vfs.Default, to)
+		return to, fsync.DirWith(vfs.Default.OpenDir, filepath.Dir(to))
 	}
 }
 

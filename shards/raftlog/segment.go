@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"sync/atomic"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // A segment is a file of batches. Its name has its number and its salt.
@@ -66,12 +68,12 @@ func (g *segment) read(buffer []byte, offset int64) error {
 // readAll returns the whole file with zeros in place of unreadable blocks, and the offsets of those blocks.
 func (g *segment) readAll() (content []byte, unreadable []int64, err error) {
 	content = make([]byte, g.size.Load())
-	if err := g.read(content, 0); !IsUnreadable(err) {
+	if err := g.read(content, 0); !fsync.IsUnreadable(err) {
 		return content, nil, err
 	}
 	for at, size := int64(0), int64(len(content)); at < size; at += blockBytes {
 		block := content[at:min(at+blockBytes, size)]
-		if err := g.read(block, at); IsUnreadable(err) {
+		if err := g.read(block, at); fsync.IsUnreadable(err) {
 			clear(block)
 			unreadable = append(unreadable, at)
 		} else if err != nil {

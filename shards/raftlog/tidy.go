@@ -3,6 +3,8 @@ package raftlog
 import (
 	"errors"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // tidier is the goroutine that does to files what writers should not wait for. It makes the next segment ready, gives
@@ -143,7 +145,7 @@ func (s *store) moveFrom(g *segment) error {
 	entries := s.someOf(g)
 	for _, e := range entries {
 		if err := g.read(e.stored, int64(e.from.offset)); err != nil { // only the tidier gives it up
-			g.unreadable = IsUnreadable(err)
+			g.unreadable = fsync.IsUnreadable(err)
 			return err
 		}
 	}

@@ -7,10 +7,11 @@ import (
 	"io"
 	"io/fs"
 	"strings"
-	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // Damage returns the first damage that was found since the store was opened, or nil. A damaged store remains usable: a read
@@ -135,7 +136,7 @@ func fileError(name string, err error) error {
 		return &DamagedError{File: name, Reason: "the file is missing"}
 	case errors.Is(err, io.EOF):
 		return &DamagedError{File: name, Reason: "the file is truncated"}
-	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBADMSG):
+	case fsync.IsUnreadable(err):
 		return &DamagedError{File: name, Reason: fmt.Sprintf("the disk cannot read it (%v)", err)}
 	default:
 		return err

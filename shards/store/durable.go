@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // This file keeps S6 for directory entries. Pebble keeps it for the contents of files; see DESIGN.md.
@@ -56,7 +58,7 @@ func (f *orderedFiles) syncBeforeMarker(name string) error {
 	if !strings.HasPrefix(f.PathBase(name), markerPrefix) {
 		return nil
 	}
-	return syncDir(f, f.PathDir(name))
+	return fsync.DirWith(f.OpenDir, f.PathDir(name))
 }
 
 type orderedDir struct {
@@ -96,7 +98,7 @@ func rewriteMarkers(files vfs.FS, dir string) error {
 			return err
 		}
 	}
-	return syncDir(files, dir)
+	return fsync.DirWith(files.OpenDir, dir)
 }
 
 // makeDir creates a directory and its parents durably. It removes a directory whose name could not be synced, so
@@ -115,16 +117,8 @@ func makeDir(files vfs.FS, dir string) error {
 	if err := files.MkdirAll(dir, 0o750); err != nil {
 		return err
 	}
-	if err := syncDir(files, parent); err != nil {
+	if err := fsync.DirWith(files.OpenDir, parent); err != nil {
 		return errors.Join(err, files.Remove(dir))
 	}
 	return nil
-}
-
-func syncDir(files vfs.FS, dir string) error {
-	f, err := files.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // pageCache is a disk on which one sync fails as it does on Linux: what the sync should have written stays
@@ -213,7 +215,7 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 		require.NoError(t, s.Flush(t.Context()))
 		applied, restored, format := appliedIn(t, s.Shard(1)), hashOf(t, s.Shard(2)), s.db.FormatMajorVersion()
 		require.NoError(t, s.Close())
-		require.NoError(t, syncDir(cache.mem, "data/db")) // deletions reach the disk
+		require.NoError(t, fsync.DirWith(cache.mem.OpenDir, "data/db")) // deletions reach the disk
 
 		s, err = Open(smallConfig(cache.reboot()))
 		require.NoError(t, err, "sync %d, of %s", failing, cache.failed)

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
 // quarantinedName is the directory of a damaged database that was replaced.
@@ -40,7 +42,7 @@ func Quarantine(cfg Config) error {
 	if err := cfg.FS.Rename(dir, quarantinedDir(cfg)); err != nil {
 		return fmt.Errorf("move the damaged store aside: %w", err)
 	}
-	return syncDir(cfg.FS, cfg.Dir)
+	return fsync.DirWith(cfg.FS.OpenDir, cfg.Dir)
 }
 
 // HasQuarantined reports whether a quarantined database exists.

@@ -29,7 +29,7 @@ func diskAt(dataDir string) *simdisk.Disk {
 	return disks.byDir[dataDir]
 }
 
-// syncFile replaces fsync.File. Files outside data directories never lose power, so they need no sync.
+// syncFile is passed to fsync.Replace. Files outside data directories never lose power, so they need no sync.
 func syncFile(file *os.File) error {
 	disks.Lock()
 	for _, disk := range disks.byDir {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -45,7 +45,7 @@ func (r Replica) SaveNames(names []catalog.NamespaceName) error {
 		text, err = json.Marshal(namesFile{Checksum: checksum(text), Names: text})
 	}
 	if err == nil {
-		err = datadir.WriteSecret(r.NamesPath(), append(text, '\n'))
+		err = fsync.WriteFile(r.NamesPath(), append(text, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("store the names of a set-aside replica's namespaces: %w", err)

@@ -114,15 +114,15 @@ func save(dataDir string, r Replica, write func(io.Writer) error) (string, error
 		return "", err
 	}
 	hash, err := fill(file, r, write)
-	if err := errors.Join(err, file.Close()); err != nil {
+	if err := fsync.Close(file, err); err != nil {
 		return "", errors.Join(err, os.Remove(file.Name()))
 	}
 	path := filepath.Join(dir, fmt.Sprintf("%sindex-%d-%x%s", prefix, r.AppliedIndex, hash[:8], suffix))
-	if err := os.Rename(file.Name(), path); err != nil {
-		return "", errors.Join(err, os.Remove(file.Name()))
+	if err := fsync.Commit(file.Name(), path); err != nil {
+		return "", err
 	}
 	// The parent is synced even if the directory existed: an earlier attempt may have failed before its sync.
-	return path, errors.Join(syncDir(dir), syncDir(dataDir))
+	return path, fsync.Dir(dataDir)
 }
 
 // removeTemporary removes the files that a crash left while one replica was being saved.
@@ -136,7 +136,7 @@ func removeTemporary(dir, prefix string) error {
 	return err
 }
 
-// fill writes and syncs the file, and returns the hash of the state.
+// fill writes the file, and returns the hash of the state.
 func fill(file *os.File, r Replica, write func(io.Writer) error) ([]byte, error) {
 	text, err := json.Marshal(metadata{FormatVersion: formatVersion, Replica: r})
 	if err != nil {
@@ -151,10 +151,7 @@ func fill(file *os.File, r Replica, write func(io.Writer) error) ([]byte, error)
 	if err := write(io.MultiWriter(out, hash)); err != nil {
 		return nil, err
 	}
-	if err := out.Flush(); err != nil {
-		return nil, err
-	}
-	return hash.Sum(nil), fsync.File(file)
+	return hash.Sum(nil), out.Flush()
 }
 
 // List returns the replicas that are set aside in a data directory, ordered by shard and time. It
@@ -195,7 +192,7 @@ func (r Replica) Delete() error {
 		err = os.Remove(r.NamesPath())
 	}
 	if err == nil {
-		err = syncDir(filepath.Dir(r.Path))
+		err = fsync.Dir(filepath.Dir(r.Path))
 	}
 	if err != nil {
 		return fmt.Errorf("delete a set-aside replica: %w", err)
@@ -257,11 +254,3 @@ func readHeader(file *os.File) (Replica, error) {
 }
 
 func checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(fsync.File(dir), dir.Close())
-}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/flotillakv/flotilla/internal/fsync"
 	"github.com/flotillakv/flotilla/shards/raftlog"
 )
 
@@ -29,7 +30,7 @@ func removeDamagedFlags(dir string, log *slog.Logger) error {
 		for _, name := range found {
 			path := filepath.Join(dir, name)
 			content, err := os.ReadFile(path)
-			if err != nil && !raftlog.IsUnreadable(err) {
+			if err != nil && !fsync.IsUnreadable(err) {
 				return err
 			}
 			if _, ok := CutStatusSum(content); ok {

@@ -13,7 +13,6 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/flotillakv/flotilla/internal/fsync"
-	"github.com/flotillakv/flotilla/shards/raftlog"
 )
 
 // dragonboat names its directory after the hostname, records the name in a status file, and fails to start under
@@ -43,7 +42,7 @@ func CutStatusSum(content []byte) (encoded []byte, ok bool) {
 func AdoptHostname(dir, name string) error {
 	path := filepath.Join(dir, statusName)
 	content, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !raftlog.IsUnreadable(err) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !fsync.IsUnreadable(err) {
 		return err
 	}
 	var status raftpb.RaftDataStatus
@@ -58,10 +57,10 @@ func AdoptHostname(dir, name string) error {
 	}
 	status.Hostname = name
 	encoded := raftpb.MustMarshal(&status)
-	if err := writeSynced(path+".new", append(statusSum(encoded), encoded...)); err != nil {
+	if err := fsync.Overwrite(path+".new", append(statusSum(encoded), encoded...)); err != nil {
 		return err
 	}
-	return renameSynced(path+".new", path)
+	return fsync.Rename(path+".new", path)
 }
 
 // renameEngineFiles renames the engine's directory from the recorded hostname to the current one.
@@ -89,22 +88,5 @@ func renameEngineFiles(dir, noted, name string) error {
 	case !hasNoted: // the replicas will detect their missing logs
 		return nil
 	}
-	return renameSynced(filepath.Join(dir, noted), filepath.Join(dir, name))
-}
-
-func writeSynced(path string, content []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	return errors.Join(err, fsync.File(f), f.Close())
-}
-
-// renameSynced renames within a directory.
-func renameSynced(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return fsync.Dir(filepath.Dir(to))
+	return fsync.Rename(filepath.Join(dir, noted), filepath.Join(dir, name))
 }
