@@ -1,11 +1,9 @@
 package node
 
 import (
-	"context"
 	"sync"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 )
 
 // seen are the nodes as they said themselves, by id. The catalog knows a node's
@@ -72,38 +70,17 @@ func (s *seen) news(recorded map[string]*internalv1.NodeRecord) map[string]*inte
 }
 
 // noteSeen notes what a node said of itself.
-func (n *Node) noteSeen(id string, said *internalv1.NodeRecord) {
-	n.seen.note(id, said, n.directory.Node(id))
+func (c *peerClient) noteSeen(id string, said *internalv1.NodeRecord) {
+	c.seen.note(id, said, c.directory.Node(id))
 }
 
 // peerAddress is where the RPC of a node is reached, "" if that is not known.
-func (n *Node) peerAddress(id string) string {
-	return n.seen.present(id, n.directory.Node(id)).GetPeerAddress()
+func (c *peerClient) peerAddress(id string) string {
+	return c.seen.present(id, c.directory.Node(id)).GetPeerAddress()
 }
 
 // raftAddress is where Raft of a node is reached.
-func (n *Node) raftAddress(id string) (string, bool) {
-	address := n.seen.present(id, n.directory.Node(id)).GetRaftAddress()
+func (c *peerClient) raftAddress(id string) (string, bool) {
+	address := c.seen.present(id, c.directory.Node(id)).GetRaftAddress()
 	return address, address != ""
-}
-
-// membership adds to what placement answers other nodes where this one is, and
-// notes where they are.
-type membership struct {
-	internalv1grpc.MembershipServiceServer
-	node *Node
-}
-
-// Hello implements internalv1grpc.MembershipServiceServer.
-func (m *membership) Hello(ctx context.Context, req *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
-	response, err := m.MembershipServiceServer.Hello(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	if req.GetClusterId() == m.node.dir.Identity().ClusterID {
-		m.node.noteSeen(req.GetNodeId(), req.GetNode())
-	}
-	response.Node, response.Seen = m.node.record(), m.node.seen.news(m.node.directory.Nodes())
-	m.node.tellPast(req.GetNodeId(), response)
-	return response, nil
 }

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/admin"
@@ -27,49 +29,45 @@ const bootstrapOperator = "bootstrap"
 // for its owner's eyes only.
 const operatorFile = "operator.token"
 
-// startAdmin lets operators in.
-func (n *Node) startAdmin(ctx context.Context) (func() error, error) {
+// adminService serves the admin API, and creates owner credentials.
+type adminService struct {
+	*localNode
+	routing *routing
+
+	config        func() admin.Config
+	firstOperator *auth.OperatorKey            // nil without FirstOperatorFile
+	handler       atomic.Pointer[http.Handler] // nil during startup and shutdown
+}
+
+// start lets operators in.
+func (a *adminService) start(ctx context.Context) (func() error, error) {
 	stop := nothing
 	switch ensure := func(ctx context.Context) error {
-		return again(ctx, n.cfg.Log, "making the first operator", n.ensureOperator)
+		return again(ctx, a.log, "making the first operator", a.ensureOperator)
 	}; {
-	case n.bootstraps || n.alone(): // it reaches the catalog by itself
+	case a.bootstraps || a.cfg.standalone(): // it reaches the catalog by itself
 		if err := ensure(ctx); err != nil {
 			return nil, err
 		}
-	case n.dir.HasReplica(shards.SystemShard, shards.FirstReplica):
-		stop = n.background(ctx, func(ctx context.Context) error { // it may have been stopped before it could
+	case a.dir.HasReplica(shards.SystemShard, shards.FirstReplica):
+		stop = a.life.background(ctx, func(ctx context.Context) error { // it may have been stopped before it could
 			if err := ensure(ctx); ctx.Err() == nil {
 				return err
 			}
 			return nil
 		})
 	}
-	_, handler := admin.Handler(n.adminConfig())
-	n.admin.Store(&handler)
+	_, handler := admin.Handler(a.config())
+	a.handler.Store(&handler)
 	return func() error {
-		n.admin.Store(nil)
+		a.handler.Store(nil)
 		return stop()
 	}, nil
 }
 
-func (n *Node) adminConfig() admin.Config {
-	cfg := admin.Config{
-		Loads: n.loads, ShortenLog: n.shortenLogOf, Inspect: n.inspectionOf, Scrub: n.checkOf, Policy: n.policy(),
-		Catalog: n.catalog, ClusterID: n.dir.Identity().ClusterID, KV: n.exec, Guard: n.guard, Metrics: n.requests, Now: n.cfg.System.Now, Log: n.cfg.Log,
-	}
-	if n.host != nil {
-		cfg.Leader = func(id shards.ShardID) string {
-			node, _ := n.host.Leader(id)
-			return node
-		}
-	}
-	return cfg
-}
-
-// serveAdmin serves operators' calls, once it is possible.
-func (n *Node) serveAdmin(w http.ResponseWriter, r *http.Request) {
-	if handler := n.admin.Load(); handler != nil {
+// serveHTTP serves operators' calls, once it is possible.
+func (a *adminService) serveHTTP(w http.ResponseWriter, r *http.Request) {
+	if handler := a.handler.Load(); handler != nil {
 		(*handler).ServeHTTP(w, r)
 		return
 	}
@@ -79,18 +77,18 @@ func (n *Node) serveAdmin(w http.ResponseWriter, r *http.Request) {
 // ensureOperator makes the first operator of a cluster that has none, with the
 // credential in the file, which is written first: a start that is cut short between
 // the two goes on with it.
-func (n *Node) ensureOperator(ctx context.Context) error {
-	list, err := n.catalog.ListOperators(ctx)
+func (a *adminService) ensureOperator(ctx context.Context) error {
+	list, err := a.routing.catalog.ListOperators(ctx)
 	if err != nil || len(list) > 0 {
 		return err
 	}
-	key, err := n.operatorKey()
+	key, err := a.operatorKey()
 	if err != nil {
 		return final(err)
 	}
 	hash := key.Hash()
-	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + n.cfg.Name, Procedure: "bootstrap"})
-	_, err = n.catalog.CreateOperator(ctx, catalog.Operator{
+	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + a.cfg.Name, Procedure: "bootstrap"})
+	_, err = a.routing.catalog.CreateOperator(ctx, catalog.Operator{
 		Name: key.Name(), SecretHash: hash[:], Role: catalog.RoleOwner, Description: "made with the cluster",
 	})
 	if errors.As(err, new(*tenancy.AlreadyExistsError)) {
@@ -101,19 +99,19 @@ func (n *Node) ensureOperator(ctx context.Context) error {
 
 // loadFirstOperator reads the credential that was given for the first operator. Every node
 // does at each start, so that a wrong file is told before a cluster is made without an operator.
-func (n *Node) loadFirstOperator(context.Context) (func() error, error) {
-	if n.cfg.FirstOperatorFile == "" {
+func (a *adminService) loadFirstOperator(context.Context) (func() error, error) {
+	if a.cfg.FirstOperatorFile == "" {
 		return nothing, nil
 	}
-	text, err := textfile.Read(n.cfg.FirstOperatorFile)
+	text, err := textfile.Read(a.cfg.FirstOperatorFile)
 	if err != nil {
 		return nil, fmt.Errorf("--first-operator-file: %w", err)
 	}
 	key, err := auth.ParseOperatorKey(strings.TrimSpace(string(text)))
 	if err != nil {
-		return nil, fmt.Errorf("--first-operator-file: %s has no operator's credential: make one with %s", n.cfg.FirstOperatorFile, operatorRecipe)
+		return nil, fmt.Errorf("--first-operator-file: %s has no operator's credential: make one with %s", a.cfg.FirstOperatorFile, operatorRecipe)
 	}
-	n.firstOperator = &key
+	a.firstOperator = &key
 	return nothing, nil
 }
 
@@ -121,15 +119,15 @@ func (n *Node) loadFirstOperator(context.Context) (func() error, error) {
 const operatorRecipe = `echo "flo_bootstrap_$(head -c 32 /dev/urandom | base32 | tr -d = | tr A-Z a-z)"`
 
 // operatorKey reads the credential of the first operator, or makes it.
-func (n *Node) operatorKey() (auth.OperatorKey, error) {
-	if n.firstOperator != nil {
-		return *n.firstOperator, nil
+func (a *adminService) operatorKey() (auth.OperatorKey, error) {
+	if a.firstOperator != nil {
+		return *a.firstOperator, nil
 	}
-	text, err := os.ReadFile(n.OperatorFile())
+	text, err := os.ReadFile(a.operatorFile())
 	if err == nil {
 		key, err := auth.ParseOperatorKey(strings.TrimSpace(string(text)))
 		if err != nil {
-			return key, fmt.Errorf("read %s: %w: remove the file to have another made", n.OperatorFile(), err)
+			return key, fmt.Errorf("read %s: %w: remove the file to have another made", a.operatorFile(), err)
 		}
 		return key, nil
 	}
@@ -140,12 +138,52 @@ func (n *Node) operatorKey() (auth.OperatorKey, error) {
 	if err != nil {
 		return key, err
 	}
-	if err := datadir.WriteSecret(n.OperatorFile(), []byte(secret+"\n")); err != nil {
+	if err := datadir.WriteSecret(a.operatorFile(), []byte(secret+"\n")); err != nil {
 		return key, fmt.Errorf("keep the first operator's credential: %w", err)
 	}
 	return key, nil
 }
 
-// OperatorFile is where the first node of a cluster keeps the credential of its
+// operatorFile is where the first node of a cluster keeps the credential of its
 // first operator.
-func (n *Node) OperatorFile() string { return filepath.Join(n.dir.Path(), operatorFile) }
+func (a *adminService) operatorFile() string { return filepath.Join(a.dir.Path(), operatorFile) }
+
+// newOwnerEvery is how often the data directory is checked for a request of `flotilla operator recover`.
+const newOwnerEvery = 2 * time.Second
+
+// watchNewOwners creates the owner credentials that are requested in the data directory. That needs no restart, which a
+// cluster without a working credential may not be able to afford.
+func (a *adminService) watchNewOwners(ctx context.Context) (func() error, error) {
+	return a.life.background(ctx, func(ctx context.Context) error {
+		logged := ""
+		for tick := time.Tick(newOwnerEvery); ; {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-tick:
+			}
+			if err := a.createRequestedOwner(ctx); err != nil && ctx.Err() == nil && err.Error() != logged {
+				logged = err.Error()
+				a.log.Warn("the requested owner credential could not be created yet", "err", err)
+			}
+		}
+	}), nil
+}
+
+func (a *adminService) createRequestedOwner(ctx context.Context) error {
+	owner, found, err := a.dir.RequestedOwner()
+	if !found {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + a.cfg.Name, Procedure: "operator recover"})
+	_, err = a.routing.catalog.CreateOperator(ctx, catalog.Operator{
+		Name: owner.Name, SecretHash: owner.SecretHash, Role: catalog.RoleOwner, Description: "recovered on the node " + a.cfg.Name,
+	})
+	if err != nil && !errors.As(err, new(*tenancy.AlreadyExistsError)) { // an earlier attempt may have succeeded
+		return err
+	}
+	a.log.Warn("created an owner credential that was requested in the data directory", "operator", owner.Name)
+	return a.dir.FinishOwner(owner.Name)
+}

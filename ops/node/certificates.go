@@ -2,13 +2,152 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/ops/tlsfiles"
 )
+
+// TLS are the certificates of a node's ports, as PEM files.
+type TLS struct {
+	// Dir has ca.crt, and node-NAME.crt and .key for the node of that name: what
+	// 'flotilla cert' makes. Ports that have no certificate of their own use it.
+	Dir string
+	// Cluster is for the ports between nodes: its authority vouches for all of
+	// them. Those of API and Etcd, if they have one, let clients in by certificates
+	// whose common name is the id of an API key, or <tenant>/<namespace>/<id of an API key>.
+	API, Etcd, Ops, Cluster CertFiles
+}
+
+// CertFiles are a certificate, its key, and an authority.
+type CertFiles struct{ CertFile, KeyFile, CAFile string }
+
+// A certSpec describes a certificate in the listener table.
+type certSpec struct {
+	// name is the NAME in --NAME-cert-file and --NAME-key-file, and title says what the certificate is for.
+	name, title string
+	// clientNames says what the common name of a client certificate must be. It adds --NAME-client-ca-file.
+	clientNames string
+	// mutual requires a node certificate on both sides, and adds --NAME-ca-file. Otherwise, config must be set.
+	mutual bool
+	config func(*tlsfiles.Identity) *tls.Config
+}
+
+func (s certSpec) caFlag() string {
+	if s.clientNames != "" {
+		return s.name + "-client-ca-file"
+	}
+	return s.name + "-ca-file"
+}
+
+func (s certSpec) flags() []Flag {
+	flags := []Flag{
+		{Name: s.name + "-cert-file", Usage: "PEM certificate that enables TLS for " + s.title},
+		{Name: s.name + "-key-file", Usage: "PEM private key for --" + s.name + "-cert-file"},
+	}
+	if s.mutual {
+		flags = append(flags, Flag{Name: s.caFlag(), Usage: "PEM CA for node certificates"})
+	} else if s.clientNames != "" {
+		flags = append(flags, Flag{Name: s.caFlag(), Usage: "PEM CA for client certificates, whose common name is " + s.clientNames})
+	}
+	return flags
+}
+
+// certSpecs returns the distinct certificates of the listener table.
+func (c Config) certSpecs() (specs []certSpec) {
+	for _, l := range c.listeners() {
+		if !slices.ContainsFunc(specs, func(s certSpec) bool { return s.name == l.cert.name }) {
+			specs = append(specs, l.cert)
+		}
+	}
+	return specs
+}
+
+func (c Config) certFiles(s certSpec) tlsfiles.Files {
+	setting := func(flag string) tlsfiles.Setting { return tlsfiles.Setting{Flag: "--" + flag, Value: c.setting(flag)} }
+	return tlsfiles.Files{Cert: setting(s.name + "-cert-file"), Key: setting(s.name + "-key-file"), CA: setting(s.caFlag())}
+}
+
+func (c Config) encrypted(s certSpec) bool { return c.TLS.Dir != "" || c.certFiles(s).Cert.Value != "" }
+
+func (c Config) checkCertificates() error {
+	var errs []error
+	for _, s := range c.certSpecs() {
+		files := c.certFiles(s)
+		if s.clientNames != "" && files.Cert.Value == "" && c.TLS.Dir != "" {
+			files.CA.Value = "" // it is used with the certificate from the directory
+		}
+		errs = append(errs, files.Validate())
+		if s.mutual && files.Cert.Value != "" && files.CA.Value == "" {
+			errs = append(errs, fmt.Errorf("%s needs %s: nodes know each other by it", files.Cert.Flag, files.CA.Flag))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// certificates loads the node's certificates, and monitors their expiry.
+type certificates struct {
+	*localNode
+	loaded []loadedCert
+}
+
+type loadedCert struct {
+	name string
+	tlsConfigs
+}
+
+// tlsConfigs is zero for an unencrypted port. clientTLS is set only for mutual TLS.
+type tlsConfigs struct {
+	identity       *tlsfiles.Identity
+	tls, clientTLS *tls.Config
+}
+
+func (c *certificates) load(context.Context) (_ func() error, err error) {
+	for _, s := range c.cfg.certSpecs() {
+		if !c.cfg.encrypted(s) {
+			continue
+		}
+		cert := loadedCert{name: s.name}
+		if cert.identity, err = c.loadIdentity(c.cfg.certFiles(s)); err != nil {
+			return nil, err
+		}
+		if !s.mutual {
+			cert.tls = s.config(cert.identity)
+		} else if cert.tls, cert.clientTLS, err = cert.identity.Nodes(); err != nil {
+			return nil, err
+		}
+		c.loaded = append(c.loaded, cert)
+	}
+	return nothing, nil
+}
+
+// loadIdentity loads a port's own certificate, or else the one in the certificate directory.
+func (c *certificates) loadIdentity(files tlsfiles.Files) (_ *tlsfiles.Identity, err error) {
+	if ca := files.CA; files.Cert.Value == "" {
+		files, err = tlsfiles.InDir(tlsfiles.Setting{Flag: "--cert-dir", Value: c.cfg.TLS.Dir}, tlsfiles.Setting{Flag: "--node-name", Value: c.cfg.Name})
+		if err != nil {
+			return nil, err
+		}
+		if ca.Value != "" {
+			files.CA = ca
+		}
+	}
+	return tlsfiles.Load(files, tlsfiles.Env{Now: time.Now, Log: c.log})
+}
+
+func (c *certificates) get(s certSpec) tlsConfigs {
+	if i := slices.IndexFunc(c.loaded, func(cert loadedCert) bool { return cert.name == s.name }); i >= 0 {
+		return c.loaded[i].tlsConfigs
+	}
+	return tlsConfigs{}
+}
 
 const (
 	// certificatesLook is how often it is looked when certificates end.
@@ -26,18 +165,16 @@ type endings struct {
 	warned map[string]time.Time
 }
 
-// watchCertificates tells, and warns, when the node's certificates end.
-func (n *Node) watchCertificates(ctx context.Context) error {
-	e := &endings{byPort: make(map[string]func() time.Time), log: n.cfg.Log, warned: make(map[string]time.Time)}
-	for _, port := range []string{"api", "etcd", "ops", "cluster"} {
-		if identity := n.tls.shown[port]; identity != nil {
-			e.byPort[port] = identity.Ends
-		}
+// watchExpiry tells, and warns, when the node's certificates end.
+func (c *certificates) watchExpiry(ctx context.Context) error {
+	e := &endings{byPort: make(map[string]func() time.Time), log: c.log, warned: make(map[string]time.Time)}
+	for _, cert := range c.loaded {
+		e.byPort[cert.name] = cert.identity.Ends
 	}
 	if len(e.byPort) == 0 {
 		return nil
 	}
-	e.register(n.metrics)
+	e.register(c.metrics)
 	for range clock.Every(ctx, certificatesLook) {
 		e.look(time.Now())
 	}
@@ -65,4 +202,17 @@ func (e *endings) look(now time.Time) {
 		e.log.Warn("a certificate ends soon, or the authority that vouches for it: renew it with 'flotilla cert node --renew', without a restart",
 			"port", port, "not_after", end, "days_left", int(end.Sub(now).Hours()/24))
 	}
+}
+
+func (c *certificates) describe() []Certificate {
+	list := []Certificate{}
+	for _, cert := range c.loaded {
+		leaf := cert.identity.Leaf()
+		hosts := append([]string{}, leaf.DNSNames...)
+		for _, address := range leaf.IPAddresses {
+			hosts = append(hosts, address.String())
+		}
+		list = append(list, Certificate{cert.name, leaf.Subject.String(), leaf.Issuer.String(), hosts, leaf.NotBefore, leaf.NotAfter, cert.identity.Ends()})
+	}
+	return list
 }

@@ -10,14 +10,13 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/etcd"
 	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/sqs"
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/placement/plan"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
 )
@@ -113,6 +112,11 @@ type Config struct {
 	// AccessLog takes a line in JSON for each call of the node's ports: see access.Line. It
 	// must not hold up who writes. Nil takes none.
 	AccessLog io.Writer
+
+	// settings holds the listener settings that have no field, by flag name: see ListenerFlags.
+	settings map[string]string
+	// extraListeners lets tests add rows to the listener table.
+	extraListeners []listener
 }
 
 // Addresses are where a node listens, each host:port, where port 0 takes a free
@@ -152,10 +156,7 @@ const (
 
 // WithDefaults fills the zero fields.
 func (c Config) WithDefaults() Config {
-	c.ListenAPI = cmp.Or(c.ListenAPI, "127.0.0.1:7700")
-	c.ListenOps = cmp.Or(c.ListenOps, "127.0.0.1:7703")
-	c.ListenEtcd = cmp.Or(c.ListenEtcd, "127.0.0.1:2379")
-	c.SQSRegion = cmp.Or(c.SQSRegion, sqs.RegionDefault)
+	c.setListenerDefaults()
 	if c.Name == "" {
 		c.Name, _ = os.Hostname() // Validate tells if there is none
 	}
@@ -186,9 +187,6 @@ func (c Config) Validate() error {
 	if c.Zone != "" && !validName.MatchString(c.Zone) {
 		errs = append(errs, fmt.Errorf("--zone is %q, and takes up to 63 letters, digits, dots, dashes and underscores", c.Zone))
 	}
-	if !validName.MatchString(c.SQSRegion) {
-		errs = append(errs, fmt.Errorf("--sqs-region is %q, and takes a name such as eu-west-1", c.SQSRegion))
-	}
 	if c.DataShards < 0 || c.DataShards > DataShardsMax {
 		errs = append(errs, fmt.Errorf("--data-shards is %d, and takes 1 to %d", c.DataShards, DataShardsMax))
 	}
@@ -207,7 +205,7 @@ func (c Config) Validate() error {
 	if _, err := intercept.ParseOrigins(c.AllowOrigins); err != nil {
 		errs = append(errs, fmt.Errorf("--allow-origins: %w", err))
 	}
-	errs = append(errs, c.checkCluster(), c.checkAddresses(), c.checkEtcd(), c.TLS.validate())
+	errs = append(errs, c.checkCluster(), c.checkListeners(), c.checkCertificates())
 	return errors.Join(errs...)
 }
 
@@ -231,7 +229,7 @@ func (c Config) checkCluster() error {
 			errs = append(errs, fmt.Errorf("--join has %q, and takes peer addresses of other nodes, such as n1.example.com:7701", address))
 		}
 	}
-	alone := c.ListenPeer == ""
+	alone := c.standalone()
 	if alone && (len(c.Join) > 0 || c.GatewayOnly) {
 		errs = append(errs, errors.New("--listen-peer is missing: a node talks to others through it"))
 	}
@@ -244,56 +242,11 @@ func (c Config) checkCluster() error {
 	return errors.Join(errs...)
 }
 
-// port is one of the node's ports as flags describe it.
-type port struct {
-	name, listen, advertise string
-	encrypted               bool
-}
+// hosts reports whether the node hosts replicas.
+func (c Config) hosts() bool { return !c.GatewayOnly }
 
-func (c Config) ports() []port {
-	list := []port{
-		{"api", c.ListenAPI, c.AdvertiseAPI, c.TLS.encrypted(c.TLS.API)},
-		{"etcd", c.ListenEtcd, c.AdvertiseEtcd, c.TLS.encrypted(c.TLS.Etcd)},
-		{"sqs", c.ListenSQS, "", c.TLS.encrypted(c.TLS.API)},
-		{"ops", c.ListenOps, "", c.TLS.encrypted(c.TLS.Ops)},
-		{"peer", c.ListenPeer, c.AdvertisePeer, c.TLS.encrypted(c.TLS.Cluster)},
-		{"raft", c.ListenRaft, c.AdvertiseRaft, c.TLS.encrypted(c.TLS.Cluster)},
-	}
-	for _, setting := range c.ListenEtcdNamespaces {
-		_, address, _ := strings.Cut(setting, "=")
-		list = append(list, port{etcdNamespacesPort, address, "", c.TLS.encrypted(c.TLS.Etcd)})
-	}
-	return list
-}
+// standalone reports whether the node has no peer port, and so cannot be part of a larger cluster.
+func (c Config) standalone() bool { return c.ListenPeer == "" }
 
-// checkAddresses lets others reach only what is encrypted, and refuses what leads
-// them nowhere.
-func (c Config) checkAddresses() error {
-	var errs []error
-	for _, p := range c.ports() {
-		if p.listen == "" && (p.name == "peer" || p.name == "raft" || p.name == "sqs") {
-			continue
-		}
-		host, _, err := net.SplitHostPort(p.listen)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("--listen-%s is %q, and takes host:port, such as 127.0.0.1:7700", p.name, p.listen))
-			continue
-		}
-		if !p.encrypted && !c.Insecure && !isLoopback(host) {
-			errs = append(errs, fmt.Errorf("--listen-%s is %q, which others can reach, and the port is not encrypted: give it a certificate (--cert-dir), use a loopback address, or say --insecure", p.name, p.listen))
-		}
-		if p.advertise == "" {
-			continue
-		}
-		host, number, err := net.SplitHostPort(p.advertise)
-		if ip := net.ParseIP(host); err != nil || host == "" || number == "" || ip != nil && ip.IsUnspecified() {
-			errs = append(errs, fmt.Errorf("--advertise-%s is %q, and takes host:port that others can reach, such as n1.example.com:2379", p.name, p.advertise))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-func isLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
+// policy is how soon placement does what.
+func (c Config) policy() plan.Policy { return plan.Policy{ReplaceAfter: c.ReplaceAfter} }

@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/ops/datadir"
-	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -69,75 +68,97 @@ func (d *damagedReplicas) err() error {
 }
 
 // verify implements store.Config.Verify.
-func (n *Node) verify(state store.Stored) error {
-	replicas := n.dir.ReplicaSpecs()
-	if store.HasQuarantined(n.storeConfig()) && !n.cfg.AcceptOlderCopy { // the state of the distrusted replicas was moved aside
+func (s *storage) verify(state store.Stored) error {
+	replicas := s.dir.ReplicaSpecs()
+	if store.HasQuarantined(s.storeConfig()) && !s.cfg.AcceptOlderCopy { // the state of the distrusted replicas was moved aside
 		replicas = slices.DeleteFunc(replicas, func(r shards.ReplicaSpec) bool {
-			return slices.Contains(n.dir.Outdated(), datadir.Replica{Shard: r.Shard, Replica: r.Replica})
+			return slices.Contains(s.dir.Outdated(), datadir.Replica{Shard: r.Shard, Replica: r.Replica})
 		})
 	}
-	return n.verifyReplicas(replicas, state)
+	return s.verifyReplicas(replicas, state)
 }
 
-func (n *Node) verifyReplicas(replicas []shards.ReplicaSpec, state store.Stored) error {
-	n.repairableLogs = nil
-	return host.Verify(n.hostConfig(), replicas, state, func(log *host.DamagedLog) error {
+func (s *storage) verifyReplicas(replicas []shards.ReplicaSpec, state store.Stored) error {
+	s.repairableLogs = nil
+	return host.Verify(s.hostConfig(), replicas, state, func(log *host.DamagedLog) error {
 		if log.Repair != nil {
-			n.repairableLogs = append(n.repairableLogs, log)
+			s.repairableLogs = append(s.repairableLogs, log)
 			return nil
 		}
-		if n.isOnlyNode() {
+		if s.isOnlyNode() {
 			return fmt.Errorf("the Raft log is damaged: %s: %s. Nothing was deleted, and no other node has the data. "+
 				"Restore a complete copy of the data directory or a backup, or run 'flotilla recover --data-dir %s' to continue with what is left",
-				log.File, log.Reason, n.dir.Path())
+				log.File, log.Reason, s.dir.Path())
 		}
 		moved, err := log.Quarantine()
 		if err != nil {
 			return fmt.Errorf("move the damaged Raft log aside: %w", err)
 		}
-		n.cfg.Log.Error("the Raft log is damaged and was moved aside. "+damageAdvice, "file", log.File, "reason", log.Reason, "moved_to", moved)
+		s.log.Error("the Raft log is damaged and was moved aside. "+damageAdvice, "file", log.File, "reason", log.Reason, "moved_to", moved)
 		return nil
 	})
 }
 
 // repairLogs runs the repairs that verifyReplicas has found.
-func (n *Node) repairLogs(context.Context) (func() error, error) {
-	for _, log := range n.repairableLogs {
+func (s *storage) repairLogs(context.Context) (func() error, error) {
+	for _, log := range s.repairableLogs {
 		if err := log.Repair(); err != nil {
 			return nil, fmt.Errorf("repair the Raft log: %s: %w", log.File, err)
 		}
-		n.cfg.Log.Warn("the Raft log was damaged and is repaired: check the disk", "file", log.File, "reason", log.Reason)
+		s.log.Warn("the Raft log was damaged and is repaired: check the disk", "file", log.File, "reason", log.Reason)
 	}
-	n.repairableLogs = nil
+	s.repairableLogs = nil
 	return nothing, nil
 }
 
-// isOnlyNode reports whether there is no other node to wait for.
-func (n *Node) isOnlyNode() bool {
-	known := n.directory.Nodes()
-	for id, node := range known {
-		if id != n.dir.Identity().NodeID && node.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
-			return n.alone()
-		}
-	}
-	return len(known) > 0 || n.alone() || len(n.cfg.Join) == 0
-}
-
 // noteDamaged records which replicas have no log. It deletes the damaged files if there is none any more.
-func (n *Node) noteDamaged() {
-	for _, r := range n.dir.Replicas() {
-		if !n.host.HasLog(r.Shard, r.Replica) {
-			n.damaged.add(r)
+func (s *storage) noteDamaged() {
+	for _, r := range s.dir.Replicas() {
+		if !s.host.HasLog(r.Shard, r.Replica) {
+			s.damaged.add(r)
 		}
 	}
-	n.removeDamagedFiles()
+	s.removeDamagedFiles()
 }
 
-func (n *Node) removeDamagedFiles() {
-	if len(n.damaged.all()) > 0 {
+func (s *storage) removeDamagedFiles() {
+	if len(s.damaged.all()) > 0 {
 		return
 	}
-	if err := n.host.RemoveQuarantined(); err != nil {
-		n.cfg.Log.Warn("cannot delete the files of a damaged Raft log that is no longer needed", "err", err)
+	if err := s.host.RemoveQuarantined(); err != nil {
+		s.log.Warn("cannot delete the files of a damaged Raft log that is no longer needed", "err", err)
 	}
+}
+
+// storeProblem describes the damage and the state of its repair, or is "" if the store is healthy.
+func (s *storage) storeProblem() string {
+	if s.host == nil {
+		return ""
+	}
+	if damage := s.host.Store().Damage(); damage != nil {
+		next := "The other replicas are being verified"
+		if blocked := s.repair.blocked.Load(); blocked != nil {
+			next = "The rebuild is blocked: " + *blocked
+		}
+		return fmt.Sprintf("the store is damaged: %s: %s. %s", damage.File, damage.Reason, next)
+	}
+	if s.repair.rebuilding.Load() {
+		return "the store was damaged, and is being rebuilt from the other nodes"
+	}
+	return ""
+}
+
+func (s *storage) storeDamagedGauge() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "flotilla_store_damaged", Help: "1 from when damage is found in the node's store until the store has been rebuilt.",
+	}, func() float64 { return oneIf(s.storeProblem() != "") })
+}
+
+// dataProblem describes damage to the store or a mismatch of rows, for the console and `flotilla placement status`.
+func (s *storage) dataProblem() string {
+	problem := s.storeProblem()
+	if err := s.host.RowsDiffer(); problem == "" && err != nil {
+		return err.Error()
+	}
+	return problem
 }

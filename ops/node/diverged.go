@@ -25,18 +25,18 @@ const dropTimeout = 5 * time.Second
 // keepingHost is a host that loses no committed entry when it drops a replica.
 type keepingHost struct {
 	placement.Host
-	node *Node
+	storage *storage
 	// life ends when the node stops. Copying a large replica takes longer than the agent allows for an action.
 	life context.Context //nolint:containedctx // see above
 }
 
 // DropReplica implements placement.Host.
 func (h keepingHost) DropReplica(_ context.Context, shard shards.ShardID, replica uint64) error { //nolint:contextcheck // see life
-	n, r := h.node, datadir.Replica{Shard: shard, Replica: replica}
-	if damage := n.host.Store().Damage(); damage != nil {
+	s, r := h.storage, datadir.Replica{Shard: shard, Replica: replica}
+	if damage := s.host.Store().Damage(); damage != nil {
 		return damage // nothing is deleted before the other replicas are verified
 	}
-	if err := n.setAside(h.life, n.host, r); err != nil {
+	if err := s.setAside(h.life, s.host, r); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(h.life, dropTimeout)
@@ -44,47 +44,47 @@ func (h keepingHost) DropReplica(_ context.Context, shard shards.ShardID, replic
 	if err := h.Host.DropReplica(ctx, shard, replica); err != nil {
 		return err
 	}
-	n.damaged.remove(r)
-	n.removeDamagedFiles()
+	s.damaged.remove(r)
+	s.removeDamagedFiles()
 	return nil
 }
 
 // setAside saves a replica outside the store if it has committed entries that its group lacks.
-func (n *Node) setAside(ctx context.Context, h *host.Host, r datadir.Replica) error {
+func (s *storage) setAside(ctx context.Context, h *host.Host, r datadir.Replica) error {
 	var members []string
-	for _, other := range n.directory.Placement(r.Shard).GetReplicas() {
-		if other.GetReplicaId() == r.Replica && other.GetNodeId() == n.dir.Identity().NodeID {
+	for _, other := range s.directory.Placement(r.Shard).GetReplicas() {
+		if other.GetReplicaId() == r.Replica && other.GetNodeId() == s.id() {
 			return fmt.Errorf("the directory does not show yet that replica %d of shard %d was removed", r.Replica, r.Shard)
 		}
-		if other.GetNodeId() != n.dir.Identity().NodeID {
+		if other.GetNodeId() != s.id() {
 			members = append(members, other.GetNodeId())
 		}
 	}
 	return h.SetAside(ctx, r.Shard, r.Replica, members, func(d host.Diverged) error {
-		n.cfg.Log.Warn("a replica differs from the others, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
-		path, err := setaside.Save(n.dir.Path(), setaside.Replica{
+		s.log.Warn("a replica differs from the others, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
+		path, err := setaside.Save(s.dir.Path(), setaside.Replica{
 			Shard: uint64(r.Shard), Replica: r.Replica, AppliedIndex: d.AppliedIndex, LastWrite: d.LastWrite,
-			SetAside: time.Now(), ClusterID: n.dir.Identity().ClusterID,
+			SetAside: time.Now(), ClusterID: s.clusterID(),
 		}, d.WriteState)
 		if err != nil {
 			return err
 		}
 		if d.RowsDiffer {
-			n.cfg.Log.Error("a replica was set aside, because its rows differ from those of other replicas", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "file", path)
+			s.log.Error("a replica was set aside, because its rows differ from those of other replicas", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "file", path)
 			return nil
 		}
-		n.cfg.Log.Error("a replica was set aside, because the cluster has lost writes that it holds: export them with 'flotilla recover --export'",
+		s.log.Error("a replica was set aside, because the cluster has lost writes that it holds: export them with 'flotilla recover --export'",
 			"shard_id", uint64(r.Shard), "replica_id", r.Replica, "applied_index", d.AppliedIndex, "file", path)
 		return nil
 	})
 }
 
 // setAsideAll calls setAside for all replicas of a node whose store and host have not started.
-func (n *Node) setAsideAll(ctx context.Context) (err error) {
-	if len(n.dir.Replicas()) == 0 {
+func (s *storage) setAsideAll(ctx context.Context) (err error) {
+	if len(s.dir.Replicas()) == 0 {
 		return nil
 	}
-	st, err := store.Open(n.storeConfig())
+	st, err := store.Open(s.storeConfig())
 	if errors.As(err, new(*store.DamagedError)) {
 		return fmt.Errorf("the node was removed from the cluster, so move its data directory aside and start it with an empty one: %w", err)
 	}
@@ -92,19 +92,19 @@ func (n *Node) setAsideAll(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
-	n.peers = n.newPool(ctx)
-	defer n.peers.Close()
-	cfg := n.hostConfig()
-	cfg.Ask = n.askReplica
-	h, err := host.Start(ctx, cfg, st, n.dir, prometheus.NewRegistry(), n.cfg.Log, n.fail)
+	s.peers.pool = s.peers.newPool(ctx)
+	defer s.peers.pool.Close()
+	cfg := s.hostConfig()
+	cfg.Ask = s.peers.askReplica
+	h, err := host.Start(ctx, cfg, st, s.dir, prometheus.NewRegistry(), s.log, s.life.fail)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.Stop(ctx)) }()
-	for _, r := range n.dir.Replicas() {
-		err := again(ctx, n.cfg.Log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
-			_, _ = n.askAround(ctx) // it updates the directory; setAside fails if that is still too old
-			return n.setAside(ctx, h, r)
+	for _, r := range s.dir.Replicas() {
+		err := again(ctx, s.log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
+			_, _ = s.peers.askAround(ctx) // it updates the directory; setAside fails if that is still too old
+			return s.setAside(ctx, h, r)
 		})
 		if err != nil {
 			return fmt.Errorf("compare shard %d with the cluster: %w", r.Shard, err)

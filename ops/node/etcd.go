@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -17,32 +16,27 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func (n *Node) serveEtcd(ctx context.Context) (func() error, error) {
-	cfg := n.cfg.Etcd
-	cfg.TLS, cfg.Proxies, cfg.Origins = n.tls.etcd, n.proxies, n.cfg.Gateway.Origins
-	cfg.ClusterID, cfg.NodeID = n.dir.Identity().ClusterID, n.dir.Identity().NodeID
-	cfg.Members, cfg.TempDir, cfg.Unread = n.etcdMembers, n.dir.Path(), n.unread
-	cfg.Ready, cfg.Tracing, cfg.Access = n.settled, n.tracing, n.access
-	cfg.Catalog, cfg.Operators = n.catalog, etcdOperators(n.cfg.EtcdOperators)
-	cfg.HandshakeFailed = n.handshakeLog("etcd").failed
+func newEtcdServer(n *Node, p *port) (server, error) {
+	cfg := n.local.cfg.Etcd
+	cfg.TLS, cfg.Proxies, cfg.Origins = p.tls, n.middleware.proxies, n.local.cfg.Gateway.Origins
+	cfg.ClusterID, cfg.NodeID = n.local.clusterID(), n.local.id()
+	cfg.Members, cfg.TempDir, cfg.Unread = n.etcdMembers, n.local.dir.Path(), n.middleware.unread
+	cfg.Ready, cfg.Tracing, cfg.Access = n.health.settled, n.telemetry.tracing, n.telemetry.access
+	cfg.Catalog, cfg.Operators = n.routing.catalog, etcdOperators(n.local.cfg.EtcdOperators)
+	cfg.HandshakeFailed = p.handshakes.failed
 	var err error
-	if cfg.Namespaces, err = n.etcdNamespaces(); err != nil {
+	if cfg.Namespaces, err = etcdNamespaces(n.local.cfg.EtcdServerNames, p); err != nil {
 		return nil, err
 	}
 	var replicas etcd.Node = noReplicas{}
-	if n.host != nil {
-		replicas = n.host
+	if n.storage.host != nil {
+		replicas = n.storage.host
 	}
-	server := etcd.New(cfg, n.exec, replicas, n.authenticator, n.metrics, n.cfg.Log)
-	return n.servePort(ctx, n.ports.etcd, server.Serve, answeredBy, server.Stop), nil
+	return etcd.New(cfg, n.routing.exec, replicas, n.middleware.authenticator, n.local.metrics, n.local.log), nil
 }
 
-const (
-	// etcdNamespacesPort names the ports of Addresses.ListenEtcdNamespaces, as their flag does.
-	etcdNamespacesPort = "etcd-namespaces"
-	// etcdNamespacesMax bounds the namespaces that addresses choose: each new user of etcd's Auth API gets all of them.
-	etcdNamespacesMax = 16
-)
+// etcdNamespacesMax limits the namespaces that addresses can select, because each new etcd user gets all of them.
+const etcdNamespacesMax = 16
 
 // etcdOperators reads Config.EtcdOperators.
 func etcdOperators(settings []string) etcd.Operators {
@@ -58,18 +52,17 @@ func etcdOperators(settings []string) etcd.Operators {
 }
 
 // etcdNamespaces returns the server names and ports that choose namespaces. It refuses a name that the certificate lacks.
-func (n *Node) etcdNamespaces() (etcd.Namespaces, error) {
+func etcdNamespaces(serverNames []string, p *port) (etcd.Namespaces, error) {
 	chosen := etcd.Namespaces{ServerNames: make(map[string]string)}
-	for _, setting := range n.cfg.EtcdServerNames {
+	for _, setting := range serverNames {
 		namespace, host, _ := strings.Cut(strings.ToLower(setting), "=")
-		if err := n.tls.shown["etcd"].CheckHost(tlsfiles.Setting{Flag: "--etcd-server-names", Value: host}); err != nil {
+		if err := p.identity.CheckHost(tlsfiles.Setting{Flag: "--etcd-server-names", Value: host}); err != nil {
 			return chosen, err
 		}
 		chosen.ServerNames[host] = namespace
 	}
-	for i, listener := range n.ports.etcdNamespaces {
-		namespace, _, _ := strings.Cut(n.cfg.ListenEtcdNamespaces[i], "=")
-		chosen.Ports = append(chosen.Ports, etcd.Port{Listener: listener, Namespace: namespace})
+	for _, extra := range p.extras {
+		chosen.Ports = append(chosen.Ports, etcd.Port{Listener: extra.socket, Namespace: extra.key})
 	}
 	return chosen, nil
 }
@@ -100,7 +93,7 @@ func (c Config) checkEtcd() error {
 		}
 		namespaces[namespace], hosts[host] = true, true
 	}
-	if len(hosts) > 0 && !c.TLS.encrypted(c.TLS.Etcd) {
+	if len(hosts) > 0 && c.TLS.Dir == "" && c.TLS.Etcd.CertFile == "" {
 		errs = append(errs, errors.New("--etcd-server-names needs TLS on the etcd port: give it a certificate, or use --listen-etcd-namespaces"))
 	}
 	for _, setting := range c.ListenEtcdNamespaces {
@@ -118,9 +111,9 @@ func (c Config) checkEtcd() error {
 // etcdMembers lists the nodes that were not removed, by name. This one it knows
 // without the catalog.
 func (n *Node) etcdMembers() []etcd.Member {
-	self := n.dir.Identity().NodeID
-	list := []etcd.Member{{NodeID: self, Name: n.cfg.Name, URL: n.EtcdURL()}}
-	for id, record := range n.directory.Nodes() {
+	self := n.local.id()
+	list := []etcd.Member{{NodeID: self, Name: n.local.cfg.Name, URL: n.EtcdURL()}}
+	for id, record := range n.local.directory.Nodes() {
 		if id != self && record.GetState() != internalv1.NodeState_NODE_STATE_REMOVED && record.GetEtcdUrl() != "" {
 			list = append(list, etcd.Member{NodeID: id, Name: record.GetName(), URL: record.GetEtcdUrl()})
 		}

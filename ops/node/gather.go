@@ -26,11 +26,11 @@ import (
 //   - G2 A node shows its founders to others before it asks for theirs, and makes the cluster
 //     only if all have the same, with itself as the first. From then on it shows no others. Of two
 //     nodes that take themselves for the first, at least one therefore sees that the other disagrees.
-func (n *Node) gather(ctx context.Context) (id string, err error) {
+func (d *discovery) gather(ctx context.Context) (id string, err error) {
 	var shown []string
-	n.lobby.show(nil)
-	err = again(ctx, n.cfg.Log, "finding or making the cluster", func(ctx context.Context) error {
-		answers := n.askListed(ctx)
+	d.lobby.show(nil)
+	err = again(ctx, d.log, "finding or making the cluster", func(ctx context.Context) error {
+		answers := d.askListed(ctx)
 		var found []*internalv1.HelloResponse
 		for _, a := range answers {
 			if isAdmitted(a.member) {
@@ -39,25 +39,25 @@ func (n *Node) gather(ctx context.Context) (id string, err error) {
 		}
 		var err error
 		if found = withoutGivenUp(found); len(found) > 0 {
-			id, err = n.clusterOf(found)
+			id, err = d.clusterOf(found)
 			return err
 		}
-		if shown, err = decide(n.cfg.Name, n.bootID, n.cfg.BootstrapExpect, shown, answers); err != nil {
-			n.lobby.show(shown)
-			n.lobby.waitFor(err)
+		if shown, err = decide(d.cfg.Name, d.bootID, d.cfg.BootstrapExpect, shown, answers); err != nil {
+			d.lobby.show(shown)
+			d.lobby.waitFor(err)
 		}
 		return err
 	})
 	if err != nil {
 		return "", fmt.Errorf("join the cluster: %w", err)
 	}
-	n.lobby.hide()
+	d.lobby.hide()
 	if id != "" {
 		return id, nil
 	}
-	n.cfg.Log.Info("no node of --join has a cluster, and this one makes it", "nodes", len(shown))
-	n.bootstraps = true
-	return "", datadir.BeginFounding(n.cfg.DataDir)
+	d.log.Info("no node of --join has a cluster, and this one makes it", "nodes", len(shown))
+	d.bootstraps = true
+	return "", datadir.BeginFounding(d.cfg.DataDir)
 }
 
 // listed is what an address of Join answers: one of member, empty and err.
@@ -69,21 +69,21 @@ type listed struct {
 }
 
 // askListed asks all addresses of Join at once.
-func (n *Node) askListed(ctx context.Context) []listed {
-	answers := make([]listed, len(n.cfg.Join))
+func (d *discovery) askListed(ctx context.Context) []listed {
+	answers := make([]listed, len(d.cfg.Join))
 	var asking sync.WaitGroup
-	for i, address := range n.cfg.Join {
-		asking.Go(func() { answers[i] = n.askOne(ctx, address) })
+	for i, address := range d.cfg.Join {
+		asking.Go(func() { answers[i] = d.askOne(ctx, address) })
 	}
 	asking.Wait()
 	return answers
 }
 
-func (n *Node) askOne(ctx context.Context, address string) listed {
+func (d *discovery) askOne(ctx context.Context, address string) listed {
 	a := listed{address: address}
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
-	conn, err := n.dialPeer(address)
+	conn, err := d.peers.dial(address)
 	if err != nil {
 		a.err = err
 		return a
@@ -91,7 +91,7 @@ func (n *Node) askOne(ctx context.Context, address string) listed {
 	defer func() { _ = conn.Close() }() // what it was for has been answered
 	client := internalv1grpc.NewMembershipServiceClient(conn)
 	if a.empty, err = client.Gather(ctx, &internalv1.GatherRequest{}); err != nil {
-		a.member, a.err = client.Hello(ctx, &internalv1.HelloRequest{BootId: n.bootID})
+		a.member, a.err = client.Hello(ctx, &internalv1.HelloRequest{BootId: d.bootID})
 	}
 	return a
 }

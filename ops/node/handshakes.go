@@ -29,10 +29,6 @@ type handshakeLog struct {
 	suppressed int
 }
 
-func (n *Node) handshakeLog(port string) *handshakeLog {
-	return &handshakeLog{log: n.cfg.Log.With("port", port), now: time.Now}
-}
-
 // failed logs a failed handshake as a warning, or at debug level if the last warning is too recent.
 func (h *handshakeLog) failed(client, reason string) {
 	reason = reason[:min(len(reason), reasonBytesMax)]

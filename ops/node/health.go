@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway"
@@ -16,29 +17,50 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// Ready implements gateway.Health: a shard without a leader, a full disk, or a
+// health reports readiness and status.
+type health struct {
+	*localNode
+	clocks   *clockMonitor
+	storage  *storage
+	rollback *rollbackCheck
+
+	// serving is set while all components and listeners are running. Probes must not use the host before that.
+	serving atomic.Bool
+	// filled is set once no shard is waiting for a replica on this node.
+	filled atomic.Bool
+}
+
+func (h *health) start(context.Context) (func() error, error) {
+	h.serving.Store(true)
+	return func() error {
+		h.serving.Store(false)
+		return nil
+	}, nil
+}
+
+// ready implements gateway.Health: a shard without a leader, a full disk, or a
 // catalog that was never read makes the node less than ready.
-func (n *Node) Ready() error {
-	if !n.serving.Load() {
-		return fmt.Errorf("the node is starting or stopping: %s", *n.life.doing.Load())
+func (h *health) ready() error {
+	if !h.serving.Load() {
+		return fmt.Errorf("the node is starting or stopping: %s", *h.life.doing.Load())
 	}
-	if problem := n.storeProblem(); problem != "" {
-		if n.repair.blocked.Load() != nil {
+	if problem := h.storage.storeProblem(); problem != "" {
+		if h.storage.repair.blocked.Load() != nil {
 			return gateway.DiskError(problem)
 		}
 		return errors.New(problem)
 	}
-	if err := n.settled(); err != nil {
+	if err := h.settled(); err != nil {
 		return err
 	}
-	if n.host != nil && !n.filled.Load() {
-		records := n.directory.Records()
-		if shard, waits := awaitedBy(records, n.dir.Identity().NodeID); waits {
+	if h.storage.host != nil && !h.filled.Load() {
+		records := h.directory.Records()
+		if shard, waits := awaitedBy(records, h.id()); waits {
 			return fmt.Errorf("shard %d lacks a replica, and the node is ready once it has been copied: do not stop another node before", shard)
 		}
-		n.filled.Store(len(records.GetNodes()) >= n.cfg.BootstrapExpect) // shards get their replicas once there are enough nodes
+		h.filled.Store(len(records.GetNodes()) >= h.cfg.BootstrapExpect) // shards get their replicas once there are enough nodes
 	}
-	if n.host != nil && n.host.ReadOnly() {
+	if h.storage.host != nil && h.storage.host.ReadOnly() {
 		return gateway.ErrReadOnly // last, as a probe may leave it out
 	}
 	return nil
@@ -82,30 +104,30 @@ func countHosts(records *internalv1.Directory) (hosts uint32) {
 }
 
 // settled reports whether the node knows its cluster, and its shards have leaders.
-func (n *Node) settled() error {
-	if err := n.damaged.err(); err != nil {
+func (h *health) settled() error {
+	if err := h.storage.damaged.err(); err != nil {
 		return err
 	}
-	if n.directory.ClusterID() == "" {
+	if h.directory.ClusterID() == "" {
 		return errors.New("the catalog was not read yet")
 	}
-	if n.host == nil {
+	if h.storage.host == nil {
 		return nil
 	}
-	if err := n.host.Stalled(); err != nil {
+	if err := h.storage.host.Stalled(); err != nil {
 		return err
 	}
-	if n.past.waits() {
+	if h.rollback.isWaiting() {
 		return errors.New("replicas wait for other nodes: see the log")
 	}
-	for id, placed := range n.directory.Records().GetPlacements() {
+	for id, placed := range h.directory.Records().GetPlacements() {
 		for _, r := range placed.GetReplicas() {
-			if r.GetNodeId() == n.dir.Identity().NodeID && r.GetState() == internalv1.ReplicaState_REPLICA_STATE_FIRST {
+			if r.GetNodeId() == h.id() && r.GetState() == internalv1.ReplicaState_REPLICA_STATE_FIRST {
 				return fmt.Errorf("shard %d is being made", id)
 			}
 		}
 	}
-	for _, s := range n.host.Replicas() {
+	for _, s := range h.storage.host.Replicas() {
 		if s.Leader == 0 {
 			return &shards.NotLeaderError{Shard: s.Shard}
 		}
@@ -121,15 +143,15 @@ const (
 
 // settle waits until the node is settled, and returns false if ctx ends before. In a
 // cluster it may wait for others.
-func (n *Node) settle(ctx context.Context) bool {
+func (h *health) settle(ctx context.Context) bool {
 	told := time.Now()
 	for range clock.Every(ctx, settleInterval) {
-		err := n.settled()
+		err := h.settled()
 		if err == nil {
 			return true
 		}
 		if time.Since(told) > settleTold {
-			n.cfg.Log.Warn("the node is not ready yet", "err", err)
+			h.log.Warn("the node is not ready yet", "err", err)
 			told = time.Now()
 		}
 	}
@@ -187,26 +209,23 @@ type PlacedReplica struct {
 	State       string `json:"state"`
 }
 
-// Status implements gateway.Health.
-func (n *Node) Status() any { return n.status() }
-
-func (n *Node) status() Status {
+func (h *health) status() Status {
 	s := Status{
-		NodeID: n.dir.Identity().NodeID, ClusterID: n.dir.Identity().ClusterID, Name: n.cfg.Name,
-		UptimeSeconds: time.Since(n.started).Seconds(), Nodes: n.nodes(), Placements: n.placements(),
-		FeatureLevel: n.directory.Level(), UpgradeHeld: n.directory.Records().GetCluster().GetUpgradeHold() != nil,
+		NodeID: h.id(), ClusterID: h.clusterID(), Name: h.cfg.Name,
+		UptimeSeconds: time.Since(h.started).Seconds(), Nodes: h.nodes(), Placements: h.placements(),
+		FeatureLevel: h.directory.Level(), UpgradeHeld: h.directory.Records().GetCluster().GetUpgradeHold() != nil,
 	}
-	if n.serving.Load() && n.host != nil {
-		metrics := n.host.Store().Metrics()
-		s.ReadOnly, s.Shards, s.Store = n.host.ReadOnly(), n.host.Replicas(), &metrics
+	if h.serving.Load() && h.storage.host != nil {
+		metrics := h.storage.host.Store().Metrics()
+		s.ReadOnly, s.Shards, s.Store = h.storage.host.ReadOnly(), h.storage.host.Replicas(), &metrics
 	}
 	return s
 }
 
 // nodes lists the nodes of the cluster by name, without those that were removed.
-func (n *Node) nodes() []Member {
+func (h *health) nodes() []Member {
 	var list []Member
-	for id, record := range n.directory.Nodes() {
+	for id, record := range h.directory.Nodes() {
 		if record.GetState() == internalv1.NodeState_NODE_STATE_REMOVED {
 			continue
 		}
@@ -218,7 +237,7 @@ func (n *Node) nodes() []Member {
 			since := time.UnixMilli(int64(ms))
 			s.DeadSince, s.State = &since, "dead"
 		}
-		if skew, ok := n.skews.of(id); ok {
+		if skew, ok := h.clocks.skews.of(id); ok {
 			seconds := skew.Seconds()
 			s.ClockSkewSeconds = &seconds
 		}
@@ -229,16 +248,16 @@ func (n *Node) nodes() []Member {
 }
 
 // placements lists the shards with their replicas.
-func (n *Node) placements() []PlacementStatus {
+func (h *health) placements() []PlacementStatus {
 	var list []PlacementStatus
-	for id, placed := range n.directory.Records().GetPlacements() {
+	for id, placed := range h.directory.Records().GetPlacements() {
 		if placed.GetRemoved() {
 			continue
 		}
 		p := PlacementStatus{Shard: shards.ShardID(id), Replicas: []PlacedReplica{}}
 		for _, r := range placed.GetReplicas() {
 			state := strings.ToLower(strings.TrimPrefix(r.GetState().String(), "REPLICA_STATE_"))
-			host := n.directory.Node(r.GetNodeId())
+			host := h.directory.Node(r.GetNodeId())
 			p.Replicas = append(p.Replicas, PlacedReplica{
 				Replica: r.GetReplicaId(), NodeID: r.GetNodeId(), NodeName: host.GetName(),
 				NodeRemoved: host.GetState() == internalv1.NodeState_NODE_STATE_REMOVED, State: state,

@@ -10,7 +10,7 @@ import (
 // somebody answers.
 func TestWhyNobodyAnswersIsToldInOneOrder(t *testing.T) {
 	t.Parallel()
-	n := &Node{cfg: Config{}.WithDefaults()}
+	n := newNode(Config{}.WithDefaults()).peers
 	addresses := []string{"127.0.0.1:0", "127.0.0.2:0", "127.0.0.3:0", "127.0.0.4:0"} // nobody listens on port 0
 	_, first := n.meet(t.Context(), addresses)
 	require.Error(t, first)

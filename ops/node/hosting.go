@@ -5,121 +5,125 @@ import (
 	"errors"
 	"fmt"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/gateway/peer"
 	"github.com/flotillakv/flotilla/ops/datadir"
-	"github.com/flotillakv/flotilla/ops/internal/scrub"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/transport"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// startHost starts the engine of the node's replicas, without any.
-func (n *Node) startHost(ctx context.Context) (func() error, error) {
-	if !n.hosts() {
+// storage owns the store and the replicas, and tracks damage to them.
+type storage struct {
+	*localNode
+	ports     *ports
+	telemetry *telemetry
+	peers     *peerClient
+
+	store   *store.Store // until the host takes it over
+	host    *host.Host   // nil on a gateway-only node
+	damaged damagedReplicas
+	repair  repairState
+	// repairableLogs are damaged Raft logs, until repairLogs has run.
+	repairableLogs []*host.DamagedLog
+}
+
+func (s *storage) openStore(context.Context) (func() error, error) {
+	if !s.cfg.hosts() {
 		return nothing, nil
 	}
-	identity, cfg := n.dir.Identity(), n.hostConfig()
-	if n.ports.raft != nil {
-		cfg.Transport = transport.New(transport.Config{
-			NodeID: identity.NodeID, ClusterID: identity.ClusterID,
-			Listener: n.ports.raft, ServerTLS: n.tls.clusterServer, ClientTLS: n.tls.clusterClient,
-			Resolve: n.raftAddress, Dial: n.cfg.System.Dial,
-			Source: source(n.cfg.ListenRaft), SnapshotBytesPerSecond: n.cfg.SnapshotBytesPerSecond, Log: n.cfg.Log,
-		}, n.metrics)
+	if err := s.dir.CheckState(); err != nil && s.isOnlyNode() { // otherwise it is rebuilt like a missing database
+		return nil, err
 	}
-	cfg.Slow = n.slow
-	if !n.alone() {
-		cfg.Ask = n.askReplica
+	s.repair.rebuilding.Store(store.HasQuarantined(s.storeConfig()))
+	st, err := store.Open(s.storeConfig())
+	if damage, ok := errors.AsType[*store.DamagedError](err); ok && !s.isOnlyNode() {
+		if err = s.verifyReplicas(nil, store.Stored{}); err == nil { // the engine cannot start on a damaged log
+			st, err = store.OpenPlaceholder(damage)
+		}
 	}
-	host, err := host.Start(ctx, cfg, n.store, n.dir, n.metrics, n.cfg.Log, n.fail)
 	if err != nil {
 		return nil, err
 	}
-	n.host, n.store = host, nil // a store that is replaced must not stay in memory
-	n.scrubber = scrub.New(scrubbedFiles{host, n}, n.cfg.ScrubInterval, n.metrics, n.cfg.Log)
-	n.comparer = scrub.NewForRows(comparedRows{n}, n.cfg.ScrubInterval, n.metrics, n.cfg.Log)
-	n.noteDamaged()
-	n.metrics.MustRegister(n.damaged.gauge(), n.storeDamagedGauge())
-	n.metrics.MustRegister(newStoreCollector(func() store.Metrics { return host.Store().Metrics() }, n.dir.Path(), n.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
+	s.store = st
 	return func() error {
-		ctx, cancel := n.life.until(ctx, shardsBy)
+		if s.host != nil {
+			return s.host.Store().Close()
+		}
+		return s.store.Close()
+	}, nil
+}
+
+func (s *storage) storeConfig() store.Config {
+	cfg := s.cfg.Store
+	cfg.Dir, cfg.Logger, cfg.OnFatal, cfg.Verify = s.dir.State(), s.log, s.life.fail, s.verify
+	if cfg.Exit = s.cfg.System.Exit; cfg.FS == nil {
+		cfg.FS = s.cfg.System.FS
+	}
+	return cfg
+}
+
+// startHost starts the engine of the node's replicas, without any.
+func (s *storage) startHost(ctx context.Context) (func() error, error) {
+	if !s.cfg.hosts() {
+		return nothing, nil
+	}
+	identity, cfg := s.dir.Identity(), s.hostConfig()
+	if raft := s.ports.get(raftListener); raft.socket != nil {
+		cfg.Transport = transport.New(transport.Config{
+			NodeID: identity.NodeID, ClusterID: identity.ClusterID,
+			Listener: raft.socket, ServerTLS: raft.tls, ClientTLS: raft.clientTLS,
+			Resolve: s.peers.raftAddress, Dial: s.cfg.System.Dial,
+			Source: source(s.cfg.ListenRaft), SnapshotBytesPerSecond: s.cfg.SnapshotBytesPerSecond, Log: s.log,
+		}, s.metrics)
+	}
+	cfg.Slow = s.telemetry.slow
+	if !s.cfg.standalone() {
+		cfg.Ask = s.peers.askReplica
+	}
+	host, err := host.Start(ctx, cfg, s.store, s.dir, s.metrics, s.log, s.life.fail)
+	if err != nil {
+		return nil, err
+	}
+	s.host, s.store = host, nil // a store that is replaced must not stay in memory
+	s.noteDamaged()
+	s.metrics.MustRegister(s.damaged.gauge(), s.storeDamagedGauge())
+	s.metrics.MustRegister(newStoreCollector(func() store.Metrics { return host.Store().Metrics() }, s.dir.Path(), s.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
+	return func() error {
+		ctx, cancel := s.life.until(ctx, shardsBy)
 		defer cancel()
 		if err := host.Stop(ctx); err != nil {
-			n.cfg.Log.Warn("writes were cut off whose outcome was not known in time", "err", err)
+			s.log.Warn("writes were cut off whose outcome was not known in time", "err", err)
 		}
 		return nil
 	}, nil
 }
 
 // hostConfig is the part of the host's configuration that needs no running part of the node.
-func (n *Node) hostConfig() host.Config {
-	cfg := n.cfg.Shards
-	cfg.NodeID, cfg.Dir, cfg.LogStores = n.dir.Identity().NodeID, n.dir.Raft(), n.dir.Identity().LogStoreShards
-	cfg.FS, cfg.Now, cfg.Exit = n.cfg.System.FS, n.cfg.System.Now, n.cfg.System.Exit
+func (s *storage) hostConfig() host.Config {
+	cfg := s.cfg.Shards
+	cfg.NodeID, cfg.Dir, cfg.LogStores = s.id(), s.dir.Raft(), s.dir.Identity().LogStoreShards
+	cfg.FS, cfg.Now, cfg.Exit = s.cfg.System.FS, s.cfg.System.Now, s.cfg.System.Exit
 	return cfg
-}
-
-// askReplica implements host.Asker.
-func (n *Node) askReplica(ctx context.Context, node string, shard shards.ShardID, request proto.Message) (proto.Message, error) {
-	return shards.Ask(ctx, otherNode{n.peers, node}, shard, tenancy.SystemTenant, shards.Linearizable, shards.Query{Request: request})
-}
-
-// otherNode is the replicas of another node.
-type otherNode struct {
-	pool *peer.Pool
-	id   string
-}
-
-// QueryBatch implements shards.Querier.
-func (o otherNode) QueryBatch(ctx context.Context, shard shards.ShardID, b *shards.QueryBatch) error {
-	return o.pool.QueryBatch(ctx, o.id, shard, b)
-}
-
-// startReplicas starts the replicas that ran here before, without asking anybody:
-// the catalog itself may need them. A new cluster begins with its system shard.
-func (n *Node) startReplicas(context.Context) (func() error, error) {
-	if err := n.noteStart(); err != nil {
-		return nil, err
-	}
-	if !n.hosts() {
-		return nothing, nil
-	}
-	for _, r := range n.dir.Outdated() {
-		n.host.Distrust(r.Shard, r.Replica)
-	}
-	n.doubts = n.settlePast(n.met) != nil
-	if n.bootstraps && len(n.dir.Replicas()) == 0 {
-		if err := n.host.StartReplica(shards.ReplicaSpec{Shard: shards.SystemShard, Replica: shards.FirstReplica, First: true}); err != nil {
-			return nil, err
-		}
-	} else if err := n.startKnown(n.doubts && n.dir.IsCopied()); err != nil {
-		return nil, err
-	}
-	return nothing, datadir.EndFounding(n.dir.Path())
 }
 
 // startKnown starts the replicas that ran here before. In a copy of the directory one that has
 // no other voter may have some by now: it would lead by itself, so it is not started in doubt.
-func (n *Node) startKnown(inDoubt bool) error {
-	for _, r := range n.dir.Replicas() {
-		if inDoubt && !n.replaceable(r.Shard, r.Replica) {
+func (s *storage) startKnown(inDoubt bool) error {
+	for _, r := range s.dir.Replicas() {
+		if inDoubt && !s.replaceable(r.Shard, r.Replica) {
 			continue
 		}
-		err := n.host.StartReplica(shards.ReplicaSpec{Shard: r.Shard, Replica: r.Replica, Again: true})
-		if missing, ok := errors.AsType[*shards.LogMissingError](err); ok && (missing.Partly || n.replaceable(r.Shard, r.Replica) || !n.isOnlyNode()) {
+		err := s.host.StartReplica(shards.ReplicaSpec{Shard: r.Shard, Replica: r.Replica, Again: true})
+		if missing, ok := errors.AsType[*shards.LogMissingError](err); ok && (missing.Partly || s.replaceable(r.Shard, r.Replica) || !s.isOnlyNode()) {
 			if !missing.Partly { // else settlePast has told it of all
-				n.damaged.add(r)
-				n.cfg.Log.Error("a replica is not started and has to be replaced", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", missing)
+				s.damaged.add(r)
+				s.log.Error("a replica is not started and has to be replaced", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", missing)
 			}
 			continue
 		} else if ok {
-			return fmt.Errorf("%s: %w", n.host.LogDir(r.Shard), err)
+			return fmt.Errorf("%s: %w", s.host.LogDir(r.Shard), err)
 		}
 		if err != nil && !errors.As(err, new(*store.DamagedError)) { // see repairStore
 			return err
@@ -128,34 +132,45 @@ func (n *Node) startKnown(inDoubt bool) error {
 	return nil
 }
 
-// replaceable reports whether a shard has voters on other nodes, as far as is
-// known, from which a new replica here would be filled.
-func (n *Node) replaceable(shard shards.ShardID, replica uint64) bool {
-	for _, other := range n.directory.Placement(shard).GetReplicas() {
-		if other.GetReplicaId() != replica && other.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER {
-			return true
-		}
+func (s *storage) shortenLog(ctx context.Context, shard shards.ShardID) (*internalv1.ShortenLogResponse, error) {
+	if s.host == nil {
+		return nil, shards.ErrShardNotFound
 	}
-	return false
+	done, err := s.host.ShortenLog(ctx, shard)
+	if err != nil {
+		return nil, err
+	}
+	return &internalv1.ShortenLogResponse{Replica: done.Replica, DurableIndex: done.Durable, Dropped: done.Dropped}, nil
 }
 
-// dataShards are the shards of a cluster that is made now.
-func (n *Node) dataShards() []shards.ShardID {
-	count := n.cfg.DataShards
-	if count == 0 {
-		count = DataShardsDefault
+// shortenLogOf has a node shorten its log of a shard.
+func (s *storage) shortenLogOf(ctx context.Context, id string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error) {
+	if id == s.id() {
+		return s.shortenLog(ctx, shard)
 	}
-	ids := make([]shards.ShardID, count)
-	for i := range ids {
-		ids[i] = shards.SystemShard + 1 + shards.ShardID(i)
-	}
-	return ids
+	return askMember(s.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.ShortenLogResponse, error) {
+		return there.ShortenLog(ctx, &internalv1.ShortenLogRequest{Shard: uint64(shard)})
+	})
 }
 
-// bootstrap is what a cluster begins with that is made of this node.
-func (n *Node) bootstrap() catalog.Bootstrap {
-	return catalog.Bootstrap{
-		ClusterID: n.dir.Identity().ClusterID, NodeID: n.dir.Identity().NodeID,
-		Node: n.record(), DataShards: n.dataShards(), Replication: n.cfg.Replication,
+// distrust gives a replica up.
+func (s *storage) distrust(r datadir.Replica) {
+	if s.host != nil {
+		s.host.Distrust(r.Shard, r.Replica)
+		return
 	}
+	if err := s.dir.DistrustReplica(r.Shard, r.Replica); err != nil {
+		s.log.Error("it is not kept that a replica must not start again", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", err)
+	}
+}
+
+// transferLeadership reports whether others lead all shards, or there are none that could.
+func (s *storage) transferLeadership(ctx context.Context) bool {
+	successors := s.successors()
+	if len(successors) == 0 {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
+	defer cancel()
+	return s.host.HandOver(ctx, successors) == 0
 }

@@ -4,26 +4,39 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/flotillakv/flotilla/ops/datadir"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// openDirectory takes the data directory, which says who the node is, and finds
-// out which cluster it belongs to if it is new.
-func (n *Node) openDirectory(ctx context.Context) (func() error, error) {
-	if n.cfg.BootstrapExpect > 0 {
-		n.lobby = n.openLobby()
-		defer n.lobby.close()
-	}
-	return n.takeDirectory(ctx)
+// discovery opens the data directory, finds the cluster, and checks that the node may start in it.
+type discovery struct {
+	*localNode
+	ports   *ports
+	peers   *peerClient
+	clocks  *clockMonitor
+	storage *storage
+
+	lobby *lobby // nil without BootstrapExpect
 }
 
-func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
-	recorded, known, err := datadir.Recorded(n.cfg.DataDir)
+// start takes the data directory, which says who the node is, and finds
+// out which cluster it belongs to if it is new.
+func (d *discovery) start(ctx context.Context) (func() error, error) {
+	if d.cfg.BootstrapExpect > 0 {
+		d.lobby = openLobby(ctx, d.cfg.Name, d.bootID, d.ports.open)
+		defer d.lobby.close()
+	}
+	return d.openDataDir(ctx)
+}
+
+func (d *discovery) openDataDir(ctx context.Context) (func() error, error) {
+	recorded, known, err := datadir.Recorded(d.cfg.DataDir)
 	if err == nil && !known {
-		err = refuseEtcdData(n.cfg.DataDir)
+		err = refuseEtcdData(d.cfg.DataDir)
 	}
 	if err != nil {
 		return nil, err
@@ -31,66 +44,66 @@ func (n *Node) takeDirectory(ctx context.Context) (func() error, error) {
 	cluster := recorded.ClusterID
 	switch {
 	case known: // it is what it is; whoever answers must agree: see checkOthers
-	case n.cfg.Bootstrap:
-		n.bootstraps = true // and its directory makes the cluster's id
-	case n.cfg.BootstrapExpect > 0:
-		cluster, err = n.gather(ctx)
-	case len(n.cfg.Join) > 0:
-		cluster, err = n.findCluster(ctx)
+	case d.cfg.Bootstrap:
+		d.bootstraps = true // and its directory makes the cluster's id
+	case d.cfg.BootstrapExpect > 0:
+		cluster, err = d.gather(ctx)
+	case len(d.cfg.Join) > 0:
+		cluster, err = d.findCluster(ctx)
 	default:
-		err = fmt.Errorf("the data directory %s is new: start the cluster's first node with --bootstrap, and every other with --join and the peer address of one that runs", n.cfg.DataDir)
+		err = fmt.Errorf("the data directory %s is new: start the cluster's first node with --bootstrap, and every other with --join and the peer address of one that runs", d.cfg.DataDir)
 	}
-	if err == nil && !known && !n.bootstraps {
-		err = datadir.EndFounding(n.cfg.DataDir) // of a start that ended before the directory had an identity
+	if err == nil && !known && !d.bootstraps {
+		err = datadir.EndFounding(d.cfg.DataDir) // of a start that ended before the directory had an identity
 	}
 	if err != nil {
 		return nil, err
 	}
-	layout := datadir.Layout{LogStoreShards: n.cfg.Shards.LogStores, ExecShards: n.cfg.Shards.LogStores}
-	dir, err := datadir.Open(n.cfg.DataDir, datadir.Options{ClusterID: cluster, Layout: layout, Now: n.started, AllowMissingState: true})
+	layout := datadir.Layout{LogStoreShards: d.cfg.Shards.LogStores, ExecShards: d.cfg.Shards.LogStores}
+	dir, err := datadir.Open(d.cfg.DataDir, datadir.Options{ClusterID: cluster, Layout: layout, Now: d.started, AllowMissingState: true})
 	if err != nil {
 		return nil, err
 	}
-	n.dir = dir
+	d.dir = dir
 	for _, file := range dir.Repaired() {
-		n.cfg.Log.Warn("a damaged or missing file was restored from its copy: check the disk", "file", file)
+		d.log.Warn("a damaged or missing file was restored from its copy: check the disk", "file", file)
 	}
 	directory, err := dir.LoadDirectory()
 	if err != nil {
-		n.cfg.Log.Warn("the others are found by --join alone", "err", err)
+		d.log.Warn("the others are found by --join alone", "err", err)
 	}
-	if known && err == nil && n.cfg.BootstrapExpect > 0 && neverJoined(dir, directory) {
-		return n.beginAnew(ctx) // the cluster that it was about to join may have been recovered since, or lost
+	if known && err == nil && d.cfg.BootstrapExpect > 0 && neverJoined(dir, directory) {
+		return d.beginAnew(ctx) // the cluster that it was about to join may have been recovered since, or lost
 	}
-	n.directory.Seed(directory)
-	if err := n.checkOthers(ctx, known); err != nil {
+	d.directory.Seed(directory)
+	if err := d.checkOthers(ctx, known); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	if known && n.cfg.BootstrapExpect > 0 && isRetired(n.met, dir.Identity()) {
-		n.cfg.Log.Warn("the node was removed from the cluster and other nodes have all its replicas: it empties its data directory and joins as a new node",
+	if known && d.cfg.BootstrapExpect > 0 && isRetired(d.peers.met, dir.Identity()) {
+		d.log.Warn("the node was removed from the cluster and other nodes have all its replicas: it empties its data directory and joins as a new node",
 			"node", dir.Identity().NodeID, "data_dir", dir.Path())
-		if err := n.setAsideAll(ctx); err != nil {
+		if err := d.storage.setAsideAll(ctx); err != nil {
 			return nil, errors.Join(err, dir.Close())
 		}
-		return n.beginAnew(ctx)
+		return d.beginAnew(ctx)
 	}
-	n.tellOfRenaming()
+	d.warnIfRenamed()
 	// Later than the last start, also if the clock has been set back since.
-	n.bootTimeMs = max(uint64(n.cfg.System.Now().UnixMilli()), n.directory.Node(dir.Identity().NodeID).GetBootTimeMs()+1)
-	n.introduces = true
+	d.peers.bootTimeMs = max(uint64(d.cfg.System.Now().UnixMilli()), d.directory.Node(dir.Identity().NodeID).GetBootTimeMs()+1)
+	d.peers.introduces = true
 	// A bootstrap that was cut short is gone on with. Not so if the node knows of
 	// a cluster: then its replicas were moved away.
-	n.bootstraps = n.bootstraps || (n.cfg.Bootstrap || dir.IsFounding()) && len(dir.Replicas()) == 0 && n.directory.ClusterID() == ""
+	d.bootstraps = d.bootstraps || (d.cfg.Bootstrap || dir.IsFounding()) && len(dir.Replicas()) == 0 && d.directory.ClusterID() == ""
 	return dir.Close, nil
 }
 
 // beginAnew empties the data directory, and takes it as a new one.
-func (n *Node) beginAnew(ctx context.Context) (func() error, error) {
-	if err := errors.Join(n.dir.Discard(), n.dir.Close()); err != nil {
+func (d *discovery) beginAnew(ctx context.Context) (func() error, error) {
+	if err := errors.Join(d.dir.Discard(), d.dir.Close()); err != nil {
 		return nil, err
 	}
-	n.dir = nil
-	return n.takeDirectory(ctx)
+	d.dir = nil
+	return d.openDataDir(ctx)
 }
 
 // neverJoined reports whether a directory has nothing but an identity. A node keeps the cluster's records, and gets replicas, only once
@@ -124,13 +137,13 @@ func isRetired(met []*internalv1.HelloResponse, id datadir.Identity) bool {
 
 // findCluster asks those that are to be joined which cluster they are, until one
 // answers.
-func (n *Node) findCluster(ctx context.Context) (id string, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, n.cfg.JoinTimeout, errNobodyAnswers)
+func (d *discovery) findCluster(ctx context.Context) (id string, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, d.cfg.JoinTimeout, errNobodyAnswers)
 	defer cancel()
-	err = again(ctx, n.cfg.Log, "finding the cluster", func(ctx context.Context) error {
-		found, err := n.meet(ctx, n.cfg.Join)
+	err = again(ctx, d.log, "finding the cluster", func(ctx context.Context) error {
+		found, err := d.peers.meet(ctx, d.cfg.Join)
 		if found = withoutGivenUp(found); len(found) > 0 {
-			id, err = n.clusterOf(found)
+			id, err = d.clusterOf(found)
 		}
 		return err
 	})
@@ -141,13 +154,13 @@ func (n *Node) findCluster(ctx context.Context) (id string, err error) {
 }
 
 // clusterOf is the cluster of nodes that have answered, and takes over what they know of it.
-func (n *Node) clusterOf(found []*internalv1.HelloResponse) (string, error) {
+func (d *discovery) clusterOf(found []*internalv1.HelloResponse) (string, error) {
 	id := found[0].GetClusterId()
 	for _, other := range found {
 		if other.GetClusterId() != id {
 			return "", final(fmt.Errorf("--join names nodes of two clusters, %s and %s: name nodes of one", id, other.GetClusterId()))
 		}
-		n.directory.Seed(other.GetDirectory())
+		d.directory.Seed(other.GetDirectory())
 	}
 	return id, nil
 }
@@ -155,39 +168,39 @@ func (n *Node) clusterOf(found []*internalv1.HelloResponse) (string, error) {
 var errNobodyAnswers = errors.New("none of the addresses of --join answers: check them, that a node runs there, and that it shows a certificate of the same authority")
 
 // checkOthers asks other nodes whether this one may start on its directory.
-func (n *Node) checkOthers(ctx context.Context, known bool) error {
+func (d *discovery) checkOthers(ctx context.Context, known bool) error {
 	if known {
-		if err := n.checkCluster(ctx); err != nil {
+		if err := d.checkCluster(ctx); err != nil {
 			return err
 		}
 	}
-	if err := n.refuseClone(ctx); err != nil {
+	if err := d.refuseClone(ctx); err != nil {
 		return err
 	}
-	return n.checkName(n.directory.Nodes())
+	return d.checkName(d.directory.Nodes())
 }
 
 // checkCluster refuses to start a node among those of another cluster. If nobody
 // answers, the node starts: it may be the first to come back.
-func (n *Node) checkCluster(ctx context.Context) error {
-	if len(n.cfg.Join) == 0 {
+func (d *discovery) checkCluster(ctx context.Context) error {
+	if len(d.cfg.Join) == 0 {
 		return nil
 	}
-	found, _ := n.meet(ctx, n.cfg.Join)
-	if err := n.checkGivenUp(found); err != nil {
+	found, _ := d.peers.meet(ctx, d.cfg.Join)
+	if err := d.checkGivenUp(found); err != nil {
 		return err
 	}
-	recorded := n.dir.Identity().ClusterID
+	recorded := d.clusterID()
 	for _, other := range found {
 		switch {
 		case other.GetClusterId() == recorded:
-			n.directory.Seed(other.GetDirectory())
+			d.directory.Seed(other.GetDirectory())
 		case !isAdmitted(other):
-		case isGivenUp(n.directory.Records(), other.GetNodeId()):
-			n.cfg.Log.Warn("a node still runs on its data of before the recovery, as another cluster: stop it, and start it with an empty data directory",
+		case isGivenUp(d.directory.Records(), other.GetNodeId()):
+			d.log.Warn("a node still runs on its data of before the recovery, as another cluster: stop it, and start it with an empty data directory",
 				"node", other.GetNode().GetName(), "address", other.GetNode().GetPeerAddress())
 		default:
-			return &datadir.ClusterError{Path: n.cfg.DataDir, Recorded: recorded, Wanted: other.GetClusterId()}
+			return &datadir.ClusterError{Path: d.cfg.DataDir, Recorded: recorded, Wanted: other.GetClusterId()}
 		}
 	}
 	return nil
@@ -207,7 +220,7 @@ func (e *GivenUpError) Error() string {
 
 // checkGivenUp returns a *GivenUpError if one of those who answer knows that the cluster was
 // recovered without this node.
-func (n *Node) checkGivenUp(found []*internalv1.HelloResponse) error {
+func (n *localNode) checkGivenUp(found []*internalv1.HelloResponse) error {
 	id := n.dir.Identity()
 	for _, other := range found {
 		if other.GetClusterId() != id.ClusterID && isGivenUp(other.GetDirectory(), id.NodeID) {
@@ -245,48 +258,44 @@ func (e *CloneError) Error() string {
 
 // refuseClone looks whether this node runs elsewhere: where it was when it was
 // seen last, by itself and by whoever can be asked.
-func (n *Node) refuseClone(ctx context.Context) error {
-	id := n.dir.Identity().NodeID
+func (d *discovery) refuseClone(ctx context.Context) error {
+	id := d.id()
 	addresses := map[string]bool{}
 	note := func(d *internalv1.Directory) {
 		if address := d.GetNodes()[id].GetPeerAddress(); address != "" {
 			addresses[address] = true
 		}
 	}
-	note(n.directory.Records())
-	asked := n.cfg.System.Now()
-	found, _ := n.meet(ctx, n.others())
-	n.met = found
+	note(d.directory.Records())
+	asked := d.cfg.System.Now()
+	found, _ := d.peers.meet(ctx, d.peers.others())
+	d.peers.met = found
 	for _, other := range found {
-		n.noteClock(other, asked)
+		d.clocks.observe(other, asked)
 	}
-	if err := n.checkGivenUp(found); err != nil {
+	if err := d.checkGivenUp(found); err != nil {
 		return err
 	}
 	for _, other := range found {
-		if other.GetClusterId() != n.dir.Identity().ClusterID {
+		if other.GetClusterId() != d.clusterID() {
 			continue // it has the address of one that was
 		}
 		note(other.GetDirectory())
-		n.directory.Seed(other.GetDirectory())
+		d.directory.Seed(other.GetDirectory())
 	}
 	for address := range addresses {
-		there, err := n.hello(ctx, address)
-		if err == nil && there.GetNodeId() == id && there.GetBootId() != n.bootID {
+		there, err := d.peers.hello(ctx, address)
+		if err == nil && there.GetNodeId() == id && there.GetBootId() != d.bootID {
 			return &CloneError{NodeID: id, Address: address}
 		}
 	}
 	return nil
 }
 
-// others are the peer addresses of all other nodes that are known of.
-func (n *Node) others() []string {
-	addresses := append([]string(nil), n.cfg.Join...)
-	for id, record := range n.directory.Nodes() {
-		if id != n.dir.Identity().NodeID && n.peerAddress(id) != "" &&
-			record.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
-			addresses = append(addresses, n.peerAddress(id))
-		}
+// refuseEtcdData refuses to make a node in the data directory of an etcd: it would serve nothing of it, and look as if all was lost.
+func refuseEtcdData(dir string) error {
+	if _, err := os.Stat(filepath.Join(dir, "member", "snap", "db")); err != nil {
+		return nil //nolint:nilerr // it is none
 	}
-	return addresses
+	return fmt.Errorf("%s has the data of an etcd: give this node an empty directory with --data-dir, and bring the keys over with 'flotilla etcd restore'", dir)
 }

@@ -5,10 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"reflect"
 	"runtime"
 	"runtime/pprof"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,22 +48,34 @@ type Certificate struct {
 	Ends time.Time `json:"ends"`
 }
 
-// Inspect implements gateway.Inspected. It needs nothing of other nodes, and works while the node starts. Profiles hold
+// inspector collects the files of a debug bundle.
+type inspector struct {
+	*localNode
+	certs     *certificates
+	telemetry *telemetry
+	peers     *peerClient
+	health    *health
+}
+
+// inspect implements gateway.Inspected. It needs nothing of other nodes, and works while the node starts. Profiles hold
 // the names of functions and counts, and no memory.
-func (n *Node) Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte {
+func (i *inspector) inspect(ctx context.Context, profileSeconds uint32) map[string][]byte {
 	ready := "ready"
-	if err := n.Ready(); err != nil {
+	if err := i.health.ready(); err != nil {
 		ready = err.Error()
 	}
 	var settings strings.Builder
-	writeSettings(&settings, "", reflect.ValueOf(n.cfg))
+	writeSettings(&settings, "", reflect.ValueOf(i.cfg))
+	for _, name := range slices.Sorted(maps.Keys(i.cfg.settings)) {
+		fmt.Fprintf(&settings, "%s: %s\n", name, i.cfg.settings[name])
+	}
 	var goroutines, heap, cpu bytes.Buffer
 	_ = pprof.Lookup("goroutine").WriteTo(&goroutines, 1) // a buffer takes everything; level 2 would have the arguments of calls
 	_ = pprof.Lookup("heap").WriteTo(&heap, 0)
 	texts := map[string]string{
 		"version.txt": fmt.Sprintf("flotilla %s %s %s/%s, %d processors\n", version.String(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU()),
-		"ready.txt":   ready + "\n", "settings.txt": settings.String(), "status.json": indented(n.Status()), "metrics.txt": n.metricsText(),
-		"log.txt": n.recent.String(), "certificates.json": indented(n.certificates()), "goroutines.txt": goroutines.String(),
+		"ready.txt":   ready + "\n", "settings.txt": settings.String(), "status.json": indented(i.health.status()), "metrics.txt": i.metricsText(),
+		"log.txt": i.telemetry.recent.String(), "certificates.json": indented(i.certs.describe()), "goroutines.txt": goroutines.String(),
 	}
 	files := map[string][]byte{"heap.pprof": heap.Bytes()}
 	if profileSeconds > 0 {
@@ -116,26 +130,9 @@ func writeSettings(to *strings.Builder, name string, v reflect.Value) {
 	}
 }
 
-func (n *Node) certificates() []Certificate {
-	list := []Certificate{}
-	for _, port := range []string{"api", "etcd", "ops", "cluster"} {
-		identity := n.tls.shown[port]
-		if identity == nil {
-			continue
-		}
-		leaf := identity.Leaf()
-		hosts := append([]string{}, leaf.DNSNames...)
-		for _, address := range leaf.IPAddresses {
-			hosts = append(hosts, address.String())
-		}
-		list = append(list, Certificate{port, leaf.Subject.String(), leaf.Issuer.String(), hosts, leaf.NotBefore, leaf.NotAfter, identity.Ends()})
-	}
-	return list
-}
-
 // metricsText is what /metrics answers.
-func (n *Node) metricsText() string {
-	families, _ := n.metrics.Gather() // it returns all others if a collector fails
+func (i *inspector) metricsText() string {
+	families, _ := i.metrics.Gather() // it returns all others if a collector fails
 	var text strings.Builder
 	for _, family := range families {
 		_, _ = expfmt.MetricFamilyToText(&text, family) // a builder takes everything
@@ -143,29 +140,21 @@ func (n *Node) metricsText() string {
 	return text.String()
 }
 
-// Inspect implements internalv1grpc.MembershipServiceServer.
-func (m *membership) Inspect(ctx context.Context, req *internalv1.InspectRequest) (*internalv1.InspectResponse, error) {
-	if req.GetNodeId() != m.node.dir.Identity().NodeID {
-		return nil, status.Error(codes.NotFound, "another node has its address now")
-	}
-	return &internalv1.InspectResponse{Files: m.node.Inspect(ctx, req.GetProfileSeconds())}, nil
-}
-
 // inspectionOf asks a node for the files of Inspect.
-func (n *Node) inspectionOf(ctx context.Context, id string, profileSeconds uint32) (map[string][]byte, error) {
-	if id == n.dir.Identity().NodeID {
-		return n.Inspect(ctx, profileSeconds), nil
+func (i *inspector) inspectionOf(ctx context.Context, id string, profileSeconds uint32) (map[string][]byte, error) {
+	if id == i.id() {
+		return i.inspect(ctx, profileSeconds), nil
 	}
-	if n.directory.Node(id) == nil {
+	if i.directory.Node(id) == nil {
 		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the id of a node of the cluster"}
 	}
-	told, err := askMember(n, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.InspectResponse, error) {
+	told, err := askMember(i.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.InspectResponse, error) {
 		return there.Inspect(ctx, &internalv1.InspectRequest{NodeId: id, ProfileSeconds: profileSeconds}, grpc.MaxCallRecvMsgSize(InspectedBytesMax))
 	})
 	if err != nil {
 		return nil, &refusal.Error{
 			Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-			What: fmt.Sprintf("%s asked it at %s: %s", n.cfg.Name, n.peerAddress(id), status.Convert(err).Message()),
+			What: fmt.Sprintf("%s asked it at %s: %s", i.cfg.Name, i.peers.peerAddress(id), status.Convert(err).Message()),
 		}
 	}
 	return told.GetFiles(), nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -135,3 +136,25 @@ func (l *lifecycle) until(ctx context.Context, by time.Duration) (context.Contex
 	}
 	return context.WithDeadline(context.WithoutCancel(ctx), l.stopping.Add(by))
 }
+
+// background runs each task on a goroutine, and returns a function that cancels them and waits. They ignore the
+// cancellation of ctx, so that they stop in order. A task that returns an error stops the node.
+func (l *lifecycle) background(ctx context.Context, tasks ...func(context.Context) error) func() error {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	for _, run := range tasks {
+		running.Go(func() {
+			if err := run(ctx); err != nil {
+				l.fail(err)
+			}
+		})
+	}
+	return func() error {
+		cancel()
+		running.Wait()
+		return nil
+	}
+}
+
+// nothing is how a part is stopped that has nothing to stop.
+func nothing() error { return nil }

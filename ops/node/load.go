@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"io/fs"
 	"math"
 	"os"
@@ -14,14 +13,10 @@ import (
 	"syscall"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/flotillakv/flotilla/ops/memory"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
-	"github.com/flotillakv/flotilla/shards"
 )
 
 const (
@@ -35,15 +30,22 @@ const (
 	dataEvery = 30 * time.Second
 )
 
-// gauges are what the node measures of itself.
-type gauges struct {
+// loadMonitor measures this node's load, and fetches that of other nodes.
+type loadMonitor struct {
+	*localNode
+	peers   *peerClient
+	storage *storage
+	scrubs  *scrubService
+
+	cluster *placement.Loads
+
 	mu        sync.Mutex
 	processor float64
 	data      uint64
 }
 
-// measure measures the node until ctx ends.
-func (n *Node) measure(ctx context.Context) error {
+// run measures the node until ctx ends.
+func (m *loadMonitor) run(ctx context.Context) error {
 	ticker := time.NewTicker(processorEvery)
 	defer ticker.Stop()
 	var counted time.Time
@@ -52,10 +54,10 @@ func (n *Node) measure(ctx context.Context) error {
 	for {
 		if time.Since(counted) >= dataEvery {
 			counted = time.Now()
-			size := sizeOf(ctx, n.dir.Path())
-			n.gauges.mu.Lock()
-			n.gauges.data = size
-			n.gauges.mu.Unlock()
+			size := sizeOf(ctx, m.dir.Path())
+			m.mu.Lock()
+			m.data = size
+			m.mu.Unlock()
 		}
 		select {
 		case <-ctx.Done():
@@ -67,9 +69,9 @@ func (n *Node) measure(ctx context.Context) error {
 		busy := min(float64(used-before)/float64(passed)/float64(processors()), 1)
 		part := 1 - math.Exp(-passed.Seconds()/processorWindow.Seconds())
 		weight += part * (1 - weight)
-		n.gauges.mu.Lock()
-		n.gauges.processor += part / weight * (busy - n.gauges.processor)
-		n.gauges.mu.Unlock()
+		m.mu.Lock()
+		m.processor += part / weight * (busy - m.processor)
+		m.mu.Unlock()
 	}
 }
 
@@ -124,81 +126,32 @@ func residentBytes() uint64 {
 	return pages * uint64(os.Getpagesize())
 }
 
-// load is what the node has to do, and what room it has.
-func (n *Node) load() *internalv1.LoadResponse {
+// current is what the node has to do, and what room it has.
+func (m *loadMonitor) current() *internalv1.LoadResponse {
 	said := &internalv1.LoadResponse{
-		NodeId: n.dir.Identity().NodeID, MemoryBytes: residentBytes(), MemoryLimitBytes: memory.Find().Least(),
-		DiskReserveBytes: n.cfg.Disk.WithDefaults().LowBytes,
+		NodeId: m.id(), MemoryBytes: residentBytes(), MemoryLimitBytes: memory.Find().Least(),
+		DiskReserveBytes: m.cfg.Disk.WithDefaults().LowBytes,
 	}
-	if free, err := n.freeBytes(); err == nil {
+	if free, err := m.freeBytes(); err == nil {
 		said.DiskFreeBytes = free
 	}
-	n.gauges.mu.Lock()
-	said.Processor, said.DataBytes = n.gauges.processor, n.gauges.data
-	n.gauges.mu.Unlock()
-	if n.host != nil {
-		said.Replicas = placement.ReplicaLoads(n.host.Loads())
-		said.StoreDamaged = n.host.Store().Damage() != nil
-		said.Damage, said.ScrubbedMs = n.dataProblem(), uint64(max(n.scrubber.LastSuccess().UnixMilli(), 0))
+	m.mu.Lock()
+	said.Processor, said.DataBytes = m.processor, m.data
+	m.mu.Unlock()
+	if m.storage.host != nil {
+		said.Replicas = placement.ReplicaLoads(m.storage.host.Loads())
+		said.StoreDamaged = m.storage.host.Store().Damage() != nil
+		said.Damage, said.ScrubbedMs = m.storage.dataProblem(), uint64(max(m.scrubs.files.LastSuccess().UnixMilli(), 0))
 	}
 	return said
 }
 
-// Load implements internalv1grpc.MembershipServiceServer.
-func (m *membership) Load(context.Context, *internalv1.LoadRequest) (*internalv1.LoadResponse, error) {
-	return m.node.load(), nil
-}
-
-// ShortenLog implements internalv1grpc.MembershipServiceServer.
-func (m *membership) ShortenLog(ctx context.Context, req *internalv1.ShortenLogRequest) (*internalv1.ShortenLogResponse, error) {
-	done, err := m.node.shortenLog(ctx, shards.ShardID(req.GetShard()))
-	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
+// of implements placement.LoadFunc.
+func (m *loadMonitor) of(ctx context.Context, id string) (*internalv1.LoadResponse, error) {
+	if id == m.id() {
+		return m.current(), nil
 	}
-	return done, nil
-}
-
-func (n *Node) shortenLog(ctx context.Context, shard shards.ShardID) (*internalv1.ShortenLogResponse, error) {
-	if n.host == nil {
-		return nil, shards.ErrShardNotFound
-	}
-	done, err := n.host.ShortenLog(ctx, shard)
-	if err != nil {
-		return nil, err
-	}
-	return &internalv1.ShortenLogResponse{Replica: done.Replica, DurableIndex: done.Durable, Dropped: done.Dropped}, nil
-}
-
-// askMember asks another node something, as those do that meet.
-func askMember[R any](n *Node, id string, ask func(internalv1grpc.MembershipServiceClient) (R, error)) (answer R, err error) {
-	address := n.peerAddress(id)
-	if address == "" {
-		return answer, &shards.UnreachableError{Node: id}
-	}
-	conn, err := n.dialPeer(address)
-	if err != nil {
-		return answer, fmt.Errorf("connect to %s: %w", address, err)
-	}
-	defer func() { _ = conn.Close() }() // what it was for has been answered
-	return ask(internalv1grpc.NewMembershipServiceClient(conn))
-}
-
-// loadOf implements placement.LoadFunc.
-func (n *Node) loadOf(ctx context.Context, id string) (*internalv1.LoadResponse, error) {
-	if id == n.dir.Identity().NodeID {
-		return n.load(), nil
-	}
-	return askMember(n, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.LoadResponse, error) {
+	return askMember(m.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.LoadResponse, error) {
 		return there.Load(ctx, &internalv1.LoadRequest{})
-	})
-}
-
-// shortenLogOf has a node shorten its log of a shard.
-func (n *Node) shortenLogOf(ctx context.Context, id string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error) {
-	if id == n.dir.Identity().NodeID {
-		return n.shortenLog(ctx, shard)
-	}
-	return askMember(n, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.ShortenLogResponse, error) {
-		return there.ShortenLog(ctx, &internalv1.ShortenLogRequest{Shard: uint64(shard)})
 	})
 }

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"github.com/flotillakv/flotilla/gateway"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 )
@@ -28,31 +27,41 @@ type lobby struct {
 	shown  atomic.Pointer[internalv1.GatherResponse]
 	reason atomic.Pointer[string]
 
-	peers   *grpc.Server
-	ops     *http.Server
-	lent    [2]*lentListener
-	serving sync.WaitGroup
+	// stops stop the servers, and leave their ports open.
+	stops []func()
 }
 
-// openLobby serves the two ports until close.
-func (n *Node) openLobby() *lobby {
-	l := &lobby{name: n.cfg.Name, bootID: n.bootID, lent: [2]*lentListener{{Listener: n.ports.peer}, {Listener: n.ports.ops}}}
+// openLobby serves the ports that have a lobby server, until close is called.
+func openLobby(ctx context.Context, name, bootID string, ports []*port) *lobby {
+	l := &lobby{name: name, bootID: bootID}
 	l.reason.Store(new("it opens its data directory"))
-	options := []grpc.ServerOption{grpc.ConnectionTimeout(helloTimeout)} // a stop waits for handshakes
-	if n.tls.clusterServer != nil {
-		options = append(options, grpc.Creds(credentials.NewTLS(n.tls.clusterServer)))
+	for _, p := range ports {
+		if p.newLobbyServer == nil {
+			continue
+		}
+		server, socket := p.newLobbyServer(l, p), &lentListener{Listener: p.socket}
+		var serving sync.WaitGroup
+		serving.Go(func() { _ = server.Serve(socket) }) // the next server on this port reports a broken socket
+		l.stops = append(l.stops, func() {
+			server.Stop(ctx)
+			serving.Wait()
+			socket.setDeadline(time.Time{})
+		})
 	}
-	l.peers = grpc.NewServer(options...)
-	internalv1grpc.RegisterMembershipServiceServer(l.peers, l)
-	l.ops = &http.Server{
-		Handler: l, ReadHeaderTimeout: 10 * time.Second, TLSConfig: n.tls.ops.Clone(),
-		ErrorLog: n.handshakeLog("ops").errorLog(),
-	}
-	// What is wrong with a port is told by the server that has it next.
-	l.serving.Go(func() { _ = l.peers.Serve(l.lent[0]) })
-	l.serving.Go(func() { _ = gateway.ServeHTTP(l.ops, l.lent[1]) })
 	return l
 }
+
+func (l *lobby) newGRPCServer(p *port) server {
+	options := []grpc.ServerOption{grpc.ConnectionTimeout(helloTimeout)} // Stop waits for handshakes
+	if p.tls != nil {
+		options = append(options, grpc.Creds(credentials.NewTLS(p.tls)))
+	}
+	s := grpc.NewServer(options...)
+	internalv1grpc.RegisterMembershipServiceServer(s, l)
+	return serverFuncs{s.Serve, func(context.Context) { s.Stop() }}
+}
+
+func (l *lobby) newHTTPServer(p *port) server { return newHTTPServer(p, l, nil) }
 
 // show tells other nodes that this one has no cluster, and with whom it would make one.
 func (l *lobby) show(founders []string) {
@@ -67,11 +76,8 @@ func (l *lobby) waitFor(reason error) { l.reason.Store(new(reason.Error())) }
 
 // close gives the ports back, open.
 func (l *lobby) close() {
-	l.peers.Stop()
-	_ = l.ops.Close() // its listener does not fail to close
-	l.serving.Wait()
-	for _, lent := range l.lent {
-		lent.setDeadline(time.Time{})
+	for _, stop := range l.stops {
+		stop()
 	}
 }
 

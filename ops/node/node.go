@@ -3,315 +3,228 @@ package node
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"fmt"
-	"net"
-	"net/http"
-	"sync"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/access"
+	"github.com/flotillakv/flotilla/gateway/admin"
 	"github.com/flotillakv/flotilla/gateway/intercept"
-	"github.com/flotillakv/flotilla/gateway/meter"
-	"github.com/flotillakv/flotilla/gateway/peer"
-	"github.com/flotillakv/flotilla/gateway/route"
-	"github.com/flotillakv/flotilla/gateway/traces"
-	"github.com/flotillakv/flotilla/gateway/unread"
-	"github.com/flotillakv/flotilla/ops/datadir"
-	"github.com/flotillakv/flotilla/ops/internal/scrub"
 	"github.com/flotillakv/flotilla/placement"
-	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/host"
-	"github.com/flotillakv/flotilla/shards/store"
-	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// A Node is one running process's worth of Flotilla.
+// A Node is a running Flotilla server. It connects the components, each of which owns its own state.
 type Node struct {
-	cfg     Config
-	bootID  string // of this process
-	metrics *prometheus.Registry
-	dir     *datadir.Dir
-	// introduces is whether the node says to others where it is: not before it is
-	// sure that it is no copy.
-	introduces bool
-	// bootstraps is whether the node makes a new cluster.
-	bootstraps bool
-	// lobby answers for the node until it has its data directory; nil without BootstrapExpect.
-	lobby *lobby
-	// met are the nodes that answered at the start.
-	met []*internalv1.HelloResponse
-	// past is what the node has found out of its data directory's, and doubts whether
-	// replicas wait for more.
-	past       past
-	doubts     bool
-	damaged    damagedReplicas
-	ports      listeners
-	directory  *catalog.Directory
-	store      *store.Store // until the host takes it over
-	host       *host.Host   // nil without replicas, as are the scrubbers
-	scrubber   *scrub.Scrubber
-	comparer   *scrub.Scrubber // of rows
-	repair     repairState
-	router     *route.Router
-	catalog    *catalog.Catalog
-	membership *placement.Membership
-	seen       seen
-	skews      skews
-	gauges     gauges
-	loads      *placement.Loads
-	tls        tlsConfigs
-	meter      *meter.Meter
-	exec       *route.Executor
-	// authenticator finds out who makes a request, on all ports of tenants.
-	authenticator *intercept.Authenticator
-	keyUses       *intercept.KeyUses
-	guard         *intercept.Guard
-	requests      *intercept.Metrics
-	// repairableLogs are damaged Raft logs, until repairLogs has run.
-	repairableLogs []*host.DamagedLog
-	// peers are the other nodes; nil for one that is alone.
-	peers *peer.Pool
-	// proxies are believed in where a request came from, on all ports that have callers.
-	proxies intercept.Proxies
-	// access logs calls; nil if nobody wants that.
-	access *access.Log
-	// recent is the last lines of the log.
-	recent recentLog
-	// slow tells of operations that take long.
-	slow *shards.SlowLog
-	// tracing is nil if nobody wants traces.
-	tracing *traces.Tracer
-	// unread bounds the answers that callers do not take, on all ports of tenants.
-	unread *unread.Answers
-	// firstOperator is the credential of FirstOperatorFile; nil without one.
-	firstOperator *auth.OperatorKey
-	// admin serves operators; nil until the catalog can be reached.
-	admin   atomic.Pointer[http.Handler]
-	server  *gateway.Server
-	started time.Time
-	// bootTimeMs tells other nodes which of two processes of this one is the later.
-	bootTimeMs uint64
-	// registered is closed once the catalog knows this process as the node.
-	registered chan struct{}
-	// serving is whether all parts run: before and after, the operators' port
-	// tells of a node that starts or stops.
-	serving atomic.Bool
-	// filled is whether there was a time since the start when no shard waited for a replica here.
-	filled atomic.Bool
-	life   lifecycle
+	local        *localNode
+	telemetry    *telemetry
+	certs        *certificates
+	ports        *ports
+	peers        *peerClient
+	clocks       *clockMonitor
+	storage      *storage
+	discovery    *discovery
+	rollback     *rollbackCheck
+	routing      *routing
+	middleware   *middleware
+	scrubs       *scrubService
+	disk         *diskMonitor
+	load         *loadMonitor
+	registration *registration
+	admin        *adminService
+	health       *health
+	inspector    *inspector
 }
 
-// Run runs a node until ctx ends or a part of it fails. ready is called once,
-// when the node serves; an error of it ends the node.
+// newNode connects the components without starting them. Each depends only on those above it.
+func newNode(cfg Config) *Node {
+	local := &localNode{
+		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectory(),
+		started: time.Now(), registered: make(chan struct{}),
+	}
+	local.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	n := &Node{local: local, telemetry: &telemetry{localNode: local, access: access.New(cfg.AccessLog)}}
+	local.log = n.telemetry.recent.beside(cfg.Log)
+	n.telemetry.slow = shards.NewSlowLog(cfg.SlowOperation, local.log, local.metrics)
+	n.certs = &certificates{localNode: local}
+	n.ports = &ports{localNode: local, certs: n.certs}
+	n.peers = &peerClient{localNode: local, ports: n.ports}
+	n.clocks = &clockMonitor{localNode: local, peers: n.peers}
+	n.storage = &storage{localNode: local, telemetry: n.telemetry, ports: n.ports, peers: n.peers}
+	n.discovery = &discovery{localNode: local, ports: n.ports, peers: n.peers, clocks: n.clocks, storage: n.storage}
+	n.rollback = &rollbackCheck{localNode: local, peers: n.peers, storage: n.storage}
+	n.routing = &routing{localNode: local, telemetry: n.telemetry, peers: n.peers, storage: n.storage}
+	n.middleware = &middleware{localNode: local, routing: n.routing}
+	n.scrubs = &scrubService{localNode: local, peers: n.peers, storage: n.storage, routing: n.routing}
+	n.disk = &diskMonitor{localNode: local, storage: n.storage, routing: n.routing}
+	n.load = &loadMonitor{localNode: local, peers: n.peers, storage: n.storage, scrubs: n.scrubs}
+	n.registration = &registration{localNode: local, peers: n.peers, storage: n.storage, rollback: n.rollback, routing: n.routing}
+	n.admin = &adminService{localNode: local, routing: n.routing, config: n.adminConfig}
+	n.health = &health{localNode: local, clocks: n.clocks, storage: n.storage, rollback: n.rollback}
+	n.inspector = &inspector{localNode: local, telemetry: n.telemetry, certs: n.certs, peers: n.peers, health: n.health}
+	return n
+}
+
+// Run runs a node until ctx is done or a component fails. It calls ready once, when the node is serving. If ready
+// returns an error, the node stops.
 func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) error) (err error) {
 	cfg = cfg.WithDefaults()
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	proxies, err := intercept.ParseProxies(cfg.TrustedProxies)
-	if err != nil {
-		return err
-	}
 	if cfg.Gateway.Origins, err = intercept.ParseOrigins(cfg.AllowOrigins); err != nil {
 		return err
 	}
-	n := &Node{
-		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectory(),
-		proxies: proxies, started: time.Now(), registered: make(chan struct{}), access: access.New(cfg.AccessLog),
+	n := newNode(cfg)
+	if n.middleware.proxies, err = intercept.ParseProxies(cfg.TrustedProxies); err != nil {
+		return err
 	}
-	cfg.Log = n.recent.beside(cfg.Log)
-	n.cfg.Log = cfg.Log
-	n.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	n.slow = shards.NewSlowLog(cfg.SlowOperation, cfg.Log, n.metrics)
-
-	return n.life.run(ctx, []part{
-		{"the certificates", n.loadTLS}, // what is wrong with one is told first
-		{"the first operator's credential", n.loadFirstOperator},
-		{"the ports", n.listen}, // a taken port is told before anything is written
-		{"the names", n.checkNames},
-		{"the data directory", n.openDirectory}, // it says who the node is, and whether it may touch the data
-		{"the operators' port", n.serveOps},
-		{"the wait for room on the disk", n.awaitRoom},
-		{"the traces", n.startTracing},
-		{"the store", n.openStore},
-		{"the repair of the Raft log", n.repairLogs},
-		{"the shards", n.startHost},
-		{"the routing", n.startRouting},
-		{"the set-aside replicas", n.watchSetAside},
-		{"the replicas", n.startReplicas},    // those that ran here before: others may wait for them
-		{"the peer port", n.servePeers},      // so that others can reach them, and know the node
-		{"the disk watch", n.startDiskWatch}, // before callers come, so that a full disk is known
-		{"the membership", n.join},           // from then on the catalog knows the node
-		{"the placement", n.startPlacement},
-		{"the operators' service", n.startAdmin},
-		{"the recovery of an owner credential", n.watchNewOwners},
-		{"the metering", n.startMeter},
-		{"the etcd port", n.serveEtcd},
-		{"the SQS port", n.serveSQS},
-		{"the API", n.serve},       // from then on the node is ready
-		{"the hand-over", n.drain}, // last: it is the first to be undone
-	}, func(ctx context.Context) error {
-		if !n.settle(ctx) {
+	return n.local.life.run(ctx, n.parts(), func(ctx context.Context) error {
+		if !n.health.settle(ctx) {
 			return nil
 		}
 		return ready(ctx, n)
 	})
 }
 
-// fail ends the node.
-func (n *Node) fail(err error) { n.life.fail(err) }
-
-// hosts reports whether the node hosts replicas.
-func (n *Node) hosts() bool { return !n.cfg.GatewayOnly }
-
-// alone reports whether the node has no port for others.
-func (n *Node) alone() bool { return n.cfg.ListenPeer == "" }
-
-// nothing is how a part is stopped that has nothing to stop.
-func nothing() error { return nil }
-
-func (n *Node) openStore(context.Context) (func() error, error) {
-	if !n.hosts() {
-		return nothing, nil
-	}
-	if err := n.dir.CheckState(); err != nil && n.isOnlyNode() { // otherwise it is rebuilt like a missing database
-		return nil, err
-	}
-	n.repair.rebuilding.Store(store.HasQuarantined(n.storeConfig()))
-	st, err := store.Open(n.storeConfig())
-	if damage, ok := errors.AsType[*store.DamagedError](err); ok && !n.isOnlyNode() {
-		if err = n.verifyReplicas(nil, store.Stored{}); err == nil { // the engine cannot start on a damaged log
-			st, err = store.OpenPlaceholder(damage)
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	n.store = st
-	return func() error {
-		if n.host != nil {
-			return n.host.Store().Close()
-		}
-		return n.store.Close()
-	}, nil
+// parts returns the startup steps in order. They are undone in reverse.
+func (n *Node) parts() []part {
+	return slices.Concat([]part{
+		{"the certificates", n.certs.load},
+		{"the first operator's credential", n.admin.loadFirstOperator},
+		{"the ports", n.ports.listen}, // a port that is in use is reported before anything is written
+		{"the names", n.ports.checkNames},
+		{"the data directory", n.discovery.start},
+	}, n.servers(stageProbes), []part{
+		{"the wait for room on the disk", n.disk.awaitSpace},
+		{"the traces", n.telemetry.startTracing},
+		{"the store", n.storage.openStore},
+		{"the repair of the Raft log", n.storage.repairLogs},
+		{"the shards", n.storage.startHost},
+		{"the routing", n.routing.start},
+		{"the middleware", n.middleware.start},
+		{"the scrubbers", n.scrubs.start},
+		{"the set-aside replicas", (&setAsideWatcher{n.local, n.routing}).start},
+		{"the replicas", n.rollback.startReplicas}, // other nodes may need them for a quorum
+	}, n.servers(stagePeers), []part{
+		{"the disk watch", n.disk.start}, // a full disk must be known before clients connect
+		{"the membership", n.registration.join},
+		{"the placement", n.startPlacement},
+		{"the operators' service", n.admin.start},
+		{"the recovery of an owner credential", n.admin.watchNewOwners},
+		{"the metering", n.routing.startMeter},
+	}, n.servers(stageClients), n.servers(stageLast), []part{
+		{"the hand-over", n.registration.drain},
+		{"the readiness check", n.health.start}, // last, so that probes fail before anything stops
+	})
 }
 
-func (n *Node) storeConfig() store.Config {
-	cfg := n.cfg.Store
-	cfg.Dir, cfg.Logger, cfg.OnFatal, cfg.Verify = n.dir.State(), n.cfg.Log, n.fail, n.verify
-	if cfg.Exit = n.cfg.System.Exit; cfg.FS == nil {
-		cfg.FS = n.cfg.System.FS
+// An Endpoint describes an open port, for the startup banner.
+type Endpoint struct {
+	// Label names the port, and Hint is an optional note on how to use it.
+	Label, Hint string
+	// Address is a URL, or host:port if the port is Internal.
+	Address string
+	// Internal is set if only other nodes use the port.
+	Internal bool
+	// Console is the audience of the web console on this port, or empty if it has none.
+	Console string
+}
+
+// Endpoints returns the ports that a user needs to know about.
+func (n *Node) Endpoints() (list []Endpoint) {
+	for _, p := range n.ports.open {
+		if p.label != "" {
+			list = append(list, Endpoint{Label: p.label, Hint: p.hint, Address: p.endpoint(), Internal: p.internal, Console: p.console})
+		}
+	}
+	return list
+}
+
+// APIURL returns the advertised base URL of the API.
+func (n *Node) APIURL() string { return n.ports.get(apiListener).endpoint() }
+
+// OpsURL returns the base URL of the operator port.
+func (n *Node) OpsURL() string { return n.ports.get(opsListener).endpoint() }
+
+// EtcdURL returns the advertised URL of the etcd v3 API, which MemberList also reports.
+func (n *Node) EtcdURL() string { return n.ports.get(etcdListener).endpoint() }
+
+// SQSURL returns the SQS endpoint, or "" if SQS is disabled.
+func (n *Node) SQSURL() string { return n.ports.get(sqsListener).endpoint() }
+
+// PeerAddress returns the advertised peer address, or "" on a standalone node.
+func (n *Node) PeerAddress() string { return n.ports.get(peerListener).endpoint() }
+
+// Catalog returns the node's catalog client.
+func (n *Node) Catalog() *catalog.Catalog { return n.routing.catalog }
+
+// Name returns the node's name.
+func (n *Node) Name() string { return n.local.cfg.Name }
+
+// OperatorFile returns the path at which a cluster's first node stores the first operator credential.
+func (n *Node) OperatorFile() string { return n.admin.operatorFile() }
+
+// Ready implements gateway.Health. It returns why the node is not ready, such as a shard without a leader, a full
+// disk, or a catalog that has not been read yet.
+func (n *Node) Ready() error { return n.health.ready() }
+
+// Status implements gateway.Health.
+func (n *Node) Status() any { return n.health.status() }
+
+// Inspect implements gateway.Inspected. It works during startup and without other nodes. Profiles contain
+// function names and counts, but no memory contents.
+func (n *Node) Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte {
+	return n.inspector.inspect(ctx, profileSeconds)
+}
+
+func (n *Node) adminConfig() admin.Config {
+	cfg := admin.Config{
+		Loads: n.load.cluster, ShortenLog: n.storage.shortenLogOf, Inspect: n.inspector.inspectionOf, Scrub: n.scrubs.checkOf, Policy: n.local.cfg.policy(),
+		Catalog: n.routing.catalog, ClusterID: n.local.clusterID(), KV: n.routing.exec, Guard: n.middleware.guard, Metrics: n.middleware.requests, Now: n.local.cfg.System.Now, Log: n.local.log,
+	}
+	if n.storage.host != nil {
+		cfg.Leader = func(id shards.ShardID) string {
+			node, _ := n.storage.host.Leader(id)
+			return node
+		}
 	}
 	return cfg
 }
 
-// background runs a part on a goroutine, and returns what ends it and waits.
-func (n *Node) background(ctx context.Context, run func(context.Context) error) func() error {
-	// It ends in its turn, not with the node's context.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if err := run(ctx); err != nil {
-			n.fail(err)
+// startPlacement starts placement and the other background tasks.
+func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
+	local, host, cat := n.local, n.storage.host, n.routing.catalog
+	id, cfg, log := local.id(), local.cfg, local.log
+	n.load.cluster = placement.NewLoads(local.directory, n.load.of)
+	tasks := []func(context.Context) error{cat.Run, local.saveDirectory, n.middleware.keyUses.Run, n.load.run, n.certs.watchExpiry}
+	if host != nil {
+		agent := placement.NewAgent(id, keepingHost{doubtingHost{host, n.rollback}, n.storage, ctx}, cat, local.directory, log)
+		for _, r := range append(local.dir.Replicas(), local.dir.Outdated()...) {
+			if !host.HasReplica(r.Shard) {
+				agent.Lost(r.Shard, r.Replica)
+			}
 		}
-	}()
-	return func() error {
-		cancel()
-		<-done
-		return nil
+		repair := &storeRepair{localNode: local, storage: n.storage, scrubs: n.scrubs, catalog: cat, agent: agent}
+		tasks = append(tasks, agent.Run, n.scrubs.files.Run, n.scrubs.rows.Run, repair.run,
+			placement.NewReaper(id, host, cat, log).Run, placement.NewMover(id, host, cat, n.load.cluster, cfg.System.Now, log).Run)
 	}
-}
-
-// serveOps serves the operators' port from the start, so that a probe is told
-// that the node is starting while it replays its log.
-func (n *Node) serveOps(context.Context) (func() error, error) {
-	n.metrics.MustRegister(newClusterCollector(n.status, n.Ready))
-	protocols := new(http.Protocols)
-	protocols.SetHTTP1(true)
-	protocols.SetHTTP2(true)
-	protocols.SetUnencryptedHTTP2(true) // as probes of gRPC speak without TLS
-	server := &http.Server{
-		Protocols: protocols,
-		Handler:   gateway.OpsHandler(n, n.metrics, n.access.Handler(http.HandlerFunc(n.serveAdmin)), n.proxies), ReadHeaderTimeout: 10 * time.Second, TLSConfig: n.tls.ops,
-		ErrorLog: n.handshakeLog("ops").errorLog(),
-	}
-	var serving sync.WaitGroup
-	serving.Go(func() {
-		if err := gateway.ServeHTTP(server, n.ports.ops); !errors.Is(err, http.ErrServerClosed) {
-			n.fail(fmt.Errorf("serve the operators' port: %w", err))
+	if host != nil && cfg.Backups.To != "" {
+		backUp, err := newBackupTask(local, host, n.adminConfig())
+		if err != nil {
+			return nil, err
 		}
-	})
-	return func() error {
-		err := server.Close()
-		serving.Wait()
-		return err
-	}, nil
-}
-
-func (n *Node) serve(ctx context.Context) (func() error, error) {
-	cfg := n.cfg.Gateway
-	cfg.TLS, cfg.ClusterID, cfg.APIURL, cfg.Proxies = n.tls.api, n.dir.Identity().ClusterID, n.directory.APIURL, n.proxies
-	cfg.Unread, cfg.Tracing, cfg.Access, cfg.Ready = n.unread, n.tracing, n.access, n.Ready
-	cfg.ErrorLog = n.handshakeLog("api").errorLog()
-	n.server = gateway.New(cfg, n.exec, n.catalog, n.authenticator, n.requests, n.cfg.Log)
-	stop := n.servePort(ctx, n.ports.api, n.server.Serve, answeredBy, func(ctx context.Context) {
-		n.serving.Store(false)
-		if err := n.server.Stop(ctx); err != nil {
-			n.cfg.Log.Warn("requests were cut off that were not answered in time", "err", err)
-		}
-	})
-	n.serving.Store(true)
-	return stop, nil
-}
-
-// servePort serves a port on a goroutine, and returns a function that stops it. by is how long after the beginning of the node's stop that has to end.
-func (n *Node) servePort(ctx context.Context, port net.Listener, serve func(net.Listener) error, by time.Duration, stop func(context.Context)) func() error {
-	var serving sync.WaitGroup
-	serving.Go(func() {
-		if err := serve(port); err != nil {
-			n.fail(err)
-		}
-	})
-	return func() error {
-		ctx, cancel := n.life.until(ctx, by)
-		defer cancel()
-		stop(ctx)
-		serving.Wait()
-		return nil
+		tasks = append(tasks, backUp)
 	}
-}
-
-// APIURL is the base URL of the API, as others reach it.
-func (n *Node) APIURL() string { return urlOf(n.tls.api != nil, n.ports.advertised.api) }
-
-// OpsURL is the base URL of the operators' port.
-func (n *Node) OpsURL() string { return urlOf(n.tls.ops != nil, n.ports.ops.Addr().String()) }
-
-// EtcdURL is the address of the etcd v3 API as etcd's clients take it, and as
-// MemberList tells it to them.
-func (n *Node) EtcdURL() string { return urlOf(n.tls.etcd != nil, n.ports.advertised.etcd) }
-
-// PeerAddress is where other nodes reach this one, "" if they do not.
-func (n *Node) PeerAddress() string { return n.ports.advertised.peer }
-
-func urlOf(encrypted bool, address string) string {
-	if encrypted {
-		return "https://" + address
+	if host != nil && !cfg.standalone() {
+		loop := placement.NewLoop(id, host, cat, local.directory, n.load.cluster, cfg.policy(), local.metrics, cfg.System.Now, log)
+		tasks = append(tasks, n.disk.yieldWhileFull, loop.Run)
 	}
-	return "http://" + address
+	if !cfg.standalone() {
+		tasks = append(tasks, n.registration.keepAlive, n.clocks.run)
+	}
+	return local.life.background(ctx, tasks...), nil
 }
-
-// Catalog is the node's catalog.
-func (n *Node) Catalog() *catalog.Catalog { return n.catalog }
-
-// Name is what its operator calls the node.
-func (n *Node) Name() string { return n.cfg.Name }

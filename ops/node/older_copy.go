@@ -45,8 +45,14 @@ import (
 // files were made anew. The second is also true of a directory that was moved by copying,
 // until the cluster has taken the node in.
 
-// past is what the node has found out about that.
-type past struct {
+// rollbackCheck is what the node has found out about that.
+type rollbackCheck struct {
+	*localNode
+	peers   *peerClient
+	storage *storage
+	// unresolved is set if some replicas had to wait for other nodes at startup.
+	unresolved bool
+
 	mu waitlock.Mutex
 	// memory is what other nodes are told of the replicas here.
 	memory map[shards.ShardID]internalv1.Memory
@@ -78,57 +84,80 @@ var (
 	errPastOlder   = errors.New("this data directory is an older copy, and replicas wait for other nodes: start them; if they are lost for good, and what was written since the copy may be lost, start this node with --accept-older-copy")
 )
 
+// startReplicas starts the replicas that ran here before, without asking anybody:
+// the catalog itself may need them. A new cluster begins with its system shard.
+func (c *rollbackCheck) startReplicas(context.Context) (func() error, error) {
+	if err := c.noteStart(); err != nil {
+		return nil, err
+	}
+	if !c.cfg.hosts() {
+		return nothing, nil
+	}
+	for _, r := range c.dir.Outdated() {
+		c.storage.host.Distrust(r.Shard, r.Replica)
+	}
+	c.unresolved = c.settlePast(c.peers.met) != nil
+	if c.bootstraps && len(c.dir.Replicas()) == 0 {
+		if err := c.storage.host.StartReplica(shards.ReplicaSpec{Shard: shards.SystemShard, Replica: shards.FirstReplica, First: true}); err != nil {
+			return nil, err
+		}
+	} else if err := c.storage.startKnown(c.unresolved && c.dir.IsCopied()); err != nil {
+		return nil, err
+	}
+	return nothing, datadir.EndFounding(c.dir.Path())
+}
+
 // noteStart records that this process uses the data directory.
-func (n *Node) noteStart() error {
-	if n.cfg.AcceptOlderCopy {
-		if err := n.dir.Trust(); err != nil {
+func (c *rollbackCheck) noteStart() error {
+	if c.cfg.AcceptOlderCopy {
+		if err := c.dir.Trust(); err != nil {
 			return err
 		}
 	}
-	recorded := n.directory.Node(n.dir.Identity().NodeID)
-	if n.forgot(recorded) {
+	recorded := c.directory.Node(c.id())
+	if c.forgot(recorded) {
 		recorded = nil // what becomes of its replicas is not settled yet
 	}
-	return n.dir.NoteStart(n.bootID, recorded.GetBootId())
+	return c.dir.NoteStart(c.bootID, recorded.GetBootId())
 }
 
 // forgot reports whether the node was started, as others recorded, on another state of the
 // data directory than this one.
-func (n *Node) forgot(recorded *internalv1.NodeRecord) bool {
-	return !n.cfg.AcceptOlderCopy && catalog.SupportedLevel(recorded) >= levelStarts && recorded.GetBootId() != n.bootID && n.dir.IsOlderCopy(recorded.GetBootId())
+func (c *rollbackCheck) forgot(recorded *internalv1.NodeRecord) bool {
+	return !c.cfg.AcceptOlderCopy && catalog.SupportedLevel(recorded) >= levelStarts && recorded.GetBootId() != c.bootID && c.dir.IsOlderCopy(recorded.GetBootId())
 }
 
 // askPast waits until it is settled what this node's replicas do.
-func (n *Node) askPast(ctx context.Context) error {
-	if !n.doubts {
+func (c *rollbackCheck) askPast(ctx context.Context) error {
+	if !c.unresolved {
 		return nil
 	}
-	err := again(ctx, n.cfg.Log, "asking others about this node's past", func(ctx context.Context) error {
-		addresses := n.others()
-		found, err := n.meet(ctx, addresses)
+	err := again(ctx, c.log, "asking others about this node's past", func(ctx context.Context) error {
+		addresses := c.peers.others()
+		found, err := c.peers.meet(ctx, addresses)
 		if len(addresses) > meetMax { // so not all of them were asked
-			companions, _ := n.meet(ctx, n.companions())
+			companions, _ := c.peers.meet(ctx, c.companions())
 			found = append(found, companions...)
 		}
-		if err := n.checkGivenUp(found); err != nil {
+		if err := c.checkGivenUp(found); err != nil {
 			return final(err)
 		}
-		if waits := n.settlePast(found); waits != nil {
+		if waits := c.settlePast(found); waits != nil {
 			return errors.Join(waits, err)
 		}
 		return nil
 	})
-	if err != nil || n.host == nil {
+	if err != nil || c.storage.host == nil {
 		return err
 	}
-	return n.startKnown(false)
+	return c.storage.startKnown(false)
 }
 
-// waits reports whether replicas here wait for other nodes.
-func (p *past) waits() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, memory := range p.memory {
+// isWaiting reports whether replicas here wait for other nodes.
+func (c *rollbackCheck) isWaiting() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, memory := range c.memory {
 		if isWaiting(memory) {
 			return true
 		}
@@ -140,15 +169,15 @@ func (p *past) waits() bool {
 // start yet, because their disk may have been put back to an older copy.
 type doubtingHost struct {
 	*host.Host
-	node *Node
+	rollback *rollbackCheck
 }
 
 // StartReplica implements placement.Host.
 func (h doubtingHost) StartReplica(spec shards.ReplicaSpec) error {
-	p := &h.node.past
-	p.mu.Lock()
-	defer p.mu.Unlock() // or it could be given up between the question and the start
-	if isWaiting(p.memory[spec.Shard]) && h.node.dir.HasReplica(spec.Shard, spec.Replica) {
+	c := h.rollback
+	c.mu.Lock()
+	defer c.mu.Unlock() // or it could be given up between the question and the start
+	if isWaiting(c.memory[spec.Shard]) && c.dir.HasReplica(spec.Shard, spec.Replica) {
 		return errPastOlder
 	}
 	return h.Host.StartReplica(spec)
@@ -160,45 +189,45 @@ func isWaiting(m internalv1.Memory) bool {
 
 // settlePast has replicas take part or give way, as far as those that were met can tell, and
 // isolates the others. It returns why there are any.
-func (n *Node) settlePast(found []*internalv1.HelloResponse) error {
-	id := n.dir.Identity()
-	answers := n.answersOf(found)
+func (c *rollbackCheck) settlePast(found []*internalv1.HelloResponse) error {
+	id := c.dir.Identity()
+	answers := c.answersOf(found)
 	for _, other := range answers {
-		n.directory.Seed(other.GetDirectory()) // it says which replicas there are
+		c.directory.Seed(other.GetDirectory()) // it says which replicas there are
 	}
-	recorded := n.directory.Node(id.NodeID)
-	forgot, known := n.forgot(recorded), false
+	recorded := c.directory.Node(id.NodeID)
+	forgot, known := c.forgot(recorded), false
 	for _, other := range answers {
 		word := other.GetDirectory().GetNodes()[id.NodeID]
-		forgot, known = forgot || n.forgot(word), known || word != nil
+		forgot, known = forgot || c.forgot(word), known || word != nil
 	}
-	replicas := n.dir.Replicas()
+	replicas := c.dir.Replicas()
 	// What is no copy says whether there are other voters; a copy has to ask, if it knows whom.
-	others := slices.ContainsFunc(replicas, func(r datadir.Replica) bool { return n.replaceable(r.Shard, r.Replica) }) ||
-		n.dir.IsCopied() && len(n.others()) > 0
+	others := slices.ContainsFunc(replicas, func(r datadir.Replica) bool { return c.replaceable(r.Shard, r.Replica) }) ||
+		c.dir.IsCopied() && len(c.peers.others()) > 0
 	switch {
 	case forgot:
-		return n.settleOlder(answers)
-	case known, !others, recorded == nil, n.alone(), n.cfg.AcceptOlderCopy: // one that was forgotten joins anew
-		n.takePart(replicas, answers)
+		return c.settleOlder(answers)
+	case known, !others, recorded == nil, c.cfg.standalone(), c.cfg.AcceptOlderCopy: // one that was forgotten joins anew
+		c.takePart(replicas, answers)
 		return nil
 	default:
-		n.past.mu.Lock()
-		defer n.past.mu.Unlock()
-		n.past.memory = make(map[shards.ShardID]internalv1.Memory)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.memory = make(map[shards.ShardID]internalv1.Memory)
 		for _, r := range replicas {
-			n.past.memory[r.Shard] = internalv1.Memory_MEMORY_UNSURE
+			c.memory[r.Shard] = internalv1.Memory_MEMORY_UNSURE
 		}
-		n.isolate(n.past.memory)
+		c.isolate(c.memory)
 		return errPastUnknown
 	}
 }
 
 // answersOf are the answers of other nodes of the cluster, by node.
-func (n *Node) answersOf(found []*internalv1.HelloResponse) map[string]*internalv1.HelloResponse {
+func (c *rollbackCheck) answersOf(found []*internalv1.HelloResponse) map[string]*internalv1.HelloResponse {
 	answers := make(map[string]*internalv1.HelloResponse)
 	for _, other := range found {
-		if other.GetClusterId() == n.dir.Identity().ClusterID && other.GetNodeId() != n.dir.Identity().NodeID {
+		if other.GetClusterId() == c.clusterID() && other.GetNodeId() != c.id() {
 			answers[other.GetNodeId()] = other
 		}
 	}
@@ -206,90 +235,88 @@ func (n *Node) answersOf(found []*internalv1.HelloResponse) map[string]*internal
 }
 
 // isolate lets the replicas in that do not wait.
-func (n *Node) isolate(memory map[shards.ShardID]internalv1.Memory) {
+func (c *rollbackCheck) isolate(memory map[shards.ShardID]internalv1.Memory) {
 	var waiting []shards.ShardID
 	for shard, m := range memory {
 		if isWaiting(m) {
 			waiting = append(waiting, shard)
 		}
 	}
-	if n.host != nil {
-		n.host.Isolate(waiting)
+	if c.storage.host != nil {
+		c.storage.host.Isolate(waiting)
 	}
 }
 
 // takePart lets in the replicas of a directory that nobody knows to be an older copy.
-func (n *Node) takePart(replicas []datadir.Replica, answers map[string]*internalv1.HelloResponse) {
-	p := &n.past
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.memory = make(map[shards.ShardID]internalv1.Memory)
+func (c *rollbackCheck) takePart(replicas []datadir.Replica, answers map[string]*internalv1.HelloResponse) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.memory = make(map[shards.ShardID]internalv1.Memory)
 	forgotten := 0
-	if n.dir.IsCopied() {
+	if c.dir.IsCopied() {
 		for _, r := range replicas {
-			p.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
-			if b := n.ballot(r.Shard, answers); n.replaceable(r.Shard, r.Replica) && !b.remembers() {
+			c.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
+			if b := c.ballot(r.Shard, answers); c.replaceable(r.Shard, r.Replica) && !b.remembers() {
 				forgotten++
 			}
 		}
 	}
 	if forgotten > 0 {
-		n.cfg.Log.Warn("this data directory and those of most other nodes are copies, and the cluster goes on from them: what was written since is lost, unless a node that runs has it",
-			"data_dir", n.cfg.DataDir, "replicas", forgotten)
+		c.log.Warn("this data directory and those of most other nodes are copies, and the cluster goes on from them: what was written since is lost, unless a node that runs has it",
+			"data_dir", c.cfg.DataDir, "replicas", forgotten)
 	}
-	n.isolate(p.memory)
+	c.isolate(c.memory)
 }
 
 // settleOlder settles what becomes of the replicas of an older copy, one by one.
-func (n *Node) settleOlder(answers map[string]*internalv1.HelloResponse) error {
-	p := &n.past
-	p.mu.Lock() // who asks from now on is told what is settled here
-	defer p.mu.Unlock()
-	if p.kept == nil {
-		n.cfg.Log.Error("this data directory is an older copy of what the node had: its replicas take no part, and are replaced once a quorum of other nodes runs. Start these. If they are lost, and what was written since the copy may be lost, start this node with --accept-older-copy",
-			"data_dir", n.cfg.DataDir)
-		p.kept, p.without = make(map[shards.ShardID]bool), make(map[string]string)
+func (c *rollbackCheck) settleOlder(answers map[string]*internalv1.HelloResponse) error {
+	c.mu.Lock() // who asks from now on is told what is settled here
+	defer c.mu.Unlock()
+	if c.kept == nil {
+		c.log.Error("this data directory is an older copy of what the node had: its replicas take no part, and are replaced once a quorum of other nodes runs. Start these. If they are lost, and what was written since the copy may be lost, start this node with --accept-older-copy",
+			"data_dir", c.cfg.DataDir)
+		c.kept, c.without = make(map[shards.ShardID]bool), make(map[string]string)
 	}
-	left := strings.HasPrefix(n.directory.Node(n.dir.Identity().NodeID).GetBootId(), leftBehind)
+	left := strings.HasPrefix(c.directory.Node(c.id()).GetBootId(), leftBehind)
 	for _, other := range answers {
-		left = left || strings.HasPrefix(other.GetDirectory().GetNodes()[n.dir.Identity().NodeID].GetBootId(), leftBehind)
+		left = left || strings.HasPrefix(other.GetDirectory().GetNodes()[c.id()].GetBootId(), leftBehind)
 	}
-	waited, hasty, waits := !p.hasty.IsZero() && time.Since(p.hasty) > startsWithin, false, false
-	p.memory = make(map[shards.ShardID]internalv1.Memory)
-	for _, r := range n.replicasOnRecord() {
-		p.memory[r.Shard] = internalv1.Memory_MEMORY_OLDER
-		b := n.ballot(r.Shard, answers)
-		fate, early := b.judge(n.dir.Identity().NodeID)
+	waited, hasty, waits := !c.hasty.IsZero() && time.Since(c.hasty) > startsWithin, false, false
+	c.memory = make(map[shards.ShardID]internalv1.Memory)
+	for _, r := range c.replicasOnRecord() {
+		c.memory[r.Shard] = internalv1.Memory_MEMORY_OLDER
+		b := c.ballot(r.Shard, answers)
+		fate, early := b.judge(c.id())
 		hasty = hasty || early
 		switch {
-		case p.kept[r.Shard]:
-			p.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
-		case fate == givesWay && (!early || waited), slices.Contains(n.dir.Outdated(), r), !n.dir.HasReplica(r.Shard, r.Replica), n.host == nil:
-			p.memory[r.Shard] = internalv1.Memory_MEMORY_REPLACED
-			n.distrust(r)
+		case c.kept[r.Shard]:
+			c.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
+		case fate == givesWay && (!early || waited), slices.Contains(c.dir.Outdated(), r), !c.dir.HasReplica(r.Shard, r.Replica), c.storage.host == nil:
+			c.memory[r.Shard] = internalv1.Memory_MEMORY_REPLACED
+			c.storage.distrust(r)
 		case fate == takesPart && (!early || waited) && !left:
-			p.memory[r.Shard], p.kept[r.Shard] = internalv1.Memory_MEMORY_COPIED, true
+			c.memory[r.Shard], c.kept[r.Shard] = internalv1.Memory_MEMORY_COPIED, true
 			for _, node := range b.absent() {
-				p.without[node] = cmp.Or(p.without[node], leftBehind+rand.Text())
+				c.without[node] = cmp.Or(c.without[node], leftBehind+rand.Text())
 			}
-			n.cfg.Log.Error("most nodes of a shard were put back to older copies, and it goes on from these: what was written since is lost, unless a node that runs has it",
+			c.log.Error("most nodes of a shard were put back to older copies, and it goes on from these: what was written since is lost, unless a node that runs has it",
 				"shard_id", uint64(r.Shard), "replica_id", r.Replica, "left_behind", b.absent())
 		default:
 			waits = true
 		}
 	}
-	for _, r := range n.dir.Replicas() {
-		if !n.replaceable(r.Shard, r.Replica) && n.mayHaveMore(r.Shard, answers) {
-			p.memory[r.Shard], waits = internalv1.Memory_MEMORY_OLDER, true
+	for _, r := range c.dir.Replicas() {
+		if !c.replaceable(r.Shard, r.Replica) && c.mayHaveMore(r.Shard, answers) {
+			c.memory[r.Shard], waits = internalv1.Memory_MEMORY_OLDER, true
 		}
 	}
 	switch {
 	case !hasty:
-		p.hasty = time.Time{}
-	case p.hasty.IsZero():
-		p.hasty = time.Now()
+		c.hasty = time.Time{}
+	case c.hasty.IsZero():
+		c.hasty = time.Now()
 	}
-	n.isolate(p.memory)
+	c.isolate(c.memory)
 	if waits {
 		return errPastOlder
 	}
@@ -299,9 +326,9 @@ func (n *Node) settleOlder(answers map[string]*internalv1.HelloResponse) error {
 // mayHaveMore reports whether a shard that has no voters but one here, as far as is known, may have
 // got others since the directory was copied. Those who were met may know less than they have:
 // they are told of the catalog's changes, and may have ended before.
-func (n *Node) mayHaveMore(shard shards.ShardID, answers map[string]*internalv1.HelloResponse) bool {
-	for id, node := range n.directory.Nodes() {
-		if id == n.dir.Identity().NodeID || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED {
+func (c *rollbackCheck) mayHaveMore(shard shards.ShardID, answers map[string]*internalv1.HelloResponse) bool {
+	for id, node := range c.directory.Nodes() {
+		if id == c.id() || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED {
 			continue
 		}
 		if answer := answers[id]; answer == nil || slices.Contains(answer.GetShards(), uint64(shard)) {
@@ -311,21 +338,10 @@ func (n *Node) mayHaveMore(shard shards.ShardID, answers map[string]*internalv1.
 	return false
 }
 
-// distrust gives a replica up.
-func (n *Node) distrust(r datadir.Replica) {
-	if n.host != nil {
-		n.host.Distrust(r.Shard, r.Replica)
-		return
-	}
-	if err := n.dir.DistrustReplica(r.Shard, r.Replica); err != nil {
-		n.cfg.Log.Error("it is not kept that a replica must not start again", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", err)
-	}
-}
-
 // ballot is what the voters of a shard say. It needs past.mu.
-func (n *Node) ballot(shard shards.ShardID, answers map[string]*internalv1.HelloResponse) ballot {
+func (c *rollbackCheck) ballot(shard shards.ShardID, answers map[string]*internalv1.HelloResponse) ballot {
 	b := ballot{memory: make(map[string]internalv1.Memory)}
-	for _, r := range n.directory.Placement(shard).GetReplicas() {
+	for _, r := range c.directory.Placement(shard).GetReplicas() {
 		node := r.GetNodeId()
 		if r.GetState() != internalv1.ReplicaState_REPLICA_STATE_VOTER {
 			continue
@@ -333,11 +349,11 @@ func (n *Node) ballot(shard shards.ShardID, answers map[string]*internalv1.Hello
 		b.voters = append(b.voters, node)
 		if answer, ok := answers[node]; ok {
 			b.memory[node] = answer.GetMemory()[uint64(shard)]
-		} else if time.Since(n.past.askedBy[node]) < askedLately {
+		} else if time.Since(c.askedBy[node]) < askedLately {
 			b.memory[node] = internalv1.Memory_MEMORY_UNSURE // it has just started
 		}
-		if node == n.dir.Identity().NodeID {
-			b.memory[node] = n.past.memory[shard]
+		if node == c.id() {
+			b.memory[node] = c.memory[shard]
 		}
 	}
 	return b
@@ -345,32 +361,31 @@ func (n *Node) ballot(shard shards.ShardID, answers map[string]*internalv1.Hello
 
 // tellPast adds to an answer what another node must know of this one's past. It is for the
 // node that asks.
-func (n *Node) tellPast(asks string, answer *internalv1.HelloResponse) {
-	outdated := append(n.dir.Outdated(), n.damaged.all()...)
-	p := &n.past
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if n.directory.Node(asks) != nil { // so there is a bound
-		if p.askedBy == nil {
-			p.askedBy = make(map[string]time.Time)
+func (c *rollbackCheck) tellPast(asks string, answer *internalv1.HelloResponse) {
+	outdated := append(c.dir.Outdated(), c.storage.damaged.all()...)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.directory.Node(asks) != nil { // so there is a bound
+		if c.askedBy == nil {
+			c.askedBy = make(map[string]time.Time)
 		}
-		p.askedBy[asks] = time.Now()
+		c.askedBy[asks] = time.Now()
 	}
-	for _, r := range n.dir.Replicas() {
+	for _, r := range c.dir.Replicas() {
 		answer.Shards = append(answer.Shards, uint64(r.Shard))
 	}
 	answer.Memory = make(map[uint64]internalv1.Memory)
-	for shard, memory := range p.memory {
+	for shard, memory := range c.memory {
 		answer.Memory[uint64(shard)] = memory
 	}
-	for _, r := range n.replicasOnRecord() {
+	for _, r := range c.replicasOnRecord() {
 		if slices.Contains(outdated, r) {
 			answer.Memory[uint64(r.Shard)] = internalv1.Memory_MEMORY_REPLACED
 		}
 	}
-	if len(p.without) > 0 {
+	if len(c.without) > 0 {
 		answer.Directory = proto.CloneOf(answer.GetDirectory())
-		for id, process := range p.without {
+		for id, process := range c.without {
 			if node := answer.GetDirectory().GetNodes()[id]; node != nil {
 				node.BootId = process
 			}
@@ -380,41 +395,40 @@ func (n *Node) tellPast(asks string, answer *internalv1.HelloResponse) {
 
 // settleWith settles what only the catalog knows: that this node was started since its
 // directory was copied, though nobody who was asked knew it.
-func (n *Node) settleWith(recorded *internalv1.NodeRecord, found []*internalv1.HelloResponse) error {
-	if !n.forgot(recorded) {
+func (c *rollbackCheck) settleWith(recorded *internalv1.NodeRecord, found []*internalv1.HelloResponse) error {
+	if !c.forgot(recorded) {
 		return nil
 	}
-	answers, outdated := n.answersOf(found), n.dir.Outdated()
-	p := &n.past
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	answers, outdated := c.answersOf(found), c.dir.Outdated()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var gone []datadir.Replica
-	for _, r := range n.replicasOnRecord() {
-		if p.kept[r.Shard] || slices.Contains(outdated, r) {
+	for _, r := range c.replicasOnRecord() {
+		if c.kept[r.Shard] || slices.Contains(outdated, r) {
 			continue
 		}
-		b := n.ballot(r.Shard, answers)
-		b.memory[n.dir.Identity().NodeID] = internalv1.Memory_MEMORY_OLDER
+		b := c.ballot(r.Shard, answers)
+		b.memory[c.id()] = internalv1.Memory_MEMORY_OLDER
 		switch fate := b.review(); {
-		case n.host == nil, fate == givesWay: // without a host it cannot take part
+		case c.storage.host == nil, fate == givesWay: // without a host it cannot take part
 			gone = append(gone, r)
 		case fate == waits:
 			return errors.New("another node is not sure yet whether its data directory is an older copy")
 		}
 	}
 	for _, r := range gone {
-		n.cfg.Log.Error("this data directory is an older copy of what the node had: a replica is given up, and another one takes its place",
+		c.log.Error("this data directory is an older copy of what the node had: a replica is given up, and another one takes its place",
 			"shard_id", uint64(r.Shard), "replica_id", r.Replica)
-		n.distrust(r)
+		c.storage.distrust(r)
 	}
-	return n.dir.NoteStart(n.bootID, recorded.GetBootId())
+	return c.dir.NoteStart(c.bootID, recorded.GetBootId())
 }
 
 // leaveBehind has the catalog know who was left behind.
-func (n *Node) leaveBehind(ctx context.Context, records *catalog.Records) error {
-	n.past.mu.Lock()
-	without := maps.Clone(n.past.without)
-	n.past.mu.Unlock()
+func (c *rollbackCheck) leaveBehind(ctx context.Context, cat *catalog.Catalog, records *catalog.Records) error {
+	c.mu.Lock()
+	without := maps.Clone(c.without)
+	c.mu.Unlock()
 	change, left := records.Change(), false
 	for id, process := range without {
 		node := records.Directory.GetNodes()[id]
@@ -428,26 +442,26 @@ func (n *Node) leaveBehind(ctx context.Context, records *catalog.Records) error 
 	if !left {
 		return nil
 	}
-	if err := n.catalog.Commit(ctx, change); err != nil {
+	if err := cat.Commit(ctx, change); err != nil {
 		return fmt.Errorf("note which nodes were left behind: %w", err)
 	}
 	return nil
 }
 
 // endDoubts ends the doubts about the data directory: the cluster has taken the node in.
-func (n *Node) endDoubts() error {
-	n.past.mu.Lock()
-	n.past.memory, n.past.without = nil, nil
-	n.past.mu.Unlock()
-	return n.dir.Settle()
+func (c *rollbackCheck) endDoubts() error {
+	c.mu.Lock()
+	c.memory, c.without = nil, nil
+	c.mu.Unlock()
+	return c.dir.Settle()
 }
 
 // companions are the peer addresses of the nodes that have voters of this node's shards.
-func (n *Node) companions() []string {
+func (c *rollbackCheck) companions() []string {
 	addresses := make(map[string]bool)
-	for _, r := range n.replicasOnRecord() {
-		for _, other := range n.directory.Placement(r.Shard).GetReplicas() {
-			if address := n.peerAddress(other.GetNodeId()); address != "" && other.GetNodeId() != n.dir.Identity().NodeID {
+	for _, r := range c.replicasOnRecord() {
+		for _, other := range c.directory.Placement(r.Shard).GetReplicas() {
+			if address := c.peers.peerAddress(other.GetNodeId()); address != "" && other.GetNodeId() != c.id() {
 				addresses[address] = true
 			}
 		}
@@ -457,11 +471,11 @@ func (n *Node) companions() []string {
 
 // replicasOnRecord are this node's replicas that others can replace, whether the data
 // directory knows them or not.
-func (n *Node) replicasOnRecord() (list []datadir.Replica) {
-	for id, placed := range n.directory.Records().GetPlacements() {
+func (c *rollbackCheck) replicasOnRecord() (list []datadir.Replica) {
+	for id, placed := range c.directory.Records().GetPlacements() {
 		for _, r := range placed.GetReplicas() {
-			if r.GetNodeId() == n.dir.Identity().NodeID && r.GetState() != internalv1.ReplicaState_REPLICA_STATE_ADDING &&
-				n.replaceable(shards.ShardID(id), r.GetReplicaId()) {
+			if r.GetNodeId() == c.id() && r.GetState() != internalv1.ReplicaState_REPLICA_STATE_ADDING &&
+				c.replaceable(shards.ShardID(id), r.GetReplicaId()) {
 				list = append(list, datadir.Replica{Shard: shards.ShardID(id), Replica: r.GetReplicaId()})
 			}
 		}

@@ -28,13 +28,12 @@ func (o *ownOperator) Operator(_ context.Context, name string) (*catalog.Operato
 }
 
 // asOperator makes a client of the node's own AdminService, whose acts stand in the audit log under a name.
-func (n *Node) asOperator(name string) (adminv1connect.AdminServiceClient, error) {
+func asOperator(cfg admin.Config, name string) (adminv1connect.AdminServiceClient, error) {
 	key, secret, err := auth.GenerateOperatorKey(name, rand.Reader)
 	if err != nil {
 		return nil, err
 	}
 	hash := key.Hash()
-	cfg := n.adminConfig()
 	cfg.Operators = &ownOperator{Name: name, SecretHash: hash[:], Role: catalog.RoleOwner}
 	_, handler := admin.Handler(cfg)
 	bearer := connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {

@@ -9,8 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/ops/clock"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -46,83 +45,69 @@ type repairState struct {
 	rebuilding atomic.Bool
 }
 
-// storeProblem describes the damage and the state of its repair, or is "" if the store is healthy.
-func (n *Node) storeProblem() string {
-	if n.host == nil {
-		return ""
-	}
-	if damage := n.host.Store().Damage(); damage != nil {
-		next := "The other replicas are being verified"
-		if blocked := n.repair.blocked.Load(); blocked != nil {
-			next = "The rebuild is blocked: " + *blocked
-		}
-		return fmt.Sprintf("the store is damaged: %s: %s. %s", damage.File, damage.Reason, next)
-	}
-	if n.repair.rebuilding.Load() {
-		return "the store was damaged, and is being rebuilt from the other nodes"
-	}
-	return ""
+// storeRepair rebuilds a damaged store.
+type storeRepair struct {
+	*localNode
+	storage *storage
+	scrubs  *scrubService
+
+	catalog *catalog.Catalog
+	agent   *placement.Agent
 }
 
-func (n *Node) storeDamagedGauge() prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "flotilla_store_damaged", Help: "1 from when damage is found in the node's store until the store has been rebuilt.",
-	}, func() float64 { return oneIf(n.storeProblem() != "") })
-}
-
-// repairStore rebuilds the store whenever it is damaged, until ctx ends.
-func (n *Node) repairStore(ctx context.Context, agent *placement.Agent) error {
+// run rebuilds the store whenever it is damaged, until ctx ends.
+func (s *storeRepair) run(ctx context.Context) error {
 	for {
-		st := n.host.Store()
-		n.finishRebuild(ctx, st)
+		st := s.storage.host.Store()
+		s.finishRebuild(ctx, st)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-st.Damaged():
 		}
-		n.cfg.Log.Error("the store is damaged: check the disk", "file", st.Damage().File, "reason", st.Damage().Reason)
-		if !n.awaitRepairable(ctx) {
+		s.log.Error("the store is damaged: check the disk", "file", st.Damage().File, "reason", st.Damage().Reason)
+		if !s.awaitRepairable(ctx) {
 			return nil
 		}
-		if err := n.replaceStore(ctx, agent); err != nil && ctx.Err() == nil {
+		if err := s.replaceStore(ctx); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("replace the damaged store: %w", err)
 		}
 	}
 }
 
 // awaitRepairable takes steps 1 and 2. It returns false if ctx ends first.
-func (n *Node) awaitRepairable(ctx context.Context) bool {
-	defer n.repair.blocked.Store(nil)
+func (s *storeRepair) awaitRepairable(ctx context.Context) bool {
+	defer s.storage.repair.blocked.Store(nil)
 	var yieldAt time.Time
-	quorums := quorumCheck{node: n}
+	quorums := quorumCheck{localNode: s.localNode, catalog: s.catalog, host: s.storage.host, scrubOf: s.scrubs.scrubOf}
 	for range clock.Every(ctx, repairEvery) {
-		if !time.Now().Before(yieldAt) && !n.yieldOnce(ctx) {
+		if !time.Now().Before(yieldAt) && !s.storage.transferLeadership(ctx) {
 			yieldAt = time.Now().Add(repairYieldEvery)
 		}
-		err := n.checkRepairable(ctx, &quorums)
+		err := s.checkRepairable(ctx, &quorums)
 		if err == nil || ctx.Err() != nil {
 			break
 		}
-		if before := n.repair.blocked.Swap(new(err.Error())); before == nil || *before != err.Error() {
-			n.cfg.Log.Error("the damaged store is kept, because its rebuild is blocked", "err", err)
+		if before := s.storage.repair.blocked.Swap(new(err.Error())); before == nil || *before != err.Error() {
+			s.log.Error("the damaged store is kept, because its rebuild is blocked", "err", err)
 		}
 	}
 	return ctx.Err() == nil
 }
 
 // checkRepairable takes the cluster's repair lock if the store may be replaced, and otherwise returns the reason.
-func (n *Node) checkRepairable(ctx context.Context, quorums *quorumCheck) error {
-	if n.isOnlyNode() {
+func (s *storeRepair) checkRepairable(ctx context.Context, quorums *quorumCheck) error {
+	if s.isOnlyNode() {
 		return errors.New("no other node has the data: restore a backup")
 	}
-	if !n.isRegistered() {
+	if !s.isRegistered() {
 		return errors.New("the node has not reached the system shard since it started")
 	}
-	free, err := n.freeBytes()
+	free, err := s.freeBytes()
 	if err != nil {
 		return err
 	}
-	if free < sizeOf(ctx, n.dir.State())+n.cfg.Disk.WithDefaults().LowBytes {
+	if free < sizeOf(ctx, s.dir.State())+s.cfg.Disk.WithDefaults().LowBytes {
 		return errors.New("the disk has too little free space for a second copy of the store")
 	}
 	if err := quorums.verify(ctx); err != nil {
@@ -130,65 +115,65 @@ func (n *Node) checkRepairable(ctx context.Context, quorums *quorumCheck) error 
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairCallTimeout)
 	defer cancel()
-	return n.catalog.BeginRepair(ctx, n.dir.Identity().NodeID)
+	return s.catalog.BeginRepair(ctx, s.id())
 }
 
 // replaceStore takes step 3.
-func (n *Node) replaceStore(ctx context.Context, agent *placement.Agent) error {
-	n.cfg.Log.Warn("the other nodes have a verified quorum of every shard, so the damaged store is moved aside and rebuilt")
-	n.yieldOnce(ctx) // it may have won an election meanwhile
-	n.repair.rebuilding.Store(true)
+func (s *storeRepair) replaceStore(ctx context.Context) error {
+	s.log.Warn("the other nodes have a verified quorum of every shard, so the damaged store is moved aside and rebuilt")
+	s.storage.transferLeadership(ctx) // it may have won an election meanwhile
+	s.storage.repair.rebuilding.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, replaceTimeout)
 	defer cancel()
-	replicas, cfg := n.dir.ReplicaSpecs(), n.storeConfig()
+	replicas, cfg := s.dir.ReplicaSpecs(), s.storage.storeConfig()
 	cfg.Verify = nil // the logs are in use, and belong to replicas that never start again
-	err := n.host.ReplaceStore(ctx, replicas, func() (*store.Store, error) {
+	err := s.storage.host.ReplaceStore(ctx, replicas, func() (*store.Store, error) {
 		if err := store.Quarantine(cfg); err != nil {
 			return nil, err
 		}
 		return store.Open(cfg)
 	})
 	for _, r := range replicas {
-		agent.Lost(r.Shard, r.Replica)
+		s.agent.Lost(r.Shard, r.Replica)
 	}
 	return err
 }
 
 // finishRebuild takes step 4, if a rebuild is under way. It gives up if the new store is damaged too.
-func (n *Node) finishRebuild(ctx context.Context, st *store.Store) {
+func (s *storeRepair) finishRebuild(ctx context.Context, st *store.Store) {
 	for range clock.Every(ctx, repairEvery) {
-		if !n.repair.rebuilding.Load() || st.Damage() != nil {
+		if !s.storage.repair.rebuilding.Load() || st.Damage() != nil {
 			return
 		}
-		if len(n.dir.Outdated()) > 0 || !n.isRegistered() {
+		if len(s.dir.Outdated()) > 0 || !s.isRegistered() {
 			continue
 		}
-		if err := n.endRepair(ctx); err != nil && ctx.Err() == nil {
-			n.cfg.Log.Warn("cannot finish rebuilding the store; will retry", "err", err)
+		if err := s.endRepair(ctx); err != nil && ctx.Err() == nil {
+			s.log.Warn("cannot finish rebuilding the store; will retry", "err", err)
 		}
 	}
 }
 
 // endRepair releases the lock if no shard waits for this node, and deletes the damaged database if all shards are fully replicated.
-func (n *Node) endRepair(ctx context.Context) error {
+func (s *storeRepair) endRepair(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, repairCallTimeout)
 	defer cancel()
-	records, err := n.catalog.Records(ctx)
+	records, err := s.catalog.Records(ctx)
 	if err != nil {
 		return err
 	}
 	if !isFullyReplicated(records.Directory) {
-		if _, awaited := awaitedBy(records.Directory, n.dir.Identity().NodeID); !awaited {
-			return n.catalog.EndRepair(ctx, n.dir.Identity().NodeID) // the missing replicas may belong on a node that waits for the lock
+		if _, awaited := awaitedBy(records.Directory, s.id()); !awaited {
+			return s.catalog.EndRepair(ctx, s.id()) // the missing replicas may belong on a node that waits for the lock
 		}
-		_ = n.catalog.BeginRepair(ctx, n.dir.Identity().NodeID) // a restart releases the lock, and another node may have it by now
+		_ = s.catalog.BeginRepair(ctx, s.id()) // a restart releases the lock, and another node may have it by now
 		return nil
 	}
-	if err := errors.Join(store.RemoveQuarantined(n.storeConfig()), n.catalog.EndRepair(ctx, n.dir.Identity().NodeID)); err != nil {
+	if err := errors.Join(store.RemoveQuarantined(s.storage.storeConfig()), s.catalog.EndRepair(ctx, s.id())); err != nil {
 		return err
 	}
-	n.repair.rebuilding.Store(false)
-	n.cfg.Log.Info("the store is rebuilt, and the damaged files are deleted")
+	s.storage.repair.rebuilding.Store(false)
+	s.log.Info("the store is rebuilt, and the damaged files are deleted")
 	return nil
 }
 

@@ -9,8 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
 )
 
 // scrubValidFor is how long another node's scrub counts as proof. A repair that has to wait would otherwise make the others scrub nonstop.
@@ -19,7 +21,10 @@ const scrubValidFor = time.Hour
 // A quorumCheck finds out whether the node's shards can do without its replicas. Another voter counts if its node has verified the
 // checksums of all its files since the damage was found here, knows of no damage, and has applied everything that is committed.
 type quorumCheck struct {
-	node *Node
+	*localNode
+	catalog *catalog.Catalog
+	host    *host.Host
+	scrubOf func(ctx context.Context, node string, pass uint64) (*internalv1.ScrubResponse, error)
 	// scrubs has the last scrub of each other node, by ID.
 	scrubs map[string]*peerScrub
 }
@@ -36,21 +41,21 @@ func (q *quorumCheck) verify(ctx context.Context) error {
 	// A scrub can take long. The second round reuses it, and notices the damage and the membership changes since then.
 	for range 2 {
 		limited, cancel := context.WithTimeout(ctx, repairCallTimeout)
-		read, err := q.node.catalog.Records(limited)
+		read, err := q.catalog.Records(limited)
 		if cancel(); err != nil {
 			return errors.New("the system shard is unavailable: start all other nodes")
 		}
 		records = read.Directory
 		q.scrubVoters(ctx, records)
 	}
-	for _, r := range q.node.dir.Replicas() {
-		err := checkQuorum(records, r.Shard, q.node.dir.Identity().NodeID, func(id string) error {
+	for _, r := range q.dir.Replicas() {
+		err := checkQuorum(records, r.Shard, q.id(), func(id string) error {
 			if scrub := q.scrubs[id]; scrub == nil {
 				return errors.New("its files are not verified yet")
 			} else if scrub.err != nil {
 				return scrub.err
 			}
-			return q.node.host.Confirms(ctx, r.Shard, id)
+			return q.host.Confirms(ctx, r.Shard, id)
 		})
 		if err != nil {
 			return err
@@ -63,9 +68,9 @@ func (q *quorumCheck) verify(ctx context.Context) error {
 func (q *quorumCheck) scrubVoters(ctx context.Context, records *internalv1.Directory) {
 	scrubs := make(map[string]*peerScrub)
 	var scrubbing sync.WaitGroup
-	for _, own := range q.node.dir.Replicas() {
+	for _, own := range q.dir.Replicas() {
 		for _, r := range records.GetPlacements()[uint64(own.Shard)].GetReplicas() {
-			if id := r.GetNodeId(); scrubs[id] == nil && id != q.node.dir.Identity().NodeID {
+			if id := r.GetNodeId(); scrubs[id] == nil && id != q.id() {
 				scrub := cmp.Or(q.scrubs[id], new(peerScrub))
 				scrubs[id] = scrub
 				scrubbing.Go(func() { scrub.err = q.await(ctx, id, scrub) })
@@ -82,7 +87,7 @@ func (q *quorumCheck) await(ctx context.Context, id string, scrub *peerScrub) er
 		pass = scrub.pass
 	}
 	for {
-		response, err := q.node.scrubOf(ctx, id, pass)
+		response, err := q.scrubOf(ctx, id, pass)
 		if err != nil {
 			return err
 		}

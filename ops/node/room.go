@@ -27,51 +27,50 @@ func (e *NoRoomError) Error() string {
 		e.Dir, e.FreeBytes, e.ReserveBytes, e.FreeBytes/4)
 }
 
-// diskWatch looks after the room on the disk.
-func (n *Node) diskWatch() datadir.DiskWatch {
+// diskMonitor restricts writes and gives up leadership while the disk is nearly full.
+type diskMonitor struct {
+	*localNode
+	storage *storage
+	routing *routing
+}
+
+// watch looks after the room on the disk.
+func (m *diskMonitor) watch() datadir.DiskWatch {
 	return datadir.DiskWatch{
-		Watermark: n.cfg.Disk, Interval: roomEvery, Log: n.cfg.Log,
-		Free: n.freeBytes,
+		Watermark: m.cfg.Disk, Interval: roomEvery, Log: m.log,
+		Free: m.freeBytes,
 	}
 }
 
-func (n *Node) freeBytes() (uint64, error) {
-	usage, err := n.cfg.System.FS.GetDiskUsage(n.dir.Path())
-	if err != nil {
-		return 0, fmt.Errorf("read the free space of %s: %w", n.dir.Path(), err)
-	}
-	return usage.AvailBytes, nil
-}
-
-// awaitRoom waits until the disk has room for a start: the store and the Raft log write
+// awaitSpace waits until the disk has room for a start: the store and the Raft log write
 // when they are opened, and end the process if they cannot. A new cluster is refused
 // if there is no room for its first writes: it would wait for them.
-func (n *Node) awaitRoom(ctx context.Context) (func() error, error) {
-	if !n.hosts() {
+func (m *diskMonitor) awaitSpace(ctx context.Context) (func() error, error) {
+	if !m.cfg.hosts() {
 		return nothing, nil
 	}
-	watch := n.diskWatch()
+	watch := m.watch()
 	free, err := watch.Free()
 	if err != nil {
 		return nil, err
 	}
-	if reserve := n.cfg.Disk.WithDefaults().LowBytes; n.bootstraps && free < reserve {
-		return nil, &NoRoomError{Dir: n.dir.Path(), FreeBytes: free, ReserveBytes: reserve}
+	if reserve := m.cfg.Disk.WithDefaults().LowBytes; m.bootstraps && free < reserve {
+		return nil, &NoRoomError{Dir: m.dir.Path(), FreeBytes: free, ReserveBytes: reserve}
 	}
 	return nothing, watch.AwaitStart(ctx)
 }
 
-func (n *Node) startDiskWatch(ctx context.Context) (func() error, error) {
-	if !n.hosts() {
+func (m *diskMonitor) start(ctx context.Context) (func() error, error) {
+	if !m.cfg.hosts() {
 		return nothing, nil
 	}
-	watch := n.diskWatch()
-	watch.SetRoom = n.host.SetRoom
+	watch := m.watch()
+	watch.SetRoom = m.storage.host.SetRoom
 	// The watch looks on its own goroutine, so the first look is taken here.
 	if free, err := watch.Free(); err == nil {
-		n.host.SetRoom(n.cfg.Disk.WithDefaults().Room(shards.RoomForAll, free))
+		m.storage.host.SetRoom(m.cfg.Disk.WithDefaults().Room(shards.RoomForAll, free))
 	}
-	return n.background(ctx, watch.Run), nil
+	return m.life.background(ctx, watch.Run), nil
 }
 
 const (
@@ -81,51 +80,30 @@ const (
 	yieldAgain   = 3 * time.Second
 )
 
-// yield has others lead while this node's disk has no room, as a leader without room
+// yieldWhileFull has others lead while this node's disk has no room, as a leader without room
 // refuses the writes of a shard that the others could take. It tells the catalog, so that
 // placement gives it neither leadership nor replicas.
-func (n *Node) yield(ctx context.Context) error {
+func (m *diskMonitor) yieldWhileFull(ctx context.Context) error {
 	noted := true // that there is room, as a node that joins is taken to have
 	var again time.Time
 	for range clock.Every(ctx, roomEvery) {
-		room := !n.host.ReadOnly()
-		if !room && time.Now().After(again) && !n.yieldOnce(ctx) {
+		room := !m.storage.host.ReadOnly()
+		if !room && time.Now().After(again) && !m.storage.transferLeadership(ctx) {
 			again = time.Now().Add(yieldAgain)
 		}
-		if room != noted && n.isRegistered() && n.noteRoom(ctx, room) {
+		if room != noted && m.isRegistered() && m.reportSpace(ctx, room) {
 			noted = room
 		}
 	}
 	return nil
 }
 
-// yieldOnce reports whether others lead all shards, or there are none that could.
-func (n *Node) yieldOnce(ctx context.Context) bool {
-	successors := n.successors()
-	if len(successors) == 0 {
-		return true
-	}
+func (m *diskMonitor) reportSpace(ctx context.Context, room bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
 	defer cancel()
-	return n.host.HandOver(ctx, successors) == 0
-}
-
-// isRegistered reports whether the catalog knows this process.
-func (n *Node) isRegistered() bool {
-	select {
-	case <-n.registered:
-		return true
-	default:
-		return false
-	}
-}
-
-func (n *Node) noteRoom(ctx context.Context, room bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
-	defer cancel()
-	err := n.catalog.NoteRoom(ctx, n.dir.Identity().NodeID, n.bootID, room)
+	err := m.routing.catalog.NoteRoom(ctx, m.id(), m.bootID, room)
 	if err != nil {
-		n.cfg.Log.Info("the catalog does not know yet whether the node's disk has room", "room", room, "err", err)
+		m.log.Info("the catalog does not know yet whether the node's disk has room", "room", room, "err", err)
 	}
 	return err == nil
 }

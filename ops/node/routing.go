@@ -8,78 +8,83 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/oidc"
-	"github.com/flotillakv/flotilla/gateway/peer"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
-	"github.com/flotillakv/flotilla/ops/version"
-	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// startRouting makes the way to all shards, wherever they are, and the catalog
+// routing provides access to all shards, local or remote, and to the catalog.
+type routing struct {
+	*localNode
+	telemetry *telemetry
+	peers     *peerClient
+	storage   *storage
+
+	router  *route.Router
+	catalog *catalog.Catalog
+	meter   *meter.Meter
+	exec    *route.Executor
+}
+
+// start makes the way to all shards, wherever they are, and the catalog
 // over it.
-func (n *Node) startRouting(ctx context.Context) (func() error, error) {
+func (r *routing) start(ctx context.Context) (func() error, error) {
 	stop := nothing
-	metering := meter.Config{NodeID: n.dir.Identity().NodeID, Now: n.cfg.System.Now, Log: n.cfg.Log}
-	cfg := route.RouterConfig{NodeID: n.dir.Identity().NodeID, Level: n.directory.Level, Tracing: n.tracing, Slow: n.slow, Metrics: route.NewMetrics(n.metrics), Logged: n.access != nil}
-	if n.host != nil {
-		cfg.Local = n.host
+	metering := meter.Config{NodeID: r.id(), Now: r.cfg.System.Now, Log: r.log}
+	cfg := route.RouterConfig{NodeID: r.id(), Level: r.directory.Level, Tracing: r.telemetry.tracing, Slow: r.telemetry.slow, Metrics: route.NewMetrics(r.metrics), Logged: r.telemetry.access != nil}
+	if r.storage.host != nil {
+		cfg.Local = r.storage.host
 	}
-	if !n.alone() {
-		pool := n.newPool(ctx)
-		n.peers = pool
-		cfg.Remote, cfg.Directory = pool, n.directory
-		metering.Remote, metering.Directory = pool, n.directory
+	if !r.cfg.standalone() {
+		pool := r.peers.newPool(ctx)
+		r.peers.pool = pool
+		cfg.Remote, cfg.Directory = pool, r.directory
+		metering.Remote, metering.Directory = pool, r.directory
 		stop = func() error {
 			pool.Close()
 			return nil
 		}
 	}
-	n.router = route.NewRouter(cfg)
+	r.router = route.NewRouter(cfg)
 	var err error
-	if n.catalog, err = catalog.New(n.router, n.directory, catalog.Config{}, n.cfg.System.Now, n.cfg.Log); err != nil {
+	if r.catalog, err = catalog.New(r.router, r.directory, catalog.Config{}, r.cfg.System.Now, r.log); err != nil {
 		return nil, err
 	}
-	metering.Ledger, metering.BootID = n.catalog, n.bootID
-	n.meter = meter.New(metering, n.metrics)
-	if n.host != nil {
-		n.host.SetTerms(n.termsOf)
+	metering.Ledger, metering.BootID = r.catalog, r.bootID
+	r.meter = meter.New(metering, r.metrics)
+	if r.storage.host != nil {
+		r.storage.host.SetTerms(scheduleAdmission{r.catalog, r.meter}.termsOf)
 	}
-	n.exec = route.NewExecutor(n.router, n.catalog, n.meter)
-	n.guard, n.requests = intercept.NewGuard(n.cfg.System.Now, n.metrics), intercept.NewMetrics(n.metrics)
-	n.unread = unread.New(unread.BytesMax)
-	n.keyUses = intercept.NewKeyUses(n.catalog, n.cfg.System.Now, n.cfg.Log)
-	n.authenticator = intercept.NewAuthenticator(intercept.AuthConfig{
-		Records: n.catalog, ClusterID: n.dir.Identity().ClusterID, Uses: n.keyUses, Guard: n.guard, Now: n.cfg.System.Now,
-		Issuers: oidc.New(oidc.Config{AllowPrivate: n.cfg.PrivateIssuers, Now: n.cfg.System.Now, Log: n.cfg.Log}),
-	})
+	r.exec = route.NewExecutor(r.router, r.catalog, r.meter)
 	return stop, nil
-}
-
-// newPool makes the connections to other nodes. They last until the pool is closed.
-func (n *Node) newPool(ctx context.Context) *peer.Pool {
-	return peer.NewPool(context.WithoutCancel(ctx), peer.PoolConfig{
-		ClusterID: n.dir.Identity().ClusterID, Address: n.peerAddress, TLS: n.tls.clusterClient, Log: n.cfg.Log,
-		Source: source(n.cfg.ListenPeer), Dial: n.cfg.System.Dial,
-	})
 }
 
 // startMeter has the rates of tenants shared with other nodes, and their usage
 // written down.
-func (n *Node) startMeter(ctx context.Context) (func() error, error) {
-	stopRun, stopCount := n.background(ctx, n.meter.Run), n.background(ctx, n.meter.Count)
+func (r *routing) startMeter(ctx context.Context) (func() error, error) {
+	stopRun, stopCount := r.life.background(ctx, r.meter.Run), r.life.background(ctx, r.meter.Count)
 	return func() error { return errors.Join(stopCount(), stopRun()) }, nil
 }
 
-// record is what the node says of itself.
-func (n *Node) record() *internalv1.NodeRecord {
-	record := &internalv1.NodeRecord{
-		Name: n.cfg.Name, Zone: n.cfg.Zone, BootId: n.bootID, BootTimeMs: n.bootTimeMs,
-		Version: version.String(), Level: machine.Level, Hosts: n.hosts(),
-		PeerAddress: n.ports.advertised.peer, RaftAddress: n.ports.advertised.raft,
-	}
-	if n.ports.api != nil {
-		record.ApiUrl, record.EtcdUrl = n.APIURL(), n.EtcdURL()
-	}
-	return record
+// middleware holds the state that all protocols share, so that limits apply across them.
+type middleware struct {
+	*localNode
+	routing *routing
+
+	proxies       intercept.Proxies
+	authenticator *intercept.Authenticator
+	keyUses       *intercept.KeyUses
+	guard         *intercept.Guard
+	requests      *intercept.Metrics
+	unread        *unread.Answers
+}
+
+func (m *middleware) start(context.Context) (func() error, error) {
+	m.guard, m.requests = intercept.NewGuard(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
+	m.unread = unread.New(unread.BytesMax)
+	m.keyUses = intercept.NewKeyUses(m.routing.catalog, m.cfg.System.Now, m.log)
+	m.authenticator = intercept.NewAuthenticator(intercept.AuthConfig{
+		Records: m.routing.catalog, ClusterID: m.clusterID(), Uses: m.keyUses, Guard: m.guard, Now: m.cfg.System.Now,
+		Issuers: oidc.New(oidc.Config{AllowPrivate: m.cfg.PrivateIssuers, Now: m.cfg.System.Now, Log: m.log}),
+	})
+	return nothing, nil
 }

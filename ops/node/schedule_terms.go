@@ -16,6 +16,12 @@ import (
 // suspendedRest is how long schedules of a suspended tenant rest until they look again.
 const suspendedRest = 30 * time.Second
 
+// scheduleAdmission applies the tenants' limits to the schedules that are due on this node's shards.
+type scheduleAdmission struct {
+	catalog *catalog.Catalog
+	meter   *meter.Meter
+}
+
 // dueTenant is a tenant with schedules that are due.
 type dueTenant struct {
 	terms        []catalog.Terms
@@ -26,12 +32,12 @@ type dueTenant struct {
 
 // termsOf implements shards.Terms: the catalog knows what holds for tenants, and the meter counts what their schedules
 // send.
-func (n *Node) termsOf(ctx context.Context, due []machine.DueSchedules, turns int) ([]*internalv1.NamespaceTerms, func([]*internalv1.NamespaceSent)) {
+func (a scheduleAdmission) termsOf(ctx context.Context, due []machine.DueSchedules, turns int) ([]*internalv1.NamespaceTerms, func([]*internalv1.NamespaceSent)) {
 	namespaces, byNamespace := make([]tenancy.NamespaceID, len(due)), make(map[uint64]machine.DueSchedules, len(due))
 	for i, one := range due {
 		namespaces[i], byNamespace[uint64(one.Namespace)] = one.Namespace, one
 	}
-	tenants, metered := n.dueTenants(n.catalog.TermsOf(ctx, namespaces), byNamespace)
+	tenants, metered := a.dueTenants(a.catalog.TermsOf(ctx, namespaces), byNamespace)
 	return takeTurns(tenants, turns), func(sent []*internalv1.NamespaceSent) {
 		for _, one := range sent {
 			for _, bytes := range one.GetBytes() {
@@ -43,14 +49,14 @@ func (n *Node) termsOf(ctx context.Context, due []machine.DueSchedules, turns in
 
 // dueTenants are the tenants that have schedules which are due, in the order of their namespaces, and who is to be charged for
 // each of these.
-func (n *Node) dueTenants(found []catalog.Terms, due map[uint64]machine.DueSchedules) (tenants []*dueTenant, metered map[uint64]*meter.Tenant) {
+func (a scheduleAdmission) dueTenants(found []catalog.Terms, due map[uint64]machine.DueSchedules) (tenants []*dueTenant, metered map[uint64]*meter.Tenant) {
 	byNumber := make(map[tenancy.TenantNumber]*dueTenant)
 	metered = make(map[uint64]*meter.Tenant, len(found))
 	for _, terms := range found {
 		t := byNumber[terms.Tenant.Number]
 		if t == nil {
 			// The error says that there are too many to count at this node: its nil tenant lets everything in.
-			counted, _ := n.meter.Tenant(&tenancy.Principal{Tenant: terms.Tenant.ID, Number: terms.Tenant.Number, Limits: terms.Tenant.Limits})
+			counted, _ := a.meter.Tenant(&tenancy.Principal{Tenant: terms.Tenant.ID, Number: terms.Tenant.Number, Limits: terms.Tenant.Limits})
 			t = &dueTenant{meter: counted}
 			byNumber[terms.Tenant.Number], tenants = t, append(tenants, t)
 		}

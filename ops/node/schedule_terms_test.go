@@ -19,7 +19,7 @@ import (
 func TestDueSchedulesTakeTurns(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	n := &Node{meter: meter.New(meter.Config{NodeID: "n1", Now: func() time.Time { return now }}, prometheus.NewRegistry())}
+	n := scheduleAdmission{meter: meter.New(meter.Config{NodeID: "n1", Now: func() time.Time { return now }}, prometheus.NewRegistry())}
 	loud := &catalog.Tenant{ID: "loud", Number: 1, State: catalog.TenantActive, Limits: tenancy.Limits{RequestsPerSecond: 100, RequestsBurst: 150}}
 	quiet := &catalog.Tenant{ID: "quiet", Number: 2, State: catalog.TenantActive}
 	suspended := &catalog.Tenant{ID: "suspended", Number: 3, State: catalog.TenantSuspended}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/ops/internal/scrub"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
@@ -22,35 +23,45 @@ const ScrubIntervalDefault = 24 * time.Hour
 // scrubCallTimeout limits one request for the progress of another node's scrub.
 const scrubCallTimeout = 10 * time.Second
 
-// Scrub implements internalv1grpc.MembershipServiceServer.
-func (m *membership) Scrub(ctx context.Context, req *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error) {
-	if req.GetNodeId() != m.node.dir.Identity().NodeID {
-		return nil, status.Error(codes.NotFound, "another node has its address now")
+// scrubService verifies this node's files and rows, and requests scrubs from other nodes.
+type scrubService struct {
+	*localNode
+	peers   *peerClient
+	storage *storage
+	routing *routing
+
+	files, rows *scrub.Scrubber // nil on a gateway-only node
+}
+
+func (s *scrubService) start(context.Context) (func() error, error) {
+	if host := s.storage.host; host != nil {
+		s.files = scrub.New(scrubbedFiles{host, s.localNode}, s.cfg.ScrubInterval, s.metrics, s.log)
+		s.rows = scrub.NewForRows(comparedRows{host, s.routing.router}, s.cfg.ScrubInterval, s.metrics, s.log)
 	}
-	return m.node.scrub(ctx, req), nil
+	return nothing, nil
 }
 
 // scrubOf starts a scrub of any node's files, or returns its progress. If the node does not respond, the scrub ends with that error.
-func (n *Node) scrubOf(ctx context.Context, id string, pass uint64) (*internalv1.ScrubResponse, error) {
-	return n.sendScrub(ctx, &internalv1.ScrubRequest{NodeId: id, Pass: pass})
+func (s *scrubService) scrubOf(ctx context.Context, id string, pass uint64) (*internalv1.ScrubResponse, error) {
+	return s.send(ctx, &internalv1.ScrubRequest{NodeId: id, Pass: pass})
 }
 
 // checkOf is like scrubOf, but also compares the node's rows with other replicas.
-func (n *Node) checkOf(ctx context.Context, id string, pass uint64) (*internalv1.ScrubResponse, error) {
-	return n.sendScrub(ctx, &internalv1.ScrubRequest{NodeId: id, Pass: pass, Full: true})
+func (s *scrubService) checkOf(ctx context.Context, id string, pass uint64) (*internalv1.ScrubResponse, error) {
+	return s.send(ctx, &internalv1.ScrubRequest{NodeId: id, Pass: pass, Full: true})
 }
 
-func (n *Node) sendScrub(ctx context.Context, req *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error) {
+func (s *scrubService) send(ctx context.Context, req *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error) {
 	id := req.GetNodeId()
-	if id == n.dir.Identity().NodeID {
-		return n.scrub(ctx, req), nil
+	if id == s.id() {
+		return s.scrub(ctx, req), nil
 	}
-	if n.directory.Node(id) == nil {
+	if s.directory.Node(id) == nil {
 		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the id of a node of the cluster"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, scrubCallTimeout)
 	defer cancel()
-	response, err := askMember(n, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.ScrubResponse, error) {
+	response, err := askMember(s.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.ScrubResponse, error) {
 		return there.Scrub(ctx, req)
 	})
 	switch status.Code(err) {
@@ -59,29 +70,29 @@ func (n *Node) sendScrub(ctx context.Context, req *internalv1.ScrubRequest) (*in
 	case codes.Unimplemented:
 		return &internalv1.ScrubResponse{Done: true, Error: "the node runs a version that cannot verify its files"}, nil
 	default:
-		return &internalv1.ScrubResponse{Done: true, Error: "the node does not respond at " + n.peerAddress(id)}, nil
+		return &internalv1.ScrubResponse{Done: true, Error: "the node does not respond at " + s.peers.peerAddress(id)}, nil
 	}
 }
 
-func (n *Node) scrub(ctx context.Context, req *internalv1.ScrubRequest) *internalv1.ScrubResponse {
+func (s *scrubService) scrub(ctx context.Context, req *internalv1.ScrubRequest) *internalv1.ScrubResponse {
 	response := &internalv1.ScrubResponse{Done: true}
-	if n.host == nil {
+	if s.storage.host == nil {
 		return response
 	}
-	if err := n.host.Stalled(); err != nil {
+	if err := s.storage.host.Stalled(); err != nil {
 		response.Error = err.Error()
 		return response
 	}
-	st := n.host.Store()
+	st := s.storage.host.Store()
 	if st.Damage() == nil {
-		check := n.scrubber.Check
+		check := s.files.Check
 		if req.GetFull() {
-			check = n.checkFilesAndRows
+			check = s.checkFilesAndRows
 		}
 		p := check(ctx, req.GetPass())
 		response = &internalv1.ScrubResponse{Pass: p.Pass, ReadBytes: uint64(p.ReadBytes), TotalBytes: uint64(p.TotalBytes), Done: p.Done}
 		if p.Done && p.Err == nil { // a rebuild must not copy rows that are in doubt
-			p.Err = n.host.RowsDiffer()
+			p.Err = s.storage.host.RowsDiffer()
 		}
 		if p.Err != nil {
 			problem := strings.ReplaceAll(p.Err.Error(), "\n", "; ")
@@ -90,7 +101,7 @@ func (n *Node) scrub(ctx context.Context, req *internalv1.ScrubRequest) *interna
 			} else {
 				response.Error = problem
 			}
-		} else if repaired := n.host.RepairedLog(); p.Done && repaired != nil {
+		} else if repaired := s.storage.host.RepairedLog(); p.Done && repaired != nil {
 			response.Repaired = repaired.File + ": " + repaired.Reason
 		}
 	}
@@ -103,52 +114,46 @@ func (n *Node) scrub(ctx context.Context, req *internalv1.ScrubRequest) *interna
 var errLegacyLog = errors.New("the store passed, but the Raft log has the legacy format, which cannot be verified")
 
 // checkFilesAndRows is Scrubber.Check for both scrubbers in turn. The pass number changes when the files are done.
-func (n *Node) checkFilesAndRows(ctx context.Context, pass uint64) scrub.Progress {
-	if !n.comparer.Owns(pass) {
-		if p := n.scrubber.Check(ctx, pass); !p.Done || p.Err != nil {
-			p.TotalBytes += n.host.RowBytes()
+func (s *scrubService) checkFilesAndRows(ctx context.Context, pass uint64) scrub.Progress {
+	if !s.rows.Owns(pass) {
+		if p := s.files.Check(ctx, pass); !p.Done || p.Err != nil {
+			p.TotalBytes += s.storage.host.RowBytes()
 			return p
 		}
 	}
-	p, files := n.comparer.Check(ctx, pass), n.scrubber.ReadBytes()
+	p, files := s.rows.Check(ctx, pass), s.files.ReadBytes()
 	p.ReadBytes, p.TotalBytes = files+p.ReadBytes, files+p.TotalBytes
-	if p.Done && p.Err == nil && n.host.HasLegacyLog() {
+	if p.Done && p.Err == nil && s.storage.host.HasLegacyLog() {
 		p.Err = errLegacyLog
 	}
 	return p
 }
 
-// dataProblem describes damage to the store or a mismatch of rows, for the console and `flotilla placement status`.
-func (n *Node) dataProblem() string {
-	problem := n.storeProblem()
-	if err := n.host.RowsDiffer(); problem == "" && err != nil {
-		return err.Error()
-	}
-	return problem
-}
-
 // scrubbedFiles adds the small files of the data directory to the host's files.
 type scrubbedFiles struct {
 	scrub.Target
-	node *Node
+	node *localNode
 }
 
 // Scrub implements scrub.Target.
 func (f scrubbedFiles) Scrub(ctx context.Context, pace func(bytes int) error) error {
 	repaired, err := f.node.dir.Scrub()
 	for _, file := range repaired {
-		f.node.cfg.Log.Warn("a damaged or missing file was repaired: check the disk", "file", file)
+		f.node.log.Warn("a damaged or missing file was repaired: check the disk", "file", file)
 	}
 	return errors.Join(err, f.Target.Scrub(ctx, pace))
 }
 
 // comparedRows is the rows of a node's replicas.
-type comparedRows struct{ node *Node }
+type comparedRows struct {
+	host   *host.Host
+	router *route.Router
+}
 
 // ScrubBytes implements scrub.Target.
-func (r comparedRows) ScrubBytes() int64 { return r.node.host.RowBytes() }
+func (r comparedRows) ScrubBytes() int64 { return r.host.RowBytes() }
 
 // Scrub implements scrub.Target.
 func (r comparedRows) Scrub(ctx context.Context, pace func(bytes int) error) error {
-	return r.node.host.CompareRows(ctx, r.node.router, pace)
+	return r.host.CompareRows(ctx, r.router, pace)
 }

@@ -19,22 +19,28 @@ const (
 	setAsideBackoffMax = time.Minute
 )
 
-// watchSetAside reports the set-aside replicas in a metric, and stores the names of their namespaces.
+// setAsideWatcher tracks the replicas that were set aside.
+type setAsideWatcher struct {
+	*localNode
+	routing *routing
+}
+
+// start reports the set-aside replicas in a metric, and stores the names of their namespaces.
 // The node does that because it can reach the catalog wherever the system shard is. An export then
 // requires neither a credential nor a running cluster.
-func (n *Node) watchSetAside(ctx context.Context) (func() error, error) {
-	n.metrics.MustRegister(newSetAsideCollector(n.dir.Path()))
-	return n.background(ctx, func(ctx context.Context) error {
+func (w *setAsideWatcher) start(ctx context.Context) (func() error, error) {
+	w.metrics.MustRegister(newSetAsideCollector(w.dir.Path()))
+	return w.life.background(ctx, func(ctx context.Context) error {
 		var retry time.Time
 		backoff := setAsidePoll
 		for range clock.Every(ctx, setAsidePoll) {
-			if !n.isRegistered() || time.Now().Before(retry) {
+			if !w.isRegistered() || time.Now().Before(retry) {
 				continue
 			}
-			if err := n.nameSetAside(ctx); err == nil {
+			if err := w.saveNames(ctx); err == nil {
 				backoff = setAsidePoll
 			} else if ctx.Err() == nil {
-				n.cfg.Log.Warn("cannot store the namespace names of a set-aside replica, will retry", "err", err)
+				w.log.Warn("cannot store the namespace names of a set-aside replica, will retry", "err", err)
 				retry, backoff = time.Now().Add(backoff), min(2*backoff, setAsideBackoffMax)
 			}
 		}
@@ -42,18 +48,18 @@ func (n *Node) watchSetAside(ctx context.Context) (func() error, error) {
 	}), nil
 }
 
-func (n *Node) nameSetAside(ctx context.Context) error {
-	replicas, err := setaside.List(n.dir.Path())
+func (w *setAsideWatcher) saveNames(ctx context.Context) error {
+	replicas, err := setaside.List(w.dir.Path())
 	if err != nil {
 		return err
 	}
 	for _, r := range replicas {
 		// The numbers of another cluster's namespaces mean nothing in this catalog.
-		if r.Err != nil || r.ClusterID != n.dir.Identity().ClusterID || r.HasNames() {
+		if r.Err != nil || r.ClusterID != w.clusterID() || r.HasNames() {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, setAsideLookupMax)
-		names, err := n.catalog.NamesOnShard(limited, shards.ShardID(r.Shard))
+		names, err := w.routing.catalog.NamesOnShard(limited, shards.ShardID(r.Shard))
 		cancel()
 		if err != nil {
 			return err

@@ -27,18 +27,26 @@ type skews struct {
 	warned map[string]bool
 }
 
-// watchClocks compares the clocks of the nodes every now and then, and warns of
+// clockMonitor compares this node's clock with those of the other nodes.
+type clockMonitor struct {
+	*localNode
+	peers *peerClient
+
+	skews skews
+}
+
+// run compares the clocks of the nodes every now and then, and warns of
 // those that are too far apart, once each time that it begins.
-func (n *Node) watchClocks(ctx context.Context) error {
+func (m *clockMonitor) run(ctx context.Context) error {
 	largest := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "flotilla_node_clock_skew_seconds", Help: "How far the clock of another node is from this one's, of all the farthest.",
 	})
-	n.metrics.MustRegister(largest)
+	m.metrics.MustRegister(largest)
 	for range clock.Every(ctx, skewInterval) {
 		var most time.Duration
-		for _, address := range n.others() {
+		for _, address := range m.peers.others() {
 			if ctx.Err() == nil {
-				most = max(most, n.compareClocks(ctx, address).Abs())
+				most = max(most, m.compare(ctx, address).Abs())
 			}
 		}
 		largest.Set(most.Seconds())
@@ -46,28 +54,28 @@ func (n *Node) watchClocks(ctx context.Context) error {
 	return nil
 }
 
-// compareClocks asks a node how late it is.
-func (n *Node) compareClocks(ctx context.Context, address string) time.Duration {
-	sent := n.cfg.System.Now()
-	there, err := n.hello(ctx, address)
+// compare asks a node how late it is.
+func (m *clockMonitor) compare(ctx context.Context, address string) time.Duration {
+	sent := m.cfg.System.Now()
+	there, err := m.peers.hello(ctx, address)
 	if err != nil {
 		return 0
 	}
-	return n.noteClock(there, sent)
+	return m.observe(there, sent)
 }
 
-// noteClock takes the time of a node that has just answered. The answer was given at some moment
+// observe takes the time of a node that has just answered. The answer was given at some moment
 // since the question was sent, so half of that time is the error.
-func (n *Node) noteClock(there *internalv1.HelloResponse, sent time.Time) time.Duration {
-	if there.GetBootId() == n.bootID || there.GetClusterId() != n.dir.Identity().ClusterID {
+func (m *clockMonitor) observe(there *internalv1.HelloResponse, sent time.Time) time.Duration {
+	if there.GetBootId() == m.bootID || there.GetClusterId() != m.clusterID() {
 		return 0
 	}
 	trip := time.Since(sent)
 	skew := time.UnixMicro(int64(there.GetTimeUs())).Sub(sent.Round(0).Add(trip / 2))
 	skew -= max(-trip/2, min(trip/2, skew)) // what is certain of it
-	if n.skews.note(there.GetNodeId(), skew, n.directory.Nodes()) {
-		n.cfg.Log.Warn("the clocks of two nodes are far apart: check that both are set by NTP",
-			"node", cmp.Or(there.GetNode().GetName(), n.directory.Node(there.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", skewMax,
+	if m.skews.note(there.GetNodeId(), skew, m.directory.Nodes()) {
+		m.log.Warn("the clocks of two nodes are far apart: check that both are set by NTP",
+			"node", cmp.Or(there.GetNode().GetName(), m.directory.Node(there.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", skewMax,
 			"affected", "schedules, delays of messages, the ends of tokens, and how long history is kept")
 	}
 	return skew
