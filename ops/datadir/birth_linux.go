@@ -6,12 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// birthOf tells when a file was made, "" where the file system does not say. Nothing that
-// copies files can carry it over.
+// birthOf returns a file's creation time, or "" if it is unavailable. Copying a file never preserves it.
 func birthOf(path string) string {
 	var stat unix.Statx_t
 	err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &stat)
-	if err != nil || stat.Mask&unix.STATX_BTIME == 0 { // sandboxes refuse the call
+	if err != nil || stat.Mask&unix.STATX_BTIME == 0 { // some sandboxes block the call
 		return ""
 	}
 	return fmt.Sprintf("%d.%09d", stat.Btime.Sec, stat.Btime.Nsec)

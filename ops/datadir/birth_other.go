@@ -2,5 +2,5 @@
 
 package datadir
 
-// birthOf is for Linux: elsewhere a copy is known by its starts alone.
+// birthOf works only on Linux. Elsewhere, a copy is detected only by its boot IDs.
 func birthOf(string) string { return "" }

@@ -15,42 +15,38 @@ import (
 	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
-// Options are what a directory is opened with.
+// Options configures Open.
 type Options struct {
-	// ClusterID is the cluster that the node belongs to. Empty takes the
-	// recorded one, or makes one for a directory that is new.
+	// ClusterID is the expected cluster. If it is empty, Open uses the recorded ID, or generates one for a new directory.
 	ClusterID string
-	// Layout is the layout of the Raft logs. Fields that are 0 take the
-	// recorded value, or 1 in a directory that is new.
+	// Layout is the expected Raft log layout. Zero fields use the recorded value, or 1 in a new directory.
 	Layout Layout
-	// WorkingDir is where the process runs. Default ".".
+	// WorkingDir is the working directory of the process. Default ".".
 	WorkingDir string
 	// Now is written into the identity of a new directory.
 	Now time.Time
-	// Recover opens a directory also if its recovery was begun and is not finished.
+	// Recover opens a directory even if it has an unfinished recovery.
 	Recover bool
 	// AllowMissingState opens a directory even if CheckState fails. The state directory stays missing.
 	AllowMissingState bool
 }
 
-// Layout is how the Raft logs are laid out on disk. It never changes during the
-// life of a node: what is there would not be found again.
+// Layout is the on-disk layout of the Raft logs. It can never change, because existing logs would not be found.
 type Layout struct {
-	// LogStoreShards is the number of log stores, each of which syncs for
-	// itself.
+	// LogStoreShards is the number of log stores, which sync independently.
 	LogStoreShards uint64 `json:"log_store_shards"`
 	// ExecShards is the number of threads that write them.
 	ExecShards uint64 `json:"exec_shards"`
 }
 
-// Dir is a data directory that this process holds.
+// Dir is a data directory that this process has locked.
 type Dir struct {
 	path     string
 	lock     *os.File
 	identity Identity
 	replicas replicaSet
 	starts   starts
-	// recovering is the recovery that was begun; its cluster is "" if there is none.
+	// recovering is the unfinished recovery. Its ClusterID is "" if there is none.
 	recovering recoveryFile
 	repaired   []string
 
@@ -59,17 +55,14 @@ type Dir struct {
 	directory   *directoryFile
 }
 
-// Open takes the directory for this process, and makes it, with mode 0700, when
-// it is not there. It changes no data in a directory that it refuses, which it
-// does with
+// Open locks a data directory, and creates it with mode 0700 if necessary. It changes no data when it returns:
 //
-//   - *LockedError when another process holds it,
-//   - *NewerVersionError when a newer version wrote it,
-//   - *LayoutError or *ClusterError when it was made with other options,
-//   - *RecoveringError when its recovery was begun and is not finished,
-//   - *DamagedError when a file of its own is missing or cannot be read,
-//   - *SettingsFileError when the working directory holds a file that would
-//     change the format of the Raft logs.
+//   - *LockedError: another process has locked the directory.
+//   - *NewerVersionError: a newer version wrote it.
+//   - *LayoutError or *ClusterError: it was created with other options.
+//   - *RecoveringError: it has an unfinished recovery.
+//   - *DamagedError: one of its files is missing or unreadable.
+//   - *SettingsFileError: a file in the working directory would change the format of the Raft logs.
 func Open(path string, opts Options) (*Dir, error) {
 	if err := checkWorkingDir(cmp.Or(opts.WorkingDir, ".")); err != nil {
 		return nil, err
@@ -79,9 +72,9 @@ func Open(path string, opts Options) (*Dir, error) {
 		return nil, fmt.Errorf("open the data directory: %w", err)
 	}
 	if err := fsync.MkdirAll(path); err != nil {
-		return nil, fmt.Errorf("make the data directory: %w", err)
+		return nil, fmt.Errorf("create the data directory: %w", err)
 	}
-	lock, err := takeLock(path)
+	lock, err := acquireLock(path)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +119,7 @@ func (d *Dir) load(opts Options) (err error) {
 	}
 	for _, sub := range subs {
 		if err := fsync.MkdirAll(sub); err != nil {
-			return fmt.Errorf("make the data directory: %w", err)
+			return fmt.Errorf("create the data directory: %w", err)
 		}
 	}
 	return nil
@@ -140,16 +133,16 @@ func (d *Dir) CheckState() error {
 	return nil
 }
 
-// Path is the directory itself, as an absolute path.
+// Path returns the absolute path of the directory.
 func (d *Dir) Path() string { return d.path }
 
-// State is where the state of the shards lives.
+// State returns the directory that holds the state of the shards.
 func (d *Dir) State() string { return filepath.Join(d.path, stateName) }
 
-// Raft is where the Raft logs live.
+// Raft returns the directory that holds the Raft logs.
 func (d *Dir) Raft() string { return filepath.Join(d.path, raftName) }
 
-// Identity is who the node is.
+// Identity returns the node's identity.
 func (d *Dir) Identity() Identity { return d.identity }
 
 // Discard deletes the node's data and its identity, so that the directory is new at the next Open.
@@ -166,12 +159,9 @@ func (d *Dir) Discard() error {
 	return nil
 }
 
-// Close gives the directory back. It is called after everything that writes
-// into it has stopped.
+// Close unlocks the directory. All writers must have stopped.
 func (d *Dir) Close() error {
-	// Closing the file is not enough: a process that is being started at this
-	// moment has a copy of it until it executes its program, and with the copy
-	// the lock.
+	// Closing the file is not enough, because a child process shares the lock between fork and exec.
 	err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_UN)
 	if err := errors.Join(err, d.lock.Close()); err != nil {
 		return fmt.Errorf("unlock the data directory: %w", err)
@@ -184,11 +174,9 @@ const (
 	raftName  = "raft"
 )
 
-// checkWorkingDir refuses a working directory that holds settings of the
-// consensus library: it would read them without asking, and they change the
-// format of what it stores.
+// checkWorkingDir rejects dragonboat settings files, which the library would load silently. They change its storage format.
 func checkWorkingDir(dir string) error {
-	found, err := fs.Glob(os.DirFS(dir), "dragonboat-*-settings.json") // the directory's own name is no pattern
+	found, err := fs.Glob(os.DirFS(dir), "dragonboat-*-settings.json") // dir may contain glob characters
 	if err != nil {
 		return fmt.Errorf("look for settings files: %w", err)
 	}

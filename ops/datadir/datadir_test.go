@@ -189,7 +189,7 @@ func TestOpenRefusesDataWithoutIdentity(t *testing.T) {
 			_, err := datadir.Open(path, datadir.Options{})
 			var damaged *datadir.DamagedError
 			require.ErrorAs(t, err, &damaged)
-			require.ErrorContains(t, err, left+" is there")
+			require.ErrorContains(t, err, left+" exists")
 		})
 	}
 }

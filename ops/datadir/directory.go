@@ -22,8 +22,7 @@ type directoryFile struct {
 	Directory     json.RawMessage `json:"directory"`
 }
 
-// SaveDirectory keeps, durably, what the node knows of the others, so that it
-// finds them again before it can read the catalog.
+// SaveDirectory durably stores the node directory, so that the node can find its peers before it can read the catalog.
 func (d *Dir) SaveDirectory(directory *internalv1.Directory) error {
 	text, err := protojson.Marshal(directory)
 	if err != nil {
@@ -38,8 +37,8 @@ func (d *Dir) SaveDirectory(directory *internalv1.Directory) error {
 	return nil
 }
 
-// LoadDirectory returns what SaveDirectory kept; it knows nothing if there is no
-// file, or one that this version cannot read: the others tell it anew.
+// LoadDirectory returns the saved node directory. It is empty if the file is missing or unreadable. Other nodes
+// then supply it again.
 func (d *Dir) LoadDirectory() (*internalv1.Directory, error) {
 	directory := &internalv1.Directory{}
 	data, err := readOrCopy(d.path, directoryName)
@@ -51,7 +50,7 @@ func (d *Dir) LoadDirectory() (*internalv1.Directory, error) {
 		err = json.Unmarshal(data, &file)
 	}
 	if err == nil && file.FormatVersion != directoryVersion {
-		err = fmt.Errorf("it has format version %d, this version knows %d", file.FormatVersion, directoryVersion)
+		err = fmt.Errorf("it has format version %d, but this version supports %d", file.FormatVersion, directoryVersion)
 	}
 	if err == nil {
 		err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(file.Directory, directory)

@@ -118,9 +118,9 @@ func TestDiskWatch(t *testing.T) {
 			require.Equal(t, step.told, told)
 		}
 		require.Contains(t, log.String(), "disk is nearly full")
-		require.Contains(t, log.String(), "disk has room again")
+		require.Contains(t, log.String(), "disk has free space again")
 		require.Contains(t, log.String(), "disk_reserve_bytes=100")
-		require.Contains(t, log.String(), "free disk space is not known")
+		require.Contains(t, log.String(), "cannot read the free disk space")
 
 		cancel()
 		require.NoError(t, <-ended)

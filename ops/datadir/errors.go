@@ -2,11 +2,11 @@ package datadir
 
 import "fmt"
 
-// LockedError says that another process holds the directory.
+// LockedError means that another process has locked the directory.
 type LockedError struct {
 	// Path is the directory.
 	Path string
-	// PID is the process, 0 when that is not known.
+	// PID identifies that process, or is 0 if it is unknown.
 	PID int
 }
 
@@ -15,43 +15,41 @@ func (e *LockedError) Error() string {
 	if e.PID != 0 {
 		holder = fmt.Sprintf("process %d", e.PID)
 	}
-	return fmt.Sprintf("the data directory %s is in use by %s: stop that one first, or give this node an empty directory of its own with --data-dir", e.Path, holder)
+	return fmt.Sprintf("the data directory %s is in use by %s: stop that process first, or give this node an empty directory of its own with --data-dir", e.Path, holder)
 }
 
-// NewerVersionError says that a newer version of flotilla wrote the directory.
+// NewerVersionError means that a newer version of flotilla wrote the directory.
 type NewerVersionError struct {
 	// Path is the directory.
 	Path string
-	// Found is the format version of the directory, Supported the newest one
-	// that this program knows.
+	// Found is the directory's format version, and Supported is the newest that this binary can read.
 	Found, Supported int
 }
 
 func (e *NewerVersionError) Error() string {
-	return fmt.Sprintf("the data directory %s has format version %d and this program knows up to %d: "+
+	return fmt.Sprintf("the data directory %s has format version %d, but this binary supports up to %d: "+
 		"start the version of flotilla that wrote it, or a newer one", e.Path, e.Found, e.Supported)
 }
 
-// LayoutError says that the directory was made with another layout of the Raft
-// logs.
+// LayoutError means that the directory was created with a different Raft log layout.
 type LayoutError struct {
 	// Path is the directory.
 	Path string
-	// Recorded is the layout it was made with, Wanted the one asked for.
+	// Recorded is the directory's layout, and Wanted is the requested one.
 	Recorded, Wanted Layout
 }
 
 func (e *LayoutError) Error() string {
-	return fmt.Sprintf("the data directory %s was made with %d log stores and %d writers, not %d and %d: "+
+	return fmt.Sprintf("the data directory %s was created with %d log stores and %d writers, not %d and %d: "+
 		"the layout can never change, so start with the recorded numbers", e.Path,
 		e.Recorded.LogStoreShards, e.Recorded.ExecShards, e.Wanted.LogStoreShards, e.Wanted.ExecShards)
 }
 
-// ClusterError says that the directory belongs to a node of another cluster.
+// ClusterError means that the directory belongs to another cluster.
 type ClusterError struct {
 	// Path is the directory.
 	Path string
-	// Recorded is the cluster of the directory, Wanted the one asked for.
+	// Recorded is the directory's cluster ID, and Wanted is the requested one.
 	Recorded, Wanted string
 }
 
@@ -60,34 +58,33 @@ func (e *ClusterError) Error() string {
 		e.Path, e.Recorded, e.Wanted)
 }
 
-// RecoveringError says that the recovery of the directory was begun and is not finished.
+// RecoveringError means that the directory has an unfinished recovery.
 type RecoveringError struct {
 	// Path is the directory.
 	Path string
 }
 
 func (e *RecoveringError) Error() string {
-	return fmt.Sprintf("the recovery of the data directory %s was begun and is not finished: go on with it by 'flotilla recover --data-dir %s'", e.Path, e.Path)
+	return fmt.Sprintf("the recovery of the data directory %s is not finished: resume it with 'flotilla recover --data-dir %s'", e.Path, e.Path)
 }
 
-// DamagedError says that a file of the directory is missing or cannot be read.
+// DamagedError means that a file in the directory is missing or unreadable.
 type DamagedError struct {
 	// Path is the file.
 	Path string
-	// Err says what is wrong with it.
+	// Err describes the damage.
 	Err error
 }
 
 func (e *DamagedError) Error() string {
-	return fmt.Sprintf("%s is damaged (%v): restore the data directory as a whole, "+
-		"or start the node with an empty one and let it join anew", e.Path, e.Err)
+	return fmt.Sprintf("%s is damaged (%v): restore the data directory from a complete copy, "+
+		"or start the node with an empty one so that it joins again", e.Path, e.Err)
 }
 
-// Unwrap returns what is wrong with the file.
+// Unwrap returns Err.
 func (e *DamagedError) Unwrap() error { return e.Err }
 
-// SettingsFileError says that a file in the working directory would change the
-// format of the Raft logs.
+// SettingsFileError means that a file in the working directory would change the format of the Raft logs.
 type SettingsFileError struct {
 	// Path is the file.
 	Path string

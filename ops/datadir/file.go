@@ -13,8 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
-// writeJSON replaces a file of the directory: after a crash it is there as it
-// was before or as a whole.
+// writeJSON atomically replaces a JSON file, and its copy if it has one. The directory lock excludes other writers.
 func writeJSON(dir, name string, value any) error {
 	data, err := formatJSON(value)
 	if err != nil {
@@ -26,8 +25,6 @@ func writeJSON(dir, name string, value any) error {
 			return err
 		}
 	}
-	// The name is fixed and the directory is locked: what a crash leaves
-	// behind is overwritten by the next write.
 	return WriteSecret(path, data)
 }
 
@@ -40,7 +37,7 @@ func formatJSON(value any) ([]byte, error) {
 // not exist before does not exist afterwards.
 func WriteSecret(path string, data []byte) error { return fsync.WriteFile(path, data) }
 
-// readJSON reads a file of the directory, if it is there. Its errors say what that file has.
+// readJSON reads a JSON file if it exists. what describes the file in errors.
 func readJSON(dir, name, what string, value any) (found bool, err error) {
 	path := filepath.Join(dir, name)
 	data, err := readOrCopy(dir, name)
@@ -56,8 +53,7 @@ func readJSON(dir, name, what string, value any) (found bool, err error) {
 	return true, nil
 }
 
-// parseJSON reads what writeJSON wrote, and refuses anything that it would not
-// have written.
+// parseJSON rejects unknown fields and trailing data.
 func parseJSON(data []byte, value any) error {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
@@ -65,7 +61,7 @@ func parseJSON(data []byte, value any) error {
 		return err
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("there is more behind the end")
+		return errors.New("unexpected data after the JSON value")
 	}
 	return nil
 }

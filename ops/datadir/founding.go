@@ -10,33 +10,32 @@ import (
 	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
-// foundingName is a file that is there from when a node is chosen to make a cluster until
-// its first replica runs. Without it, a directory of that time looks like one of a node that
-// was about to join, which must not make a cluster.
+// foundingName is a marker file that exists from when a node is chosen to create a cluster until its first replica
+// runs. It distinguishes that node from one that was about to join, which must not create a cluster.
 const foundingName = "founding"
 
-// BeginFounding notes in a directory that is new that its node is to make a cluster.
+// BeginFounding records in a new directory that its node will create a cluster.
 func BeginFounding(path string) error {
 	if err := fsync.MkdirAll(path); err != nil {
-		return fmt.Errorf("make the data directory: %w", err)
+		return fmt.Errorf("create the data directory: %w", err)
 	}
 	if err := WriteSecret(filepath.Join(path, foundingName), nil); err != nil {
-		return fmt.Errorf("note that the node makes the cluster: %w", err)
+		return fmt.Errorf("write the bootstrap marker: %w", err)
 	}
 	return nil
 }
 
-// IsFounding reports whether BeginFounding was called, and EndFounding not since.
+// IsFounding reports whether the marker of BeginFounding exists.
 func (d *Dir) IsFounding() bool {
 	_, err := os.Stat(filepath.Join(d.path, foundingName))
 	return err == nil
 }
 
-// EndFounding takes back what BeginFounding has noted, if anything.
+// EndFounding removes the marker of BeginFounding, if it exists.
 func EndFounding(path string) error {
 	err := fsync.Remove(filepath.Join(path, foundingName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("note that the node makes no cluster: %w", err)
+		return fmt.Errorf("remove the bootstrap marker: %w", err)
 	}
 	return nil
 }

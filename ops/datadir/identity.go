@@ -13,27 +13,25 @@ import (
 	"time"
 )
 
-// FormatVersion is the format of the data directory that this program writes,
-// and the newest that it reads.
+// FormatVersion is the data directory format that this binary writes, and the newest that it reads.
 const FormatVersion = 1
 
 const identityName = "identity.json"
 
-// Identity is who a node is. It is made with the directory, and changed by a recovery alone.
+// Identity identifies a node. It is created with the directory, and only a recovery changes it.
 type Identity struct {
 	// FormatVersion is the format of the whole directory.
 	FormatVersion int `json:"format_version"`
-	// NodeID is the node's UUID: it stays when the node's address changes.
+	// NodeID is the node's UUID, which is independent of its address.
 	NodeID string `json:"node_id"`
-	// ClusterID is the UUID of all nodes together.
+	// ClusterID is the cluster's UUID.
 	ClusterID string `json:"cluster_id"`
 	Layout
-	// Created is when the directory was made.
+	// Created is when the directory was created.
 	Created time.Time `json:"created"`
 }
 
-// Recorded reads the identity of a directory without taking it, and whether it
-// has one: it has none before its first Open. Its errors are those of Open.
+// Recorded reads a directory's identity without locking it. ok is false before the first Open. Its errors are those of Open.
 func Recorded(path string) (identity Identity, ok bool, err error) {
 	data, err := readOrCopy(path, identityName)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -46,15 +44,14 @@ func Recorded(path string) (identity Identity, ok bool, err error) {
 	return identity, err == nil, err
 }
 
-// openIdentity reads the identity of the directory, or makes it in one that
-// holds nothing yet.
+// openIdentity reads the directory's identity, or creates one if the directory is new.
 func openIdentity(dir string, opts Options) (Identity, error) {
 	identity, known, err := Recorded(dir)
 	switch {
 	case err != nil:
 		return Identity{}, err
 	case !known:
-		return makeIdentity(dir, opts)
+		return createIdentity(dir, opts)
 	}
 	wanted := Layout{
 		LogStoreShards: cmp.Or(opts.Layout.LogStoreShards, identity.LogStoreShards),
@@ -69,8 +66,7 @@ func openIdentity(dir string, opts Options) (Identity, error) {
 	return identity, nil
 }
 
-// parseIdentity looks at the version before anything else: what a newer version
-// wrote may look different in all other fields.
+// parseIdentity checks the version first, because a newer version may have changed all other fields.
 func parseIdentity(dir string, data []byte) (Identity, error) {
 	path := filepath.Join(dir, identityName)
 	var version struct {
@@ -98,21 +94,20 @@ func (id Identity) validate() error {
 	case id.FormatVersion < 1:
 		return fmt.Errorf("format_version is %d", id.FormatVersion)
 	case !uuid.MatchString(id.NodeID):
-		return fmt.Errorf("node_id %q is no UUID", id.NodeID)
+		return fmt.Errorf("node_id %q is not a UUID", id.NodeID)
 	case !uuid.MatchString(id.ClusterID):
-		return fmt.Errorf("cluster_id %q is no UUID", id.ClusterID)
+		return fmt.Errorf("cluster_id %q is not a UUID", id.ClusterID)
 	case id.LogStoreShards == 0 || id.ExecShards == 0:
 		return errors.New("the layout of the Raft logs is missing")
 	}
 	return nil
 }
 
-// makeIdentity writes the identity of a new directory. It is the first thing
-// written there, so a directory with data but without it has lost it: a new
-// identity would then disown the data.
-func makeIdentity(dir string, opts Options) (Identity, error) {
+// createIdentity writes the identity of a new directory. It precedes all data, so a directory that already has data
+// has lost its identity. A new identity would orphan that data.
+func createIdentity(dir string, opts Options) (Identity, error) {
 	if name := firstData(dir); name != "" {
-		return Identity{}, &DamagedError{Path: filepath.Join(dir, identityName), Err: fmt.Errorf("it is missing, but %s is there", name)}
+		return Identity{}, &DamagedError{Path: filepath.Join(dir, identityName), Err: fmt.Errorf("it is missing, but %s exists", name)}
 	}
 	for _, name := range copiedNames() { // a released version leaves them when it empties the directory
 		if err := os.RemoveAll(filepath.Join(dir, name+copySuffix)); err != nil {
@@ -133,7 +128,7 @@ func makeIdentity(dir string, opts Options) (Identity, error) {
 		identity.ClusterID = newUUID()
 	}
 	if err := identity.validate(); err != nil {
-		return Identity{}, fmt.Errorf("make the node's identity: %w", err)
+		return Identity{}, fmt.Errorf("create the node's identity: %w", err)
 	}
 	if err := writeJSON(dir, identityName, identity); err != nil {
 		return Identity{}, fmt.Errorf("write the node's identity: %w", err)
@@ -154,7 +149,7 @@ func firstData(dir string) string {
 // newUUID returns a random UUID, version 4.
 func newUUID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails: the process ends when it would
+	_, _ = rand.Read(b[:]) // it never returns an error
 	b[6] = b[6]&0x0f | 0x40
 	b[8] = b[8]&0x3f | 0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])

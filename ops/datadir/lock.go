@@ -13,16 +13,16 @@ import (
 
 const (
 	lockName = "LOCK"
-	// lookMax is longer than CheckFree has the lock.
-	lookMax = 50 * time.Millisecond
+	// lockRetryDelay is longer than CheckFree holds the lock.
+	lockRetryDelay = 50 * time.Millisecond
 )
 
-// CheckFree returns a *LockedError if a process holds the directory, without taking it.
+// CheckFree returns a *LockedError if a process has locked the directory. It does not keep the lock.
 func CheckFree(dir string) error {
 	path := filepath.Join(dir, lockName)
 	file, err := os.Open(path)
 	if err != nil {
-		return nil // whoever held it would have made the file
+		return nil // a holder would have created the file
 	}
 	defer file.Close()
 	if err := syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
@@ -31,22 +31,20 @@ func CheckFree(dir string) error {
 	return nil
 }
 
-// HeldSince returns since when a process holds the directory, as a time of files; the zero time if none does.
+// HeldSince returns when the directory was locked, by the file system's clock, or the zero time if it is not locked.
 func HeldSince(dir string) time.Time {
 	if CheckFree(dir) == nil {
 		return time.Time{}
 	}
-	info, err := os.Stat(filepath.Join(dir, lockName)) // whoever takes the lock writes the file
+	info, err := os.Stat(filepath.Join(dir, lockName)) // acquireLock writes the file
 	if err != nil {
 		return time.Time{}
 	}
 	return info.ModTime()
 }
 
-// takeLock holds the directory until the returned file is closed or the process
-// ends, however it ends: the kernel keeps the lock, the file's content only
-// tells people who has it.
-func takeLock(dir string) (*os.File, error) {
+// acquireLock locks the directory until the file is closed or the process exits. The PID in the file is informational.
+func acquireLock(dir string) (*os.File, error) {
 	path := filepath.Join(dir, lockName)
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -54,7 +52,7 @@ func takeLock(dir string) (*os.File, error) {
 	}
 	err = syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		<-time.After(lookMax) // it may be somebody who only looks
+		<-time.After(lockRetryDelay) // the holder may only be CheckFree
 		err = syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	}
 	if err != nil {
@@ -78,7 +76,7 @@ func writeHolder(file *os.File) error {
 	return err
 }
 
-// lockHolder returns the pid that the holder wrote, 0 when it did not yet.
+// lockHolder returns the PID in the lock file, or 0 if it is not written yet.
 func lockHolder(path string) int {
 	data, err := os.ReadFile(path)
 	if err != nil {

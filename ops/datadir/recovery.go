@@ -14,42 +14,41 @@ const (
 	recoveryVersion = 1
 )
 
-// recoveryFile is there from the first change that a recovery makes until the last.
+// recoveryFile exists from the first change of a recovery until the last.
 type recoveryFile struct {
 	FormatVersion int `json:"format_version"`
-	// ClusterID is the cluster that the node is to be of.
+	// ClusterID is the cluster that the node will belong to.
 	ClusterID string `json:"cluster_id"`
-	// Follows tells that the cluster was made on another node.
+	// Follows is set if that cluster was created on another node.
 	Follows bool `json:"follows,omitempty"`
 }
 
-// openRecovery reads the recovery that was begun; its cluster is "" if there is none.
+// openRecovery reads the unfinished recovery. Its ClusterID is "" if there is none.
 func openRecovery(dir string) (file recoveryFile, err error) {
 	found, err := readJSON(dir, recoveryName, "recovery", &file)
 	if found && (file.FormatVersion != recoveryVersion || file.ClusterID == "") {
-		return file, &DamagedError{Path: filepath.Join(dir, recoveryName), Err: fmt.Errorf("it has format version %d, this version knows %d", file.FormatVersion, recoveryVersion)}
+		return file, &DamagedError{Path: filepath.Join(dir, recoveryName), Err: fmt.Errorf("it has format version %d, but this version supports %d", file.FormatVersion, recoveryVersion)}
 	}
 	return file, err
 }
 
-// IsRecovering reports whether a recovery was begun and is not finished.
+// IsRecovering reports whether the directory has an unfinished recovery.
 func (d *Dir) IsRecovering() bool { return d.recovering.ClusterID != "" }
 
-// Recovering is the cluster that the node is to be of, "" if there is no recovery, and whether that was
-// made on another node.
+// Recovering returns the target cluster of the unfinished recovery, or "", and whether another node created it.
 func (d *Dir) Recovering() (cluster string, follows bool) {
 	return d.recovering.ClusterID, d.recovering.Follows
 }
 
-// BeginRecovery records, durably, that the node is about to be of another cluster: of one that was made
-// on another node, or of a new one if cluster is "". It returns its id. Until FinishRecovery the
-// directory is opened for a recovery alone, and one that goes on keeps to what was begun.
+// BeginRecovery durably records that the node is moving to another cluster, and returns its ID. cluster is one that
+// another node created, or "" for a new one. Until FinishRecovery, the directory opens only with Options.Recover,
+// and a resumed recovery must have the same target.
 func (d *Dir) BeginRecovery(cluster string) (string, error) {
 	begun := recoveryFile{FormatVersion: recoveryVersion, ClusterID: cmp.Or(cluster, newUUID()), Follows: cluster != ""}
 	switch {
 	case !d.IsRecovering():
 	case begun.Follows != d.recovering.Follows, begun.Follows && cluster != d.recovering.ClusterID:
-		return "", fmt.Errorf("another recovery of the data directory %s was begun, which makes it one of cluster %s: finish that one first", d.path, d.recovering.ClusterID)
+		return "", fmt.Errorf("another recovery of the data directory %s is in progress, into cluster %s: finish that one first", d.path, d.recovering.ClusterID)
 	default:
 		return d.recovering.ClusterID, nil
 	}
@@ -60,20 +59,20 @@ func (d *Dir) BeginRecovery(cluster string) (string, error) {
 	return begun.ClusterID, nil
 }
 
-// FinishRecovery has the node be of the other cluster, without the replicas that are given up: these
-// never start again. It may be called again after a crash.
+// FinishRecovery moves the node to the target cluster. The replicas in givenUp never start again. It can be
+// repeated after a crash.
 func (d *Dir) FinishRecovery(givenUp []Replica) error {
 	if !d.IsRecovering() {
 		return nil
 	}
 	identity := d.identity
 	identity.ClusterID = d.recovering.ClusterID
-	// Also if it is unchanged: an earlier attempt may have failed to sync it.
+	// Write it even if it is unchanged, because an earlier attempt may have failed to sync it.
 	if err := writeJSON(d.path, identityName, identity); err != nil {
 		return fmt.Errorf("write the node's identity: %w", err)
 	}
 	d.identity = identity
-	// The file is a new one, and what the directory had forgotten is nobody's concern any more.
+	// The identity file has a new birth time, and an earlier rollback no longer matters.
 	d.starts.mu.Lock()
 	d.starts.birth = birthOf(filepath.Join(d.path, identityName))
 	file := d.starts.file

@@ -11,25 +11,22 @@ import (
 
 const replicasName = "replicas.json"
 
-// Replica names a replica of a shard.
+// Replica identifies a replica of a shard.
 type Replica struct {
-	// Shard is the shard.
+	// Shard is the shard's ID.
 	Shard shards.ShardID `json:"shard"`
-	// Replica is the replica's number, which is never used again once the
-	// replica is removed.
+	// Replica is the replica's ID, which is never reused.
 	Replica uint64 `json:"replica"`
 }
 
-// replicaSet is the replicas that were ever started in the directory.
+// replicaSet records the replicas that were started in the directory.
 //
-// A replica has promised its shard what is in its log: whom it voted for, which
-// entries it stored. Without the log it must not be started again under the
-// same number, or it breaks those promises. The set is kept outside of the log
-// so that it is still there when the log is not.
+// A replica's log holds its votes and acknowledged entries. Restarting it under the same ID without that log would
+// violate Raft's guarantees. The set is stored outside the log, so that it survives the loss of the log.
 type replicaSet struct {
 	dir string
 
-	// mu guards what follows, and that one write follows the other.
+	// mu guards the following fields, and serializes writes.
 	mu      sync.Mutex
 	started []Replica
 	// synced is set while the last write of this process has succeeded. Only then is started known to be on disk.
@@ -48,7 +45,7 @@ func (s *replicaSet) open(dir string) error {
 	return err
 }
 
-// write replaces the file unless it is known to be up to date; it needs mu.
+// write replaces the file unless it is known to be up to date. The caller must hold mu.
 func (s *replicaSet) write(started []Replica) error {
 	if s.synced && slices.Equal(started, s.started) {
 		return nil
@@ -61,8 +58,7 @@ func (s *replicaSet) write(started []Replica) error {
 	return nil
 }
 
-// MarkReplica records, durably, that the replica was started here. It is called
-// once the replica's log exists: a mark without a log says that the log was lost.
+// MarkReplica durably records that a replica was started here. Its log must exist, or it will be considered lost.
 func (d *Dir) MarkReplica(shard shards.ShardID, replica uint64) error {
 	s := &d.replicas
 	s.mu.Lock()
@@ -81,8 +77,7 @@ func (d *Dir) MarkReplica(shard shards.ShardID, replica uint64) error {
 	return nil
 }
 
-// UnmarkReplica forgets, durably, that the replica was started here. It is called
-// once the replica has left its shard and its log is removed.
+// UnmarkReplica durably removes the mark. Call it after the replica has left its shard and its log is deleted.
 func (d *Dir) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 	if err := d.forgetOutdated(shard, replica); err != nil {
 		return err
@@ -98,13 +93,12 @@ func (d *Dir) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 	return nil
 }
 
-// HasReplica says whether the replica was ever started here. One that was, and
-// whose log is gone, must not be started again.
+// HasReplica reports whether a replica was started here. If so, it must not restart without its log.
 func (d *Dir) HasReplica(shard shards.ShardID, replica uint64) bool {
 	return slices.Contains(d.Replicas(), Replica{Shard: shard, Replica: replica})
 }
 
-// ReplicaSpecs returns Replicas as they are started again.
+// ReplicaSpecs returns the specs for restarting all Replicas.
 func (d *Dir) ReplicaSpecs() (specs []shards.ReplicaSpec) {
 	for _, r := range d.Replicas() {
 		specs = append(specs, shards.ReplicaSpec{Shard: r.Shard, Replica: r.Replica, Again: true})

@@ -14,26 +14,22 @@ const (
 	startsName = "starts.json"
 	// startsVersion is the format of the file.
 	startsVersion = 1
-	// startsMax bounds the starts that are remembered.
+	// startsMax limits the number of stored boot IDs.
 	startsMax = 1000
 )
 
-// starts is the processes that have used the directory. They tie it to a moment of the
-// cluster's history: the cluster's record of a node names its last process, and a
-// directory that has never seen that one is an older copy of the one that has.
+// starts records the boot IDs of the processes that have used the directory. The catalog has each node's last boot
+// ID, so a directory without that ID is an older copy. Its replicas may have forgotten votes and entries, and count
+// as lost: see replicaSet.
 //
-// Replicas in an older copy have promised their shards what they do not know any more,
-// so they are as good as lost: see replicaSet.
-//
-// A copy of when the others were down too is not known that way, as these know no later
-// process. But its files are younger than those that it is a copy of.
+// That check misses a rollback if the other nodes were down too, and know no later boot ID. Such a copy is detected
+// by the newer birth time of its files.
 type starts struct {
 	dir string
-	// birth is when the identity's file was made, which only a recovery or a repair writes again; "" if
-	// that is not known.
+	// birth is the creation time of the identity file, or "" if it is unknown. Only recovery and repair rewrite that file.
 	birth string
 
-	// mu guards what follows, and that one write follows the other.
+	// mu guards the following fields, and serializes writes.
 	mu   sync.Mutex
 	file startsFile
 	// synced is set while file is known to be on disk: there is none, or the last write of this process has succeeded.
@@ -42,47 +38,45 @@ type starts struct {
 
 type startsFile struct {
 	FormatVersion int `json:"format_version"`
-	// Starts are the ids of the processes, the last one last.
+	// Starts lists the boot IDs, oldest first.
 	Starts []string `json:"starts"`
 	// Outdated are the replicas that must not be started again.
 	Outdated []Replica `json:"outdated,omitempty"`
-	// Birth is what birth was when the cluster took the node in last.
+	// Birth is the value of starts.birth when the node last registered.
 	Birth string `json:"birth,omitempty"`
 }
 
 func (s *starts) open(dir string) error {
 	s.dir = dir
-	found, err := readJSON(dir, startsName, "starts", &s.file) // there is none in a new one, or if only earlier versions have used it
+	found, err := readJSON(dir, startsName, "starts", &s.file) // missing if the directory is new or from an early version
 	s.birth, s.synced = s.identityBirth(), !found
 	if found && s.file.FormatVersion != startsVersion {
-		return &DamagedError{Path: filepath.Join(dir, startsName), Err: fmt.Errorf("it has format version %d, this version knows %d", s.file.FormatVersion, startsVersion)}
+		return &DamagedError{Path: filepath.Join(dir, startsName), Err: fmt.Errorf("it has format version %d, but this version supports %d", s.file.FormatVersion, startsVersion)}
 	}
 	return err
 }
 
-// write replaces the file; it needs mu.
+// write replaces the file. The caller must hold mu.
 func (s *starts) write(file startsFile) error {
 	file.FormatVersion = startsVersion
 	s.synced = false
 	if err := writeJSON(s.dir, startsName, file); err != nil {
-		return fmt.Errorf("note who uses the data directory: %w", err)
+		return fmt.Errorf("write the start history of the data directory: %w", err)
 	}
 	s.file, s.synced = file, true
 	return nil
 }
 
-// IsOlderCopy reports whether the directory has never seen a process that ran as this node,
-// so it was put back to an older copy. One that remembers nothing is a copy too, unless
-// that process was of a version that did not note its starts.
+// IsOlderCopy reports whether the directory lacks a boot ID of this node, which means that it was restored from an
+// older copy. That includes an empty history, unless the process ran a version that did not record its starts.
 func (d *Dir) IsOlderCopy(process string) bool {
 	d.starts.mu.Lock()
 	defer d.starts.mu.Unlock()
 	return process != "" && !slices.Contains(d.starts.file.Starts, process)
 }
 
-// NoteStart records, durably, that a process uses the directory, before the cluster learns
-// of it; it may be called again. recorded is the one that the cluster knows, which is one of
-// the directory's from now on; "" leaves that open.
+// NoteStart durably records a boot ID before the cluster learns of it. It can be repeated. Unless it is "",
+// recorded is the boot ID in the catalog, which is added to the history too.
 func (d *Dir) NoteStart(process, recorded string) error {
 	s := &d.starts
 	s.mu.Lock()
@@ -103,9 +97,8 @@ func (d *Dir) NoteStart(process, recorded string) error {
 	return s.write(file)
 }
 
-// IsCopied reports whether the directory was copied, as by putting a backup back, since
-// Settle. It is false where the file system does not tell, as after a snapshot of the
-// whole volume.
+// IsCopied reports whether the directory was copied since Settle, such as by restoring a backup. It returns false
+// if the file system does not reveal that, such as after a volume snapshot.
 func (d *Dir) IsCopied() bool {
 	s := &d.starts
 	s.mu.Lock()
@@ -113,8 +106,7 @@ func (d *Dir) IsCopied() bool {
 	return s.birth != "" && s.file.Birth != "" && s.birth != s.file.Birth
 }
 
-// Settle records, durably, that the cluster has taken the node in with the directory as it
-// is, copied or not.
+// Settle durably records that the node has registered with this directory, even if it is a copy.
 func (d *Dir) Settle() error {
 	s := &d.starts
 	s.mu.Lock()
@@ -127,15 +119,14 @@ func (d *Dir) Settle() error {
 	return s.write(file)
 }
 
-// Outdated returns the replicas that must not be started again, as they are of an older
-// copy of the directory.
+// Outdated returns the replicas that must not start again, because they are from an older copy.
 func (d *Dir) Outdated() []Replica {
 	d.starts.mu.Lock()
 	defer d.starts.mu.Unlock()
 	return slices.Clone(d.starts.file.Outdated)
 }
 
-// DistrustReplica records, durably, that a replica must not be started again.
+// DistrustReplica durably records that a replica must not start again.
 func (d *Dir) DistrustReplica(shard shards.ShardID, replica uint64) error {
 	s := &d.starts
 	s.mu.Lock()
@@ -150,12 +141,12 @@ func (d *Dir) DistrustReplica(shard shards.ShardID, replica uint64) error {
 	return s.write(file)
 }
 
-// Trust has all replicas of the directory start again, whatever they may have forgotten.
+// Trust allows all replicas to start again, even if they are outdated.
 func (d *Dir) Trust() error {
 	return d.keepOutdated(func(Replica) bool { return false })
 }
 
-// forgetOutdated forgets that a replica is outdated, as it has been removed.
+// forgetOutdated clears the mark of a replica that has been removed.
 func (d *Dir) forgetOutdated(shard shards.ShardID, replica uint64) error {
 	return d.keepOutdated(func(r Replica) bool { return r != Replica{Shard: shard, Replica: replica} })
 }

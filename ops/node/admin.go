@@ -22,11 +22,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// bootstrapOperator is the owner that a new cluster has.
+// bootstrapOperator is the name of a new cluster's first owner.
 const bootstrapOperator = "bootstrap"
 
-// operatorFile is where the first node keeps the credential of bootstrapOperator,
-// for its owner's eyes only.
+// operatorFile holds the credential of bootstrapOperator on the first node. Only its owner can read it.
 const operatorFile = "operator.token"
 
 // adminService serves the admin API, and creates owner credentials.
@@ -39,18 +38,18 @@ type adminService struct {
 	handler       atomic.Pointer[http.Handler] // nil during startup and shutdown
 }
 
-// start lets operators in.
+// start enables the admin API, and creates the first operator if necessary.
 func (a *adminService) start(ctx context.Context) (func() error, error) {
-	stop := nothing
+	stop := noStop
 	switch ensure := func(ctx context.Context) error {
-		return again(ctx, a.log, "making the first operator", a.ensureOperator)
+		return retry(ctx, a.log, "creating the first operator", a.ensureOperator)
 	}; {
-	case a.bootstraps || a.cfg.standalone(): // it reaches the catalog by itself
+	case a.bootstraps || a.cfg.standalone(): // the catalog does not depend on other nodes
 		if err := ensure(ctx); err != nil {
 			return nil, err
 		}
 	case a.dir.HasReplica(shards.SystemShard, shards.FirstReplica):
-		stop = a.life.background(ctx, func(ctx context.Context) error { // it may have been stopped before it could
+		stop = a.life.background(ctx, func(ctx context.Context) error { // an earlier start may have been interrupted
 			if err := ensure(ctx); ctx.Err() == nil {
 				return err
 			}
@@ -65,7 +64,7 @@ func (a *adminService) start(ctx context.Context) (func() error, error) {
 	}, nil
 }
 
-// serveHTTP serves operators' calls, once it is possible.
+// serveHTTP serves the admin API, or responds with 503 while it is unavailable.
 func (a *adminService) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if handler := a.handler.Load(); handler != nil {
 		(*handler).ServeHTTP(w, r)
@@ -74,9 +73,8 @@ func (a *adminService) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "the node is starting or stopping: try again", http.StatusServiceUnavailable)
 }
 
-// ensureOperator makes the first operator of a cluster that has none, with the
-// credential in the file, which is written first: a start that is cut short between
-// the two goes on with it.
+// ensureOperator creates the first operator if the cluster has none. It writes the credential file first, so that
+// an interrupted start continues with the same credential.
 func (a *adminService) ensureOperator(ctx context.Context) error {
 	list, err := a.routing.catalog.ListOperators(ctx)
 	if err != nil || len(list) > 0 {
@@ -84,7 +82,7 @@ func (a *adminService) ensureOperator(ctx context.Context) error {
 	}
 	key, err := a.operatorKey()
 	if err != nil {
-		return final(err)
+		return permanent(err)
 	}
 	hash := key.Hash()
 	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + a.cfg.Name, Procedure: "bootstrap"})
@@ -92,16 +90,16 @@ func (a *adminService) ensureOperator(ctx context.Context) error {
 		Name: key.Name(), SecretHash: hash[:], Role: catalog.RoleOwner, Description: "made with the cluster",
 	})
 	if errors.As(err, new(*tenancy.AlreadyExistsError)) {
-		return nil // by an attempt whose answer was lost
+		return nil // an earlier attempt succeeded, but its response was lost
 	}
 	return err
 }
 
-// loadFirstOperator reads the credential that was given for the first operator. Every node
-// does at each start, so that a wrong file is told before a cluster is made without an operator.
+// loadFirstOperator reads FirstOperatorFile. Every node does so at every start, so that an invalid file is reported
+// before a cluster is created without an operator.
 func (a *adminService) loadFirstOperator(context.Context) (func() error, error) {
 	if a.cfg.FirstOperatorFile == "" {
-		return nothing, nil
+		return noStop, nil
 	}
 	text, err := textfile.Read(a.cfg.FirstOperatorFile)
 	if err != nil {
@@ -109,16 +107,16 @@ func (a *adminService) loadFirstOperator(context.Context) (func() error, error) 
 	}
 	key, err := auth.ParseOperatorKey(strings.TrimSpace(string(text)))
 	if err != nil {
-		return nil, fmt.Errorf("--first-operator-file: %s has no operator's credential: make one with %s", a.cfg.FirstOperatorFile, operatorRecipe)
+		return nil, fmt.Errorf("--first-operator-file: %s does not contain an operator credential: create one with %s", a.cfg.FirstOperatorFile, operatorRecipe)
 	}
 	a.firstOperator = &key
-	return nothing, nil
+	return noStop, nil
 }
 
-// operatorRecipe is a line for a shell that prints a credential.
+// operatorRecipe is a shell command that prints a new credential.
 const operatorRecipe = `echo "flo_bootstrap_$(head -c 32 /dev/urandom | base32 | tr -d = | tr A-Z a-z)"`
 
-// operatorKey reads the credential of the first operator, or makes it.
+// operatorKey reads or generates the first operator's credential.
 func (a *adminService) operatorKey() (auth.OperatorKey, error) {
 	if a.firstOperator != nil {
 		return *a.firstOperator, nil
@@ -127,7 +125,7 @@ func (a *adminService) operatorKey() (auth.OperatorKey, error) {
 	if err == nil {
 		key, err := auth.ParseOperatorKey(strings.TrimSpace(string(text)))
 		if err != nil {
-			return key, fmt.Errorf("read %s: %w: remove the file to have another made", a.operatorFile(), err)
+			return key, fmt.Errorf("read %s: %w: remove the file to generate a new credential", a.operatorFile(), err)
 		}
 		return key, nil
 	}
@@ -139,13 +137,11 @@ func (a *adminService) operatorKey() (auth.OperatorKey, error) {
 		return key, err
 	}
 	if err := datadir.WriteSecret(a.operatorFile(), []byte(secret+"\n")); err != nil {
-		return key, fmt.Errorf("keep the first operator's credential: %w", err)
+		return key, fmt.Errorf("save the first operator's credential: %w", err)
 	}
 	return key, nil
 }
 
-// operatorFile is where the first node of a cluster keeps the credential of its
-// first operator.
 func (a *adminService) operatorFile() string { return filepath.Join(a.dir.Path(), operatorFile) }
 
 // newOwnerEvery is how often the data directory is checked for a request of `flotilla operator recover`.

@@ -14,24 +14,24 @@ import (
 	"github.com/flotillakv/flotilla/shards/host"
 )
 
-// Backups has the whole cluster be backed up by itself.
+// Backups configures automatic backups of the whole cluster.
 type Backups struct {
-	// To is the address of the place; empty makes none.
+	// To is the backup location. If it is empty, automatic backups are off.
 	To string
-	// Every is how much time lies between two. Default 1 h.
+	// Every is the interval between backups. Default 1 h.
 	Every time.Duration
-	// KeepWithin is for how long they are kept; 0 is for ever.
+	// KeepWithin is the retention period; 0 keeps backups forever.
 	KeepWithin time.Duration
-	// LockFor is how long nobody can delete them; 0 means no lock.
+	// LockFor is how long backups are protected from deletion; 0 means no lock.
 	LockFor time.Duration
-	// Rate is how many bytes a second they copy at most; 0 is as many as can be.
+	// Rate limits the bytes copied per second; 0 means no limit.
 	Rate backup.Rate
-	// EncryptTo are public keys of age, or files with some: see backup.ReadRecipients.
+	// EncryptTo lists age public keys, or files that contain them: see backup.ReadRecipients.
 	EncryptTo []string
 }
 
-// newBackupTask makes backups while this node leads the system shard, so one node at a time does. A place that cannot be had now keeps no node
-// from starting.
+// newBackupTask returns a task that takes backups while this node leads the system shard, so that only one node
+// does at a time. An unavailable backup location does not prevent the node from starting.
 func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run func(context.Context) error, err error) {
 	cfg := n.cfg.Backups
 	address, err := backup.ParseAddress(cfg.To)
@@ -41,11 +41,11 @@ func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run fun
 	if err := backup.CheckLock(address, cfg.LockFor); err != nil {
 		return nil, fmt.Errorf("--backup-lock-for: %w", err)
 	}
-	carrier := &backup.Carrier{Limit: cfg.Rate.Limiter(), Trouble: func(err error) { n.log.Warn("a backup of the cluster does not go on as it should", "err", err) }}
-	if carrier.Keys.To, err = backup.ReadRecipients(cfg.EncryptTo); err != nil {
+	copier := &backup.Carrier{Limit: cfg.Rate.Limiter(), Trouble: func(err error) { n.log.Warn("a cluster backup ran into a problem", "err", err) }}
+	if copier.Keys.To, err = backup.ReadRecipients(cfg.EncryptTo); err != nil {
 		return nil, fmt.Errorf("--backup-encrypt-to: %w", err)
 	}
-	if carrier.Cluster, err = asOperator(api, "backups"); err != nil {
+	if copier.Cluster, err = asOperator(api, "backups"); err != nil {
 		return nil, err
 	}
 	leads := func() bool {
@@ -56,16 +56,16 @@ func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run fun
 		return backup.OpenLockedPlace(ctx, address, cfg.LockFor)
 	}}
 	n.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "flotilla_backup_interval_seconds", Help: "Time between two backups of the whole cluster: --backup-every.",
+		Name: "flotilla_backup_interval_seconds", Help: "Interval between cluster backups, set by --backup-every.",
 	}, cfg.Every.Seconds))
-	keeper := backup.NewKeeper(carrier, policy, leads, n.cfg.System.Now, n.metrics, n.log)
+	scheduler := backup.NewKeeper(copier, policy, leads, n.cfg.System.Now, n.metrics, n.log)
 	return func(ctx context.Context) error {
-		ctx = buckets.WithProgress(ctx, func(line string) { n.log.Info("backups wait for a build", "progress", line) })
-		if address.InBucket() { // a node that lacks the program says so now, and not only once its turn has come
+		ctx = buckets.WithProgress(ctx, func(line string) { n.log.Info("backups are waiting for a build", "progress", line) })
+		if address.InBucket() { // report a missing binary now, before this node becomes the leader
 			if _, err := buckets.Program(ctx); err != nil && ctx.Err() == nil {
-				n.log.Error("this node cannot back the cluster up", "err", err)
+				n.log.Error("this node cannot back up the cluster", "err", err)
 			}
 		}
-		return keeper.Run(ctx)
+		return scheduler.Run(ctx)
 	}, nil
 }

@@ -15,18 +15,17 @@ import (
 	"github.com/flotillakv/flotilla/ops/tlsfiles"
 )
 
-// TLS are the certificates of a node's ports, as PEM files.
+// TLS configures the certificates of a node's ports, as PEM files.
 type TLS struct {
-	// Dir has ca.crt, and node-NAME.crt and .key for the node of that name: what
-	// 'flotilla cert' makes. Ports that have no certificate of their own use it.
+	// Dir contains ca.crt, node-NAME.crt and node-NAME.key, as written by 'flotilla cert'. Ports without their own
+	// certificate use it.
 	Dir string
-	// Cluster is for the ports between nodes: its authority vouches for all of
-	// them. Those of API and Etcd, if they have one, let clients in by certificates
-	// whose common name is the id of an API key, or <tenant>/<namespace>/<id of an API key>.
+	// Cluster is for the ports between nodes, and its CA must have signed all node certificates. The optional CAs of
+	// API and Etcd authenticate clients whose common name is KEY-ID or TENANT/NAMESPACE/KEY-ID.
 	API, Etcd, Ops, Cluster CertFiles
 }
 
-// CertFiles are a certificate, its key, and an authority.
+// CertFiles holds the paths of a certificate, its private key, and a CA certificate.
 type CertFiles struct{ CertFile, KeyFile, CAFile string }
 
 // A certSpec describes a certificate in the listener table.
@@ -86,7 +85,7 @@ func (c Config) checkCertificates() error {
 		}
 		errs = append(errs, files.Validate())
 		if s.mutual && files.Cert.Value != "" && files.CA.Value == "" {
-			errs = append(errs, fmt.Errorf("%s needs %s: nodes know each other by it", files.Cert.Flag, files.CA.Flag))
+			errs = append(errs, fmt.Errorf("%s requires %s, which nodes use to verify each other", files.Cert.Flag, files.CA.Flag))
 		}
 	}
 	return errors.Join(errs...)
@@ -125,7 +124,7 @@ func (c *certificates) load(context.Context) (_ func() error, err error) {
 		}
 		c.loaded = append(c.loaded, cert)
 	}
-	return nothing, nil
+	return noStop, nil
 }
 
 // loadIdentity loads a port's own certificate, or else the one in the certificate directory.
@@ -150,24 +149,23 @@ func (c *certificates) get(s certSpec) tlsConfigs {
 }
 
 const (
-	// certificatesLook is how often it is looked when certificates end.
-	certificatesLook = time.Hour
-	// CertificatesWarn is how long before a certificate ends a node begins to warn, and certificatesRemind how often it does.
+	expiryCheckInterval = time.Hour
+	// CertificatesWarn is how long before a certificate expires the node starts to log warnings.
 	CertificatesWarn   = 30 * 24 * time.Hour
-	certificatesRemind = 24 * time.Hour
+	expiryWarnInterval = 24 * time.Hour
 )
 
-// endings are when the certificates of a node's ports end. Those of a cluster are mostly made on one day, and end together: no node would accept
-// another one from then on.
-type endings struct {
+// expiryMonitor tracks when certificates expire. A cluster's certificates are usually issued on the same day, so
+// they expire together, and all connections between nodes then fail.
+type expiryMonitor struct {
 	byPort map[string]func() time.Time
 	log    *slog.Logger
 	warned map[string]time.Time
 }
 
-// watchExpiry tells, and warns, when the node's certificates end.
+// watchExpiry exports the expiry times as metrics, and warns as they approach.
 func (c *certificates) watchExpiry(ctx context.Context) error {
-	e := &endings{byPort: make(map[string]func() time.Time), log: c.log, warned: make(map[string]time.Time)}
+	e := &expiryMonitor{byPort: make(map[string]func() time.Time), log: c.log, warned: make(map[string]time.Time)}
 	for _, cert := range c.loaded {
 		e.byPort[cert.name] = cert.identity.Ends
 	}
@@ -175,31 +173,31 @@ func (c *certificates) watchExpiry(ctx context.Context) error {
 		return nil
 	}
 	e.register(c.metrics)
-	for range clock.Every(ctx, certificatesLook) {
-		e.look(time.Now())
+	for range clock.Every(ctx, expiryCheckInterval) {
+		e.check(time.Now())
 	}
 	return nil
 }
 
-// register has each scrape look at the certificates, so that an alert ends as soon as one is renewed.
-func (e *endings) register(metrics prometheus.Registerer) {
+// register reads the certificates at each scrape, so that an alert resolves right after a renewal.
+func (e *expiryMonitor) register(metrics prometheus.Registerer) {
 	for port, ends := range e.byPort {
 		metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name:        "flotilla_node_certificate_end_timestamp_seconds",
-			Help:        "When the certificate of a port ends, or the authority that vouches for it, in seconds since 1970.",
+			Help:        "Unix time at which a port's certificate or its CA expires, whichever is earlier.",
 			ConstLabels: prometheus.Labels{"port": port},
 		}, func() float64 { return float64(ends().Unix()) }))
 	}
 }
 
-func (e *endings) look(now time.Time) {
+func (e *expiryMonitor) check(now time.Time) {
 	for port, ends := range e.byPort {
 		end := ends()
-		if end.Sub(now) > CertificatesWarn || now.Sub(e.warned[port]) < certificatesRemind {
+		if end.Sub(now) > CertificatesWarn || now.Sub(e.warned[port]) < expiryWarnInterval {
 			continue
 		}
 		e.warned[port] = now
-		e.log.Warn("a certificate ends soon, or the authority that vouches for it: renew it with 'flotilla cert node --renew', without a restart",
+		e.log.Warn("a certificate or its CA expires soon: renew it with 'flotilla cert node --renew'; no restart is needed",
 			"port", port, "not_after", end, "days_left", int(end.Sub(now).Hours()/24))
 	}
 }

@@ -18,7 +18,7 @@ func TestCertificatesThatEndAreTold(t *testing.T) {
 	var logged bytes.Buffer
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	end := now.Add(365 * 24 * time.Hour)
-	e := &endings{
+	e := &expiryMonitor{
 		byPort: map[string]func() time.Time{"cluster": func() time.Time { return end }},
 		log:    slog.New(slog.NewTextHandler(&logged, nil)), warned: map[string]time.Time{},
 	}
@@ -27,10 +27,10 @@ func TestCertificatesThatEndAreTold(t *testing.T) {
 	warnings := func(days int) int {
 		logged.Reset()
 		for range days * 24 {
-			e.look(now)
+			e.check(now)
 			now = now.Add(time.Hour)
 		}
-		return strings.Count(logged.String(), "ends soon")
+		return strings.Count(logged.String(), "expires soon")
 	}
 	require.Zero(t, warnings(334))
 	require.InDelta(t, float64(end.Unix()), testutil.ToFloat64(metrics), 0)

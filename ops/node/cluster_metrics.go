@@ -24,14 +24,14 @@ func newClusterCollector(status func() Status, ready func() error) *clusterColle
 	}
 	return &clusterCollector{
 		status: status, ready: ready,
-		info:       desc("flotilla_node_info", "Always 1. Its labels say which node this is.", "node_name", "version", "cluster_id"),
-		isReady:    desc("flotilla_node_ready", "1 while /readyz answers 200."),
+		info:       desc("flotilla_node_info", "Always 1. The labels identify the node.", "node_name", "version", "cluster_id"),
+		isReady:    desc("flotilla_node_ready", "1 while /readyz returns 200."),
 		dead:       desc("flotilla_cluster_node_dead", "For each node of the cluster, 1 if the catalog lists it as dead.", "node_name"),
 		voters:     desc("flotilla_cluster_shard_live_voters", "For each shard of the cluster, its voters on nodes that the catalog lists as alive.", "shard"),
 		level:      desc("flotilla_cluster_feature_level", "The cluster's feature level, or 0 until the node has read it."),
 		held:       desc("flotilla_cluster_upgrade_held", "1 while an upgrade hold keeps the feature level from rising."),
 		hasLeader:  desc("flotilla_shard_has_leader", "1 if this node's replica knows a leader.", "shard"),
-		differs:    desc("flotilla_shard_history_differs", "1 if this node's replica has another history than other replicas.", "shard"),
+		differs:    desc("flotilla_shard_history_differs", "1 if the history of this node's replica differs from that of other replicas.", "shard"),
 		rowsDiffer: desc("flotilla_shard_rows_differ", "1 if the stored rows of this node's replica differ from those of other replicas.", "shard"),
 	}
 }
@@ -58,7 +58,7 @@ func (c *clusterCollector) Collect(found chan<- prometheus.Metric) {
 	alive, aliveByName := make(map[string]bool), make(map[string]bool)
 	for _, m := range s.Nodes {
 		alive[m.NodeID] = m.DeadSince == nil
-		aliveByName[m.Name] = aliveByName[m.Name] || alive[m.NodeID] // a series that came twice would fail the scrape
+		aliveByName[m.Name] = aliveByName[m.Name] || alive[m.NodeID] // a duplicate series would fail the scrape
 	}
 	for name, lives := range aliveByName {
 		gauge(c.dead, oneIf(!lives), name)

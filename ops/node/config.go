@@ -21,31 +21,27 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// Config is a whole node. Zero fields take the defaults of the part that they
-// belong to.
+// Config configures a node. Zero fields use their defaults.
 type Config struct {
 	// DataDir is the node's data directory.
 	DataDir string
-	// Name is what its operator calls the node; no other node of the cluster has
-	// the same. Default: the name of this host.
+	// Name must be unique in the cluster. Default: the host name.
 	Name string
 	// Zone is the failure domain that the node is in, such as a data center.
 	Zone string
 
-	// Bootstrap makes a new cluster of this node, if the data directory is new.
+	// Bootstrap creates a new cluster if the data directory is new.
 	Bootstrap bool
-	// BootstrapExpect has the nodes of Join make a new cluster if none of them has
-	// one, and there are at least this many, counting this node. 0 makes none.
+	// BootstrapExpect creates a cluster from the nodes in Join if none of them has one, and there are at least this
+	// many, including this node. 0 disables it.
 	BootstrapExpect int
-	// FirstOperatorFile has the credential that the first operator of a new cluster
-	// gets. Default: one is made, and kept in the data directory.
+	// FirstOperatorFile contains the credential for a new cluster's first operator. By default, a credential is
+	// generated and stored in the data directory.
 	FirstOperatorFile string
-	// Join are peer addresses of nodes of the cluster that the node belongs to.
-	// A new directory needs them, or Bootstrap; later they help to find the
-	// others should all have moved.
+	// Join lists peer addresses of the cluster's nodes. A new data directory requires Join or Bootstrap. Later, Join
+	// helps to find the other nodes if all their addresses have changed.
 	Join []string
-	// AcceptOlderCopy starts the replicas of a data directory that was put back to an
-	// older copy, though the cluster has gone on since.
+	// AcceptOlderCopy starts the replicas even if the data directory was restored from an older copy.
 	AcceptOlderCopy bool
 	// HoldUpgrade places an upgrade hold at startup if this version supports a higher
 	// feature level than the cluster uses. Otherwise it has no effect.
@@ -53,64 +49,55 @@ type Config struct {
 	// JoinTimeout is how long a new node tries to join before it gives up.
 	// Default 1 min.
 	JoinTimeout time.Duration
-	// GatewayOnly hosts no replicas: the node only routes for callers.
+	// GatewayOnly makes the node route requests without hosting replicas.
 	GatewayOnly bool
-	// PrivateIssuers lets tenants' OpenID Connect issuers be at addresses that are
-	// not public.
+	// PrivateIssuers allows tenants to use OpenID Connect issuers at private addresses.
 	PrivateIssuers bool
-	// DataShards is how many shards hold tenants' namespaces, beside the
-	// system shard, in a cluster that is bootstrapped. Default 16.
+	// DataShards is the number of shards for tenant namespaces, excluding the system shard. Default 16 in a new cluster.
 	DataShards int
-	// Replication is how many voters a shard of a cluster that is bootstrapped
-	// has, once there are nodes enough: 1, 3, 5 or 7. Default 3.
+	// Replication is the number of voters per shard in a new cluster, once it has enough nodes: 1, 3, 5 or 7. Default 3.
 	Replication int
-	// ReplaceAfter is for how long a node may be dead before its replicas are
-	// replaced. Default 5 min.
+	// ReplaceAfter is how long a node can be dead before its replicas are replaced. Default 5 min.
 	ReplaceAfter time.Duration
 	// ScrubInterval is how often the checksums of all files are verified, and all rows compared. Default ScrubIntervalDefault.
 	ScrubInterval time.Duration
 
-	// Addresses are where the node listens, and where it is reached.
+	// Addresses holds the listen addresses and advertised addresses.
 	Addresses
-	// TLS are the certificates of its ports.
+	// TLS configures the certificates.
 	TLS TLS
-	// Insecure lets others reach ports that are not encrypted.
+	// Insecure allows unencrypted ports on addresses other than loopback.
 	Insecure bool
-	// TrustedProxies are addresses, and ranges of them in CIDR notation, of proxies
-	// that are believed in where a request came from: see intercept.Proxies.
+	// TrustedProxies lists the addresses and CIDR ranges of proxies that may report a client's address: see intercept.Proxies.
 	TrustedProxies []string
-	// AllowOrigins are the sites whose pages may call the API from a browser: see
-	// intercept.ParseOrigins.
+	// AllowOrigins lists the origins that may call the API from a browser: see intercept.ParseOrigins.
 	AllowOrigins []string
 
 	Gateway gateway.Config
-	// Etcd is how the etcd v3 API is served; the node fills in who it is.
+	// Etcd configures the etcd v3 API. The node fills in its own identity.
 	Etcd etcd.Config
-	// EtcdOperators may manage users and roles through it, each as OPERATOR or COMMON-NAME=OPERATOR.
+	// EtcdOperators may manage users and roles through the etcd API. Each is OPERATOR or COMMON-NAME=OPERATOR.
 	EtcdOperators []string
-	// EtcdServerNames choose namespaces there, each as NAMESPACE=HOST.
+	// EtcdServerNames maps TLS server names to namespaces, as NAMESPACE=HOST.
 	EtcdServerNames []string
-	// SQSRegion is the region that clients of SQS sign for. Default us-east-1.
+	// SQSRegion is the region that SQS clients sign requests for. Default us-east-1.
 	SQSRegion string
 	Shards    host.Config
 	Store     store.Config
-	// Disk is when the node turns read-only for want of space.
+	// Disk sets the free space below which the node becomes read-only.
 	Disk datadir.Watermark
-	// Backups has the whole cluster be backed up by itself.
+	// Backups configures automatic cluster backups.
 	Backups Backups
-	// SnapshotBytesPerSecond bounds what snapshots for other nodes take of the
-	// network. Default 64 MiB.
+	// SnapshotBytesPerSecond limits the bandwidth for sending snapshots to other nodes. Default 64 MiB.
 	SnapshotBytesPerSecond int64
-	// SlowOperation is how long an operation takes of which the log tells where its time
-	// went; 0 tells of none.
+	// SlowOperation is the duration from which an operation is logged with its timings; 0 disables that.
 	SlowOperation time.Duration
 
 	// System is the network, file system and clock that the node uses.
 	System System
 
 	Log *slog.Logger
-	// AccessLog takes a line in JSON for each call of the node's ports: see access.Line. It
-	// must not hold up who writes. Nil takes none.
+	// AccessLog receives a JSON line for each call: see access.Line. It must not block, and may be nil.
 	AccessLog io.Writer
 
 	// settings holds the listener settings that have no field, by flag name: see ListenerFlags.
@@ -119,29 +106,25 @@ type Config struct {
 	extraListeners []listener
 }
 
-// Addresses are where a node listens, each host:port, where port 0 takes a free
-// one, and where it is reached, if that is elsewhere.
+// Addresses holds a node's listen addresses and advertised addresses, as host:port. Port 0 picks a free port.
 type Addresses struct {
 	// ListenAPI is the address of the API. Default 127.0.0.1:7700.
 	ListenAPI string
 	// ListenEtcd is the address of the etcd v3 API. Default 127.0.0.1:2379.
 	ListenEtcd string
-	// ListenEtcdNamespaces are further addresses of it that choose namespaces, each as NAMESPACE=HOST:PORT.
+	// ListenEtcdNamespaces lists additional etcd addresses that each select a namespace, as NAMESPACE=HOST:PORT.
 	ListenEtcdNamespaces []string
-	// EtcdPortOptional takes a free port if the one of ListenEtcd is taken.
+	// EtcdPortOptional falls back to a free port if ListenEtcd is in use.
 	EtcdPortOptional bool
-	// ListenSQS is the address of SQS's protocol; "" does not serve it.
+	// ListenSQS is the address of the SQS API; "" disables it.
 	ListenSQS string
-	// ListenOps is the address of the operators' port. Default 127.0.0.1:7703.
+	// ListenOps is the address of the operator port. Default 127.0.0.1:7703.
 	ListenOps string
-	// ListenPeer is the address of the RPC between nodes. Without one the node
-	// stays alone.
+	// ListenPeer is the address for RPCs between nodes. Without it, the node is standalone.
 	ListenPeer string
-	// ListenRaft is the address of Raft between nodes.
+	// ListenRaft is the address for Raft traffic between nodes.
 	ListenRaft string
-	// Advertised are the host and port under which others reach the ports of the
-	// same name. Default where it listens, with this host's name if that is every
-	// address.
+	// The advertised addresses default to the listen addresses, with the host name in place of a wildcard.
 	AdvertiseAPI, AdvertiseEtcd, AdvertisePeer, AdvertiseRaft string
 }
 
@@ -149,16 +132,15 @@ const (
 	// DataShardsDefault is how many shards a new cluster has for namespaces.
 	DataShardsDefault  = 16
 	replicationDefault = 3
-	// DataShardsMax bounds the shards of a cluster: a node ticks each of its own
-	// all the time, and pays for it.
+	// DataShardsMax limits the number of shards, because even an idle replica uses CPU for Raft ticks.
 	DataShardsMax = 64
 )
 
-// WithDefaults fills the zero fields.
+// WithDefaults returns a copy with defaults for the zero fields.
 func (c Config) WithDefaults() Config {
 	c.setListenerDefaults()
 	if c.Name == "" {
-		c.Name, _ = os.Hostname() // Validate tells if there is none
+		c.Name, _ = os.Hostname() // Validate reports an empty name
 	}
 	c.JoinTimeout = cmp.Or(c.JoinTimeout, time.Minute)
 	c.Replication = cmp.Or(c.Replication, replicationDefault)
@@ -175,29 +157,29 @@ func (c Config) WithDefaults() Config {
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
-// Validate names every field that cannot be, by its flag.
+// Validate reports every invalid field, by the name of its flag.
 func (c Config) Validate() error {
 	var errs []error
 	if c.DataDir == "" {
 		errs = append(errs, errors.New("--data-dir is missing"))
 	}
 	if !validName.MatchString(c.Name) {
-		errs = append(errs, fmt.Errorf("--node-name is %q, and takes up to 63 letters, digits, dots, dashes and underscores", c.Name))
+		errs = append(errs, fmt.Errorf("--node-name is %q, but must be up to 63 letters, digits, dots, dashes and underscores", c.Name))
 	}
 	if c.Zone != "" && !validName.MatchString(c.Zone) {
-		errs = append(errs, fmt.Errorf("--zone is %q, and takes up to 63 letters, digits, dots, dashes and underscores", c.Zone))
+		errs = append(errs, fmt.Errorf("--zone is %q, but must be up to 63 letters, digits, dots, dashes and underscores", c.Zone))
 	}
 	if c.DataShards < 0 || c.DataShards > DataShardsMax {
-		errs = append(errs, fmt.Errorf("--data-shards is %d, and takes 1 to %d", c.DataShards, DataShardsMax))
+		errs = append(errs, fmt.Errorf("--data-shards is %d, but must be between 1 and %d", c.DataShards, DataShardsMax))
 	}
 	if !slices.Contains([]int{1, 3, 5, 7}, c.Replication) {
-		errs = append(errs, fmt.Errorf("--replicas is %d, and takes 1, 3, 5 or 7: of an even number no more may fail than of one less", c.Replication))
+		errs = append(errs, fmt.Errorf("--replicas is %d, but must be 1, 3, 5 or 7: an even number adds no fault tolerance", c.Replication))
 	}
 	if c.ScrubInterval < time.Second {
 		errs = append(errs, fmt.Errorf("--scrub-interval is %s, but must be at least 1s", c.ScrubInterval))
 	}
 	if c.ReplaceAfter < 10*time.Second {
-		errs = append(errs, fmt.Errorf("--replace-after is %s, and takes 10s or more: a node that starts again must not be replaced", c.ReplaceAfter))
+		errs = append(errs, fmt.Errorf("--replace-after is %s, but must be at least 10s, so that a restarting node is not replaced", c.ReplaceAfter))
 	}
 	if _, err := intercept.ParseProxies(c.TrustedProxies); err != nil {
 		errs = append(errs, fmt.Errorf("--trusted-proxies: %w", err))
@@ -209,35 +191,35 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// checkCluster tells how the node comes to its cluster.
+// checkCluster validates the settings for creating or joining a cluster.
 func (c Config) checkCluster() error {
 	var errs []error
 	if c.Bootstrap && len(c.Join) > 0 {
-		errs = append(errs, errors.New("--bootstrap makes a new cluster and --join enters one: take one of them"))
+		errs = append(errs, errors.New("--bootstrap creates a new cluster and --join joins an existing one: use only one of them"))
 	}
 	switch expect := c.BootstrapExpect; {
 	case expect == 0:
 	case expect < 0:
-		errs = append(errs, fmt.Errorf("--bootstrap-expect is %d, and takes the number of nodes that a new cluster begins with, such as 3", expect))
+		errs = append(errs, fmt.Errorf("--bootstrap-expect is %d, but must be the initial number of nodes, such as 3", expect))
 	case len(c.Join) == 0:
-		errs = append(errs, errors.New("--bootstrap-expect needs --join with the peer addresses of all nodes that a new cluster begins with"))
+		errs = append(errs, errors.New("--bootstrap-expect requires --join with the peer addresses of all initial nodes"))
 	case c.GatewayOnly:
-		errs = append(errs, errors.New("--roles is gateway, but the nodes that make a cluster host its shards: leave out --bootstrap-expect"))
+		errs = append(errs, errors.New("--roles is gateway, but the nodes that create a cluster must host its shards: remove --bootstrap-expect"))
 	}
 	for _, address := range c.Join {
 		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" || port == "0" {
-			errs = append(errs, fmt.Errorf("--join has %q, and takes peer addresses of other nodes, such as n1.example.com:7701", address))
+			errs = append(errs, fmt.Errorf("--join has %q, but expects peer addresses of other nodes, such as n1.example.com:7701", address))
 		}
 	}
 	alone := c.standalone()
 	if alone && (len(c.Join) > 0 || c.GatewayOnly) {
-		errs = append(errs, errors.New("--listen-peer is missing: a node talks to others through it"))
+		errs = append(errs, errors.New("--listen-peer is missing: it is required to communicate with other nodes"))
 	}
 	if !alone && !c.GatewayOnly && c.ListenRaft == "" {
-		errs = append(errs, errors.New("--listen-raft is missing: replicas talk to those of other nodes through it"))
+		errs = append(errs, errors.New("--listen-raft is missing: it is required to replicate between nodes"))
 	}
 	if c.Bootstrap && c.GatewayOnly {
-		errs = append(errs, errors.New("--roles is gateway, but the first node of a cluster hosts its shards"))
+		errs = append(errs, errors.New("--roles is gateway, but the first node of a cluster must host its shards"))
 	}
 	return errors.Join(errs...)
 }
@@ -248,5 +230,4 @@ func (c Config) hosts() bool { return !c.GatewayOnly }
 // standalone reports whether the node has no peer port, and so cannot be part of a larger cluster.
 func (c Config) standalone() bool { return c.ListenPeer == "" }
 
-// policy is how soon placement does what.
 func (c Config) policy() plan.Policy { return plan.Policy{ReplaceAfter: c.ReplaceAfter} }

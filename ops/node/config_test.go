@@ -22,7 +22,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"too many shards":          {func(c *Config) { c.DataShards = 1000 }, "--data-shards"},
 		"an even number of voters": {func(c *Config) { c.Replication = 2 }, "--replicas"},
 		"replaced at once":         {func(c *Config) { c.ReplaceAfter = time.Second }, "--replace-after"},
-		"both ways in":             {func(c *Config) { c.Bootstrap, c.Join = true, []string{"n:1"} }, "--bootstrap makes a new cluster and --join"},
+		"both ways in":             {func(c *Config) { c.Bootstrap, c.Join = true, []string{"n:1"} }, "--bootstrap creates a new cluster and --join"},
 		"a join without a port":    {func(c *Config) { c.Join = []string{"n2"} }, `--join has "n2"`},
 		"a join without a port of its own": {func(c *Config) {
 			c.Join, c.ListenPeer = []string{"n2:7701"}, ""
@@ -54,7 +54,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"an operator of etcd":       {func(c *Config) { c.EtcdOperators = []string{"eve"} }, ""},
 		"a credential as one":       {func(c *Config) { c.EtcdOperators = []string{"flo_eve_secret"} }, "not their credentials"},
 		"root without an authority": {func(c *Config) { c.EtcdOperators, c.TLS.Dir = []string{"root=eve"}, "certs" }, "needs --etcd-client-ca-file"},
-		"an API key as root":        {func(c *Config) { c.EtcdOperators = []string{"abcdefghijklmnop=eve"} }, "stands for an API key"},
+		"an API key as root":        {func(c *Config) { c.EtcdOperators = []string{"abcdefghijklmnop=eve"} }, "identifies an API key"},
 		"a server name":             {func(c *Config) { c.EtcdServerNames, c.TLS.Etcd = []string{"events=e.example.com"}, certificate }, ""},
 		"a server name, no TLS":     {func(c *Config) { c.EtcdServerNames = []string{"events=e.example.com"} }, "needs TLS"},
 		"a server name twice":       {func(c *Config) { c.EtcdServerNames = []string{"a=e.example.com", "b=E.example.com"} }, "each host name once"},

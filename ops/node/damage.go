@@ -108,11 +108,11 @@ func (s *storage) repairLogs(context.Context) (func() error, error) {
 		s.log.Warn("the Raft log was damaged and is repaired: check the disk", "file", log.File, "reason", log.Reason)
 	}
 	s.repairableLogs = nil
-	return nothing, nil
+	return noStop, nil
 }
 
-// noteDamaged records which replicas have no log. It deletes the damaged files if there is none any more.
-func (s *storage) noteDamaged() {
+// findDamaged records which replicas have no log. It deletes the damaged files if there is none any more.
+func (s *storage) findDamaged() {
 	for _, r := range s.dir.Replicas() {
 		if !s.host.HasLog(r.Shard, r.Replica) {
 			s.damaged.add(r)

@@ -22,8 +22,8 @@ import (
 // dropTimeout limits the removal of a replica's files.
 const dropTimeout = 5 * time.Second
 
-// keepingHost is a host that loses no committed entry when it drops a replica.
-type keepingHost struct {
+// setAsideHost is a host that loses no committed entry when it drops a replica.
+type setAsideHost struct {
 	placement.Host
 	storage *storage
 	// life ends when the node stops. Copying a large replica takes longer than the agent allows for an action.
@@ -31,7 +31,7 @@ type keepingHost struct {
 }
 
 // DropReplica implements placement.Host.
-func (h keepingHost) DropReplica(_ context.Context, shard shards.ShardID, replica uint64) error { //nolint:contextcheck // see life
+func (h setAsideHost) DropReplica(_ context.Context, shard shards.ShardID, replica uint64) error { //nolint:contextcheck // see life
 	s, r := h.storage, datadir.Replica{Shard: shard, Replica: replica}
 	if damage := s.host.Store().Damage(); damage != nil {
 		return damage // nothing is deleted before the other replicas are verified
@@ -95,15 +95,15 @@ func (s *storage) setAsideAll(ctx context.Context) (err error) {
 	s.peers.pool = s.peers.newPool(ctx)
 	defer s.peers.pool.Close()
 	cfg := s.hostConfig()
-	cfg.Ask = s.peers.askReplica
+	cfg.Ask = s.peers.queryReplica
 	h, err := host.Start(ctx, cfg, st, s.dir, prometheus.NewRegistry(), s.log, s.life.fail)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.Stop(ctx)) }()
 	for _, r := range s.dir.Replicas() {
-		err := again(ctx, s.log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
-			_, _ = s.peers.askAround(ctx) // it updates the directory; setAside fails if that is still too old
+		err := retry(ctx, s.log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
+			_, _ = s.peers.refreshDirectory(ctx) // it updates the directory; setAside fails if that is still too old
 			return s.setAside(ctx, h, r)
 		})
 		if err != nil {

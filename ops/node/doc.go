@@ -1,35 +1,28 @@
-// Package node puts the parts of one process together: data directory, store,
-// shards, catalog, placement and gateway. It starts them in the order in which
-// they need each other, and stops them in reverse.
+// Package node assembles a server from its components, starts them in dependency order, and stops them in reverse.
+// node.go connects the components and lists the startup steps. listeners.go has the table of ports: to add a
+// protocol, write its package and add a row there.
 //
-// # The life of a node
+// # The node lifecycle
 //
-//  1. Identity. The data directory says who the node is and to which cluster it belongs (ops/datadir).
-//     A new node bootstraps a cluster, or asks a running node which cluster to join. Nodes know
-//     each other by id, never by address, so an address may change. Each keeps a copy of the
-//     directory of all nodes on disk, and says hello to the others before it trusts its own.
-//  2. Replicas that were here start at once, without asking anybody: the catalog may need them
-//     for its quorum. A replica whose log is gone does not start.
-//  3. Joining. The node writes itself into the catalog, or is told why it may not: another cluster, a
-//     name that is taken, a copy of the directory of a running node, a version that is too old. From then on
-//     a lease proves that it lives.
-//  4. Placement gives it replicas (see package placement).
-//  5. Routing. A gateway sends a write to the node that leads the shard, according to its own replica or
-//     to the last refusal. All callers share one stream between two nodes (gateway/peer). Tenants
-//     have fair shares of it, also of what may be on its way at a time, so a tenant that
-//     gets no answers holds up only itself. An error says whether the write went out on a stream (E1).
-//     Within the caller's time the gateway retries what surely was not applied, and also
-//     other writes if they have a request id. The writes of a pipeline keep their order per key all the same:
-//     a write that was refused waits for earlier ones of its key that are on their way, and is given up if
-//     one of them overtook it. A node that does not answer for three seconds is
-//     disconnected. Pipelines are told which node leads their namespaces, and the SDK calls
-//     it directly, so most calls need no second node.
-//  6. Upgrades. The cluster's feature level is that of its oldest version. Commands
-//     that need a higher one are refused before they are proposed, because a replica halts at
-//     a command that it does not know. Some changes concern what a machine does by itself, or with old commands. They begin with a
-//     command of their own (RaiseLevel), which the shard's leader proposes once the level is
-//     reached; otherwise replicas on older nodes would differ (R4).
-//  7. Losing leadership. A deposed leader tells its callers that their outcomes are unknown, as
-//     soon as it has caught up with the new leader. A node that is told to stop hands its shards
-//     over first.
+//  1. Identity. The data directory holds the node ID and the cluster ID (ops/datadir). A new node bootstraps a
+//     cluster, or gets the cluster ID from a running node. Nodes identify each other by ID, so addresses can change.
+//     Each node stores the node directory on disk, and checks it with the other nodes before trusting it.
+//  2. Existing replicas start immediately, because the catalog may need them for its quorum. A replica that has lost
+//     its log does not start.
+//  3. Joining. The node registers in the catalog, and then holds a liveness lease. It is rejected if it belongs to
+//     another cluster, its name is taken, it is a clone of a running node, or its version is too old.
+//  4. Placement assigns replicas to it (see package placement).
+//  5. Routing. A gateway sends a write to the shard's leader, according to the local replica or the last rejection.
+//     Two nodes share one stream (gateway/peer). Each tenant has a fair share of it and of the requests in flight, so
+//     a stalled tenant delays only itself. An error reports whether the write was sent (E1). Until the deadline, the
+//     gateway retries writes that were certainly not applied, or that have a request ID. Pipelines still keep the
+//     order per key: a rejected write waits for earlier writes to its key that are in flight, and fails if one has
+//     overtaken it. A node that does not respond for three seconds is disconnected. Pipelines report the leaders of
+//     their namespaces, and the SDK calls them directly, so most calls are not forwarded.
+//  6. Upgrades. The oldest version determines the cluster's feature level. Commands that require a higher level are
+//     rejected before they are proposed, because a replica halts on an unknown command. Changes to existing commands
+//     or to the state machine's own behavior take effect with RaiseLevel, which the shard's leader proposes once the
+//     level is reached. Otherwise, replicas on older nodes would diverge (R4).
+//  7. Losing leadership. A deposed leader reports unknown outcomes to its callers as soon as it has caught up with
+//     the new leader. A node that is shutting down transfers its leadership first.
 package node

@@ -51,7 +51,7 @@ func etcdOperators(settings []string) etcd.Operators {
 	return operators
 }
 
-// etcdNamespaces returns the server names and ports that choose namespaces. It refuses a name that the certificate lacks.
+// etcdNamespaces returns the server names and ports that select namespaces. The certificate must cover each name.
 func etcdNamespaces(serverNames []string, p *port) (etcd.Namespaces, error) {
 	chosen := etcd.Namespaces{ServerNames: make(map[string]string)}
 	for _, setting := range serverNames {
@@ -67,29 +67,29 @@ func etcdNamespaces(serverNames []string, p *port) (etcd.Namespaces, error) {
 	return chosen, nil
 }
 
-// checkEtcd names the settings of operators and namespaces on the etcd port that cannot work.
+// checkEtcd validates the operator and namespace settings of the etcd port.
 func (c Config) checkEtcd() error {
 	var errs []error
 	operators := etcdOperators(c.EtcdOperators)
 	for _, name := range operators.Names {
 		if tenancy.ValidateName("operator", name) != nil {
-			errs = append(errs, errors.New("--etcd-operators takes names of operators, not their credentials, such as eve or root=kamaji"))
+			errs = append(errs, errors.New("--etcd-operators expects names of operators, not their credentials, such as eve or root=kamaji"))
 		}
 	}
 	for commonName := range operators.Certificates {
 		if _, err := intercept.ParseUser(commonName); err == nil || commonName == "" {
-			errs = append(errs, fmt.Errorf("--etcd-operators has the common name %q, which is empty or stands for an API key: take another, such as root", commonName))
+			errs = append(errs, fmt.Errorf("--etcd-operators has the common name %q, which is empty or identifies an API key: use another name, such as root", commonName))
 		}
 	}
 	if len(operators.Certificates) > 0 && c.TLS.Etcd.CAFile == "" {
-		errs = append(errs, errors.New("--etcd-operators names a certificate, which needs --etcd-client-ca-file: whoever has that authority's key can act as the operator"))
+		errs = append(errs, errors.New("--etcd-operators names a certificate, which needs --etcd-client-ca-file: anyone with that CA's key can act as the operator"))
 	}
 	namespaces, hosts := make(map[string]bool), make(map[string]bool)
 	for _, setting := range c.EtcdServerNames {
 		namespace, host, _ := strings.Cut(setting, "=")
 		if host = strings.ToLower(host); tenancy.ValidateName("namespace", namespace) != nil || host == "" ||
 			strings.ContainsAny(host, ":*") || net.ParseIP(host) != nil || hosts[host] {
-			errs = append(errs, fmt.Errorf("--etcd-server-names has %q, and takes NAMESPACE=HOST with each host name once, such as events=events.etcd.example.com", setting))
+			errs = append(errs, fmt.Errorf("--etcd-server-names has %q, but expects NAMESPACE=HOST with each host name once, such as events=events.etcd.example.com", setting))
 		}
 		namespaces[namespace], hosts[host] = true, true
 	}
@@ -99,17 +99,16 @@ func (c Config) checkEtcd() error {
 	for _, setting := range c.ListenEtcdNamespaces {
 		namespace, address, _ := strings.Cut(setting, "=")
 		if namespaces[namespace] = true; address == "" || tenancy.ValidateName("namespace", namespace) != nil {
-			errs = append(errs, fmt.Errorf("--listen-etcd-namespaces has %q, and takes NAMESPACE=HOST:PORT, such as events=127.0.0.1:2381", setting))
+			errs = append(errs, fmt.Errorf("--listen-etcd-namespaces has %q, but expects NAMESPACE=HOST:PORT, such as events=127.0.0.1:2381", setting))
 		}
 	}
 	if len(namespaces) > etcdNamespacesMax {
-		errs = append(errs, fmt.Errorf("--etcd-server-names and --listen-etcd-namespaces name %d namespaces, and take up to %d", len(namespaces), etcdNamespacesMax))
+		errs = append(errs, fmt.Errorf("--etcd-server-names and --listen-etcd-namespaces name %d namespaces, but the limit is %d", len(namespaces), etcdNamespacesMax))
 	}
 	return errors.Join(errs...)
 }
 
-// etcdMembers lists the nodes that were not removed, by name. This one it knows
-// without the catalog.
+// etcdMembers lists the cluster's nodes by name, except removed ones. It includes this node even without the catalog.
 func (n *Node) etcdMembers() []etcd.Member {
 	self := n.local.id()
 	list := []etcd.Member{{NodeID: self, Name: n.local.cfg.Name, URL: n.EtcdURL()}}
@@ -122,7 +121,7 @@ func (n *Node) etcdMembers() []etcd.Member {
 	return list
 }
 
-// noReplicas is what a node tells of its replicas that has none.
+// noReplicas is the etcd.Node of a gateway-only node.
 type noReplicas struct{}
 
 // Term implements etcd.Node.

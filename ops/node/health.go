@@ -38,11 +38,9 @@ func (h *health) start(context.Context) (func() error, error) {
 	}, nil
 }
 
-// ready implements gateway.Health: a shard without a leader, a full disk, or a
-// catalog that was never read makes the node less than ready.
 func (h *health) ready() error {
 	if !h.serving.Load() {
-		return fmt.Errorf("the node is starting or stopping: %s", *h.life.doing.Load())
+		return fmt.Errorf("the node is starting or stopping: %s", *h.life.activity.Load())
 	}
 	if problem := h.storage.storeProblem(); problem != "" {
 		if h.storage.repair.blocked.Load() != nil {
@@ -56,21 +54,20 @@ func (h *health) ready() error {
 	if h.storage.host != nil && !h.filled.Load() {
 		records := h.directory.Records()
 		if shard, waits := awaitedBy(records, h.id()); waits {
-			return fmt.Errorf("shard %d lacks a replica, and the node is ready once it has been copied: do not stop another node before", shard)
+			return fmt.Errorf("shard %d lacks a replica, and the node will be ready once it has been copied: do not stop another node until then", shard)
 		}
 		h.filled.Store(len(records.GetNodes()) >= h.cfg.BootstrapExpect) // shards get their replicas once there are enough nodes
 	}
 	if h.storage.host != nil && h.storage.host.ReadOnly() {
-		return gateway.ErrReadOnly // last, as a probe may leave it out
+		return gateway.ErrReadOnly // last, because a probe can exclude this check
 	}
 	return nil
 }
 
-// awaitedBy finds the first shard that has too few voters, and could have its next one on a node. A node that
-// has lost its disk must not look ready until there is none: whoever waits for that goes on to the next node,
-// and the shard would lose its quorum.
+// awaitedBy returns the first shard that has too few voters and could get one on the node. A node that has lost its
+// disk must not be ready until there is none. Otherwise, a rolling restart would continue and break the quorum.
 func awaitedBy(records *internalv1.Directory, node string) (first uint64, waits bool) {
-	if !takesReplicas(records.GetNodes()[node]) {
+	if !acceptsReplicas(records.GetNodes()[node]) {
 		return 0, false
 	}
 	hosts := countHosts(records)
@@ -89,27 +86,27 @@ func awaitedBy(records *internalv1.Directory, node string) (first uint64, waits 
 	return first, waits
 }
 
-func takesReplicas(n *internalv1.NodeRecord) bool {
+func acceptsReplicas(n *internalv1.NodeRecord) bool {
 	return n.GetHosts() && n.GetDrain() == nil && n.GetState() != internalv1.NodeState_NODE_STATE_REMOVED
 }
 
-// countHosts returns the number of nodes that take replicas.
+// countHosts returns the number of nodes that accept replicas.
 func countHosts(records *internalv1.Directory) (hosts uint32) {
 	for _, node := range records.GetNodes() {
-		if takesReplicas(node) {
+		if acceptsReplicas(node) {
 			hosts++
 		}
 	}
 	return hosts
 }
 
-// settled reports whether the node knows its cluster, and its shards have leaders.
+// settled returns nil if the node knows its cluster and all its shards have leaders.
 func (h *health) settled() error {
 	if err := h.storage.damaged.err(); err != nil {
 		return err
 	}
 	if h.directory.ClusterID() == "" {
-		return errors.New("the catalog was not read yet")
+		return errors.New("the catalog has not been read yet")
 	}
 	if h.storage.host == nil {
 		return nil
@@ -118,12 +115,12 @@ func (h *health) settled() error {
 		return err
 	}
 	if h.rollback.isWaiting() {
-		return errors.New("replicas wait for other nodes: see the log")
+		return errors.New("replicas are waiting for other nodes: see the log")
 	}
 	for id, placed := range h.directory.Records().GetPlacements() {
 		for _, r := range placed.GetReplicas() {
 			if r.GetNodeId() == h.id() && r.GetState() == internalv1.ReplicaState_REPLICA_STATE_FIRST {
-				return fmt.Errorf("shard %d is being made", id)
+				return fmt.Errorf("shard %d is being created", id)
 			}
 		}
 	}
@@ -137,29 +134,27 @@ func (h *health) settled() error {
 
 const (
 	settleInterval = 10 * time.Millisecond
-	// settleTold is how often an operator is told what a start waits for.
-	settleTold = 10 * time.Second
+	// settleLogInterval is how often the node logs why it is not ready yet.
+	settleLogInterval = 10 * time.Second
 )
 
-// settle waits until the node is settled, and returns false if ctx ends before. In a
-// cluster it may wait for others.
+// settle waits until settled returns nil, which may depend on other nodes. It returns false if ctx is done first.
 func (h *health) settle(ctx context.Context) bool {
-	told := time.Now()
+	logged := time.Now()
 	for range clock.Every(ctx, settleInterval) {
 		err := h.settled()
 		if err == nil {
 			return true
 		}
-		if time.Since(told) > settleTold {
+		if time.Since(logged) > settleLogInterval {
 			h.log.Warn("the node is not ready yet", "err", err)
-			told = time.Now()
+			logged = time.Now()
 		}
 	}
 	return false
 }
 
-// Status is what /status tells of a node, and of the cluster as it knows it. It
-// only grows.
+// Status is the response of /status: the node's state and its view of the cluster. Fields are never removed.
 type Status struct {
 	NodeID        string                 `json:"node_id"`
 	Name          string                 `json:"name"`
@@ -184,27 +179,24 @@ type Member struct {
 	Version     string `json:"version"`
 	PeerAddress string `json:"peer_address,omitempty"`
 	APIURL      string `json:"api_url"`
-	// DeadSince is since when it gives no sign of life.
+	// DeadSince is when the node's heartbeats stopped.
 	DeadSince *time.Time `json:"dead_since,omitempty"`
-	// ClockSkewSeconds is how far its clock is ahead of that of the node that
-	// tells, once that one has asked it.
+	// ClockSkewSeconds is how far its clock is ahead of the reporting node's, or nil if that is not measured yet.
 	ClockSkewSeconds *float64 `json:"clock_skew_seconds,omitempty"`
 }
 
-// PlacementStatus is where a shard's replicas are, as the catalog has it.
+// PlacementStatus lists a shard's replicas according to the catalog.
 type PlacementStatus struct {
 	Shard    shards.ShardID  `json:"shard"`
 	Replicas []PlacedReplica `json:"replicas"`
 }
 
-// PlacedReplica is one replica of a shard: how far it is in its life is told in
-// the words of internal.v1.ReplicaState.
+// PlacedReplica is one replica of a shard. State is the lowercase name of an internal.v1.ReplicaState.
 type PlacedReplica struct {
 	Replica  uint64 `json:"replica"`
 	NodeID   string `json:"node_id"`
 	NodeName string `json:"node_name"`
-	// NodeRemoved tells that the node was removed from the cluster, and the replica
-	// waits for another node to replace it.
+	// NodeRemoved is set if the node was removed from the cluster, and the replica has not been replaced yet.
 	NodeRemoved bool   `json:"node_removed,omitempty"`
 	State       string `json:"state"`
 }

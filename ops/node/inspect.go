@@ -31,12 +31,12 @@ import (
 const (
 	// ProfileSecondsMax keeps a profile within the deadline of an operator's call.
 	ProfileSecondsMax = 20
-	// InspectedBytesMax bounds all that a node tells of itself, and inspectedFileBytesMax one file of it.
+	// InspectedBytesMax limits the whole result of Inspect, and inspectedFileBytesMax limits each file.
 	InspectedBytesMax     = 32 << 20
 	inspectedFileBytesMax = 4 << 20
 )
 
-// A Certificate is the names and dates of the one that a port shows.
+// A Certificate describes the certificate that a port presents.
 type Certificate struct {
 	Port      string    `json:"port"`
 	Subject   string    `json:"subject"`
@@ -44,7 +44,7 @@ type Certificate struct {
 	Hosts     []string  `json:"hosts"`
 	NotBefore time.Time `json:"not_before"`
 	NotAfter  time.Time `json:"not_after"`
-	// Ends is NotAfter, or the end of the authority if that is earlier.
+	// Ends is NotAfter, or the CA's expiry if that is earlier.
 	Ends time.Time `json:"ends"`
 }
 
@@ -57,8 +57,6 @@ type inspector struct {
 	health    *health
 }
 
-// inspect implements gateway.Inspected. It needs nothing of other nodes, and works while the node starts. Profiles hold
-// the names of functions and counts, and no memory.
 func (i *inspector) inspect(ctx context.Context, profileSeconds uint32) map[string][]byte {
 	ready := "ready"
 	if err := i.health.ready(); err != nil {
@@ -70,17 +68,17 @@ func (i *inspector) inspect(ctx context.Context, profileSeconds uint32) map[stri
 		fmt.Fprintf(&settings, "%s: %s\n", name, i.cfg.settings[name])
 	}
 	var goroutines, heap, cpu bytes.Buffer
-	_ = pprof.Lookup("goroutine").WriteTo(&goroutines, 1) // a buffer takes everything; level 2 would have the arguments of calls
+	_ = pprof.Lookup("goroutine").WriteTo(&goroutines, 1) // it cannot fail; level 2 would include call arguments
 	_ = pprof.Lookup("heap").WriteTo(&heap, 0)
 	texts := map[string]string{
-		"version.txt": fmt.Sprintf("flotilla %s %s %s/%s, %d processors\n", version.String(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU()),
+		"version.txt": fmt.Sprintf("flotilla %s %s %s/%s, %d CPUs\n", version.String(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU()),
 		"ready.txt":   ready + "\n", "settings.txt": settings.String(), "status.json": indented(i.health.status()), "metrics.txt": i.metricsText(),
 		"log.txt": i.telemetry.recent.String(), "certificates.json": indented(i.certs.describe()), "goroutines.txt": goroutines.String(),
 	}
 	files := map[string][]byte{"heap.pprof": heap.Bytes()}
 	if profileSeconds > 0 {
 		if err := profile(ctx, &cpu, time.Duration(min(profileSeconds, ProfileSecondsMax))*time.Second); err != nil {
-			texts["cpu.txt"] = "There is no profile: " + err.Error() + "\n"
+			texts["cpu.txt"] = "Cannot record a profile: " + err.Error() + "\n"
 		} else {
 			files["cpu.pprof"] = cpu.Bytes()
 		}
@@ -90,7 +88,7 @@ func (i *inspector) inspect(ctx context.Context, profileSeconds uint32) map[stri
 	}
 	for name, content := range files {
 		if len(content) > inspectedFileBytesMax {
-			files[name] = append(content[:inspectedFileBytesMax], "\nThe rest is cut off.\n"...)
+			files[name] = append(content[:inspectedFileBytesMax], "\nThe rest is truncated.\n"...)
 		}
 	}
 	return files
@@ -116,7 +114,7 @@ func indented(value any) string {
 	return string(text) + "\n"
 }
 
-// writeSettings writes the plain fields of a configuration, one a line. It follows no pointer, so no key that was loaded is among them.
+// writeSettings writes one line per plain field. It does not follow pointers, so it cannot reveal loaded keys.
 func writeSettings(to *strings.Builder, name string, v reflect.Value) {
 	switch {
 	case v.Kind() == reflect.Struct:
@@ -130,32 +128,32 @@ func writeSettings(to *strings.Builder, name string, v reflect.Value) {
 	}
 }
 
-// metricsText is what /metrics answers.
+// metricsText returns the content of /metrics.
 func (i *inspector) metricsText() string {
-	families, _ := i.metrics.Gather() // it returns all others if a collector fails
+	families, _ := i.metrics.Gather() // if a collector fails, it still returns the other metrics
 	var text strings.Builder
 	for _, family := range families {
-		_, _ = expfmt.MetricFamilyToText(&text, family) // a builder takes everything
+		_, _ = expfmt.MetricFamilyToText(&text, family) // a strings.Builder never fails
 	}
 	return text.String()
 }
 
-// inspectionOf asks a node for the files of Inspect.
+// inspectionOf returns the result of Inspect on any node.
 func (i *inspector) inspectionOf(ctx context.Context, id string, profileSeconds uint32) (map[string][]byte, error) {
 	if id == i.id() {
 		return i.inspect(ctx, profileSeconds), nil
 	}
 	if i.directory.Node(id) == nil {
-		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the id of a node of the cluster"}
+		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the ID of a node in the cluster"}
 	}
-	told, err := askMember(i.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.InspectResponse, error) {
-		return there.Inspect(ctx, &internalv1.InspectRequest{NodeId: id, ProfileSeconds: profileSeconds}, grpc.MaxCallRecvMsgSize(InspectedBytesMax))
+	response, err := callPeer(i.peers, id, func(remote internalv1grpc.MembershipServiceClient) (*internalv1.InspectResponse, error) {
+		return remote.Inspect(ctx, &internalv1.InspectRequest{NodeId: id, ProfileSeconds: profileSeconds}, grpc.MaxCallRecvMsgSize(InspectedBytesMax))
 	})
 	if err != nil {
 		return nil, &refusal.Error{
 			Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-			What: fmt.Sprintf("%s asked it at %s: %s", i.cfg.Name, i.peers.peerAddress(id), status.Convert(err).Message()),
+			What: fmt.Sprintf("the request from %s to %s failed: %s", i.cfg.Name, i.peers.peerAddress(id), status.Convert(err).Message()),
 		}
 	}
-	return told.GetFiles(), nil
+	return response.GetFiles(), nil
 }

@@ -10,66 +10,61 @@ import (
 	"time"
 )
 
-// These limit how long a stop takes in all: container runtimes kill after ten seconds, and the
-// process has its last lines to print. A stop begins with the callers and ends with the disk.
-// The limit of each step counts from the beginning of the stop, even if the step before took all of its
-// time. Most stops take some milliseconds.
+// Shutdown must fit in the ten seconds that container runtimes allow, with time left to flush the log. It starts
+// with the clients, ends with the disk, and usually takes milliseconds. Each deadline counts from its start.
 const (
 	stopMax = 8 * time.Second
 
-	drainedBy  = 3 * time.Second            // others lead
-	answeredBy = 4500 * time.Millisecond    // callers have their answers
-	peersBy    = answeredBy + 2*time.Second // so have other nodes
-	shardsBy   = peersBy + time.Second/2    // nothing waits for a shard
+	drainDeadline   = 3 * time.Second                 // leadership is transferred
+	clientsDeadline = 4500 * time.Millisecond         // client calls have finished
+	peersDeadline   = clientsDeadline + 2*time.Second // calls from other nodes have finished
+	shardsDeadline  = peersDeadline + time.Second/2   // no operation is waiting for a shard
 )
 
-// ErrKilled is a cause for ending the context of Run. It stops the node as abruptly as a process
-// can stop a part of itself: it hands over no shard, and cuts off the calls that are under way. Unlike
-// kill -9, it closes its files and takes back its sign of life.
-var ErrKilled = errors.New("the node is killed")
+// ErrKilled is a cancellation cause for the context of Run. The node then stops without transferring leadership,
+// and aborts running calls. Unlike after kill -9, it closes its files and revokes its liveness lease.
+var ErrKilled = errors.New("the node was killed")
 
-// HungError says that a node did not stop, or did not even start, in the time that it
-// has. Parts of it may still run: the process must end, which is to the data as a crash
-// is. What was acknowledged is on disk.
+// HungError means that a node did not stop in time, because a startup or shutdown step hung. Components may still
+// be running, so the process must exit. That is equivalent to a crash: acknowledged writes are on disk.
 type HungError struct {
-	// Doing is what it was at.
+	// Doing is the step that hung.
 	Doing string
 }
 
 func (e *HungError) Error() string {
-	return fmt.Sprintf("the node ends without a proper stop, for which %v did not do: it hung while %s; what was acknowledged is on disk", stopMax, e.Doing)
+	return fmt.Sprintf("the node did not shut down within %v: it hung while %s; acknowledged writes are on disk", stopMax, e.Doing)
 }
 
-// failureError is why a node ends that nobody told to.
+// failureError is the cause of a shutdown that was not requested.
 type failureError struct{ error }
 
 func (e *failureError) Unwrap() error { return e.error }
 
-// part is one of what a node consists of. Each that starts returns how it is stopped.
+// A part is a startup step. start returns the function that undoes it.
 type part struct {
 	name  string
 	start func(context.Context) (stop func() error, err error)
 }
 
-// lifecycle starts and stops what a node consists of.
+// lifecycle starts and stops the parts of a node.
 type lifecycle struct {
-	end context.CancelCauseFunc
-	// doing is what the node is at.
-	doing atomic.Pointer[string]
-	// stopping is when the stop began.
+	cancel context.CancelCauseFunc
+	// activity describes the current step.
+	activity atomic.Pointer[string]
+	// stopping is when the shutdown began.
 	stopping time.Time
-	// killed is whether the stop was caused by ErrKilled.
+	// killed is set if ErrKilled caused the shutdown.
 	killed bool
 }
 
-// fail ends the node.
-func (l *lifecycle) fail(err error) { l.end(&failureError{err}) }
+// fail stops the node with an error.
+func (l *lifecycle) fail(err error) { l.cancel(&failureError{err}) }
 
-// run runs the parts until ctx ends, of which it takes care that it does when one of
-// them fails. It returns at most stopMax later.
+// run runs the parts until ctx is done or one of them fails, and returns at most stopMax later.
 func (l *lifecycle) run(ctx context.Context, parts []part, ready func(context.Context) error) error {
-	ctx, l.end = context.WithCancelCause(ctx)
-	defer l.end(nil)
+	ctx, l.cancel = context.WithCancelCause(ctx)
+	defer l.cancel(nil)
 	ended := make(chan error, 1)
 	go func() { ended <- l.runParts(ctx, parts, ready) }()
 	var err error
@@ -81,7 +76,7 @@ func (l *lifecycle) run(ctx context.Context, parts []part, ready func(context.Co
 		select {
 		case err = <-ended:
 		case <-hung.C:
-			err = &HungError{Doing: *l.doing.Load()}
+			err = &HungError{Doing: *l.activity.Load()}
 		}
 	}
 	if failure, ok := errors.AsType[*failureError](context.Cause(ctx)); ok && !errors.Is(err, failure) {
@@ -90,23 +85,23 @@ func (l *lifecycle) run(ctx context.Context, parts []part, ready func(context.Co
 	return err
 }
 
-// runParts starts the parts, in their order, and stops them in reverse.
+// runParts starts the parts in order, and stops them in reverse.
 func (l *lifecycle) runParts(ctx context.Context, parts []part, ready func(context.Context) error) (err error) {
-	var started []part // with what stops them
+	var started []part // parallel to stops
 	var stops []func() error
 	defer func() {
-		l.end(nil) // from now on run counts the time
+		l.cancel(nil) // starts the shutdown timer in run
 		l.stopping, l.killed = time.Now(), errors.Is(context.Cause(ctx), ErrKilled)
 		for i, stop := range slices.Backward(stops) {
-			l.note("stopping " + started[i].name)
+			l.setActivity("stopping " + started[i].name)
 			err = errors.Join(err, stop())
 		}
 	}()
 	for _, p := range parts {
-		l.note("starting " + p.name)
+		l.setActivity("starting " + p.name)
 		stop, err := p.start(ctx)
 		if ctx.Err() != nil {
-			err = nil // whatever it was, nobody waits for the start any more
+			err = nil // the start was canceled, so its error does not matter
 		}
 		if err != nil {
 			return err
@@ -118,7 +113,7 @@ func (l *lifecycle) runParts(ctx context.Context, parts []part, ready func(conte
 			return nil
 		}
 	}
-	l.note("serving")
+	l.setActivity("serving")
 	if err := ready(ctx); err != nil {
 		return err
 	}
@@ -126,11 +121,10 @@ func (l *lifecycle) runParts(ctx context.Context, parts []part, ready func(conte
 	return nil
 }
 
-// note notes what the node is at.
-func (l *lifecycle) note(doing string) { l.doing.Store(&doing) }
+func (l *lifecycle) setActivity(doing string) { l.activity.Store(&doing) }
 
-// until is the context of a step of the stop.
-func (l *lifecycle) until(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
+// stopContext returns the context for a shutdown step with the given deadline.
+func (l *lifecycle) stopContext(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
 	if l.killed {
 		by = 0
 	}
@@ -156,5 +150,5 @@ func (l *lifecycle) background(ctx context.Context, tasks ...func(context.Contex
 	}
 }
 
-// nothing is how a part is stopped that has nothing to stop.
-func nothing() error { return nil }
+// noStop is the stop function of a part that needs no cleanup.
+func noStop() error { return nil }

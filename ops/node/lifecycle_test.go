@@ -97,7 +97,7 @@ func TestHungPartDoesNotHoldUpTheEnd(t *testing.T) {
 		{"at the start", "starting the disk", func(release <-chan struct{}) part {
 			return part{"the disk", func(context.Context) (func() error, error) {
 				<-release
-				return nothing, nil
+				return noStop, nil
 			}}
 		}},
 	} {
@@ -120,7 +120,7 @@ func TestHungPartDoesNotHoldUpTheEnd(t *testing.T) {
 // TestStepsOfAStopLeaveTimeForTheNext: the last one ends before the node does.
 func TestStepsOfAStopLeaveTimeForTheNext(t *testing.T) {
 	t.Parallel()
-	steps := []time.Duration{0, drainedBy, answeredBy, peersBy, shardsBy, stopMax}
+	steps := []time.Duration{0, drainDeadline, clientsDeadline, peersDeadline, shardsDeadline, stopMax}
 	for i, by := range steps[1:] {
 		require.Greater(t, by, steps[i])
 	}
@@ -129,13 +129,13 @@ func TestStepsOfAStopLeaveTimeForTheNext(t *testing.T) {
 
 func TestKilledNodeWaitsForNothing(t *testing.T) {
 	t.Parallel()
-	for cause, takes := range map[error]time.Duration{ErrKilled: 0, context.Canceled: answeredBy} {
+	for cause, takes := range map[error]time.Duration{ErrKilled: 0, context.Canceled: clientsDeadline} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancelCause(t.Context())
 			var l lifecycle
 			patient := part{"patient", func(ctx context.Context) (func() error, error) {
 				return func() error {
-					ctx, cancel := l.until(ctx, answeredBy)
+					ctx, cancel := l.stopContext(ctx, clientsDeadline)
 					defer cancel()
 					<-ctx.Done()
 					return nil

@@ -161,10 +161,10 @@ func (c Config) checkListeners() error {
 func (c Config) checkListen(l listener, flag, address string) error {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
-		return fmt.Errorf("--%s is %q, and takes host:port, such as 127.0.0.1:7700", flag, address)
+		return fmt.Errorf("--%s is %q, but must be host:port, such as 127.0.0.1:7700", flag, address)
 	}
 	if !c.encrypted(l.cert) && !c.Insecure && !isLoopback(host) {
-		return fmt.Errorf("--%s is %q, which others can reach, and the port is not encrypted: give it a certificate (--cert-dir), use a loopback address, or say --insecure", flag, address)
+		return fmt.Errorf("--%s is %q, which other machines can reach, but the port is not encrypted: give it a certificate (--cert-dir), use a loopback address, or pass --insecure", flag, address)
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func (c Config) checkAdvertise(flag string) error {
 	address := c.setting(flag)
 	host, number, err := net.SplitHostPort(address)
 	if address != "" && (err != nil || host == "" || number == "" || net.ParseIP(host).IsUnspecified()) {
-		return fmt.Errorf("--%s is %q, and takes host:port that others can reach, such as n1.example.com:2379", flag, address)
+		return fmt.Errorf("--%s is %q, but must be a host:port that other machines can reach, such as n1.example.com:2379", flag, address)
 	}
 	return nil
 }

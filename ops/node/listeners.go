@@ -42,8 +42,8 @@ type listener struct {
 	extraFlag      string
 	// publish adds the address to the node's record in the catalog.
 	publish func(*internalv1.NodeRecord, *port)
-	// newLobbyServer creates the server that runs while the node is looking for its cluster.
-	newLobbyServer func(*lobby, *port) server
+	// newStartupServer creates the server that runs while the node is looking for its cluster.
+	newStartupServer func(*startupServer, *port) server
 }
 
 // A stage is the point during startup at which a server starts. Servers of one stage start in table order, and all
@@ -88,10 +88,10 @@ func (c Config) listeners() []listener {
 	}, {
 		name: opsListener, title: "the operator port", label: "operators", console: "operators",
 		hint: "/console/ /readyz /status /metrics /debug/pprof", defaultAddress: "127.0.0.1:7703",
-		cert: opsCert, stage: stageProbes, newServer: newOpsServer, newLobbyServer: (*lobby).newHTTPServer,
+		cert: opsCert, stage: stageProbes, newServer: newOpsServer, newStartupServer: (*startupServer).newHTTPServer,
 	}, {
 		name: peerListener, title: "the peer port", label: "peers", defaultAddress: "127.0.0.1:7701", internal: true,
-		cert: clusterCert, stage: stagePeers, newServer: newPeerServer, newLobbyServer: (*lobby).newGRPCServer, advertised: true,
+		cert: clusterCert, stage: stagePeers, newServer: newPeerServer, newStartupServer: (*startupServer).newGRPCServer, advertised: true,
 		publish: func(r *internalv1.NodeRecord, p *port) { r.PeerAddress = p.endpoint() },
 	}, {
 		name: raftListener, title: "the Raft port", defaultAddress: "127.0.0.1:7702", internal: true,

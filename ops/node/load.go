@@ -20,14 +20,13 @@ import (
 )
 
 const (
-	// processorEvery is how often it is measured how busy the processors are, and processorWindow over how
-	// long that is smoothed.
-	processorEvery  = 5 * time.Second
-	processorWindow = time.Minute
-	// blockBytes is what stat counts in, whatever the file system does.
+	// CPU usage is sampled every cpuInterval, and smoothed over cpuWindow.
+	cpuInterval = 5 * time.Second
+	cpuWindow   = time.Minute
+	// blockBytes is the unit of stat's block count on every file system.
 	blockBytes = 512
-	// dataEvery is how often the files of the data directory are counted.
-	dataEvery = 30 * time.Second
+	// dataSizeInterval is how often the size of the data directory is measured.
+	dataSizeInterval = 30 * time.Second
 )
 
 // loadMonitor measures this node's load, and fetches that of other nodes.
@@ -39,20 +38,20 @@ type loadMonitor struct {
 
 	cluster *placement.Loads
 
-	mu        sync.Mutex
-	processor float64
-	data      uint64
+	mu   sync.Mutex
+	cpu  float64
+	data uint64
 }
 
-// run measures the node until ctx ends.
+// run samples the load until ctx is done.
 func (m *loadMonitor) run(ctx context.Context) error {
-	ticker := time.NewTicker(processorEvery)
+	ticker := time.NewTicker(cpuInterval)
 	defer ticker.Stop()
 	var counted time.Time
-	used, since := processorTime(), time.Now()
-	weight := 0.0 // of what was measured in all: it grows to 1
+	used, since := cpuTime(), time.Now()
+	weight := 0.0 // total weight of the samples, which approaches 1
 	for {
-		if time.Since(counted) >= dataEvery {
+		if time.Since(counted) >= dataSizeInterval {
 			counted = time.Now()
 			size := sizeOf(ctx, m.dir.Path())
 			m.mu.Lock()
@@ -65,26 +64,26 @@ func (m *loadMonitor) run(ctx context.Context) error {
 		case <-ticker.C:
 		}
 		before, passed := used, time.Since(since)
-		used, since = processorTime(), time.Now()
-		busy := min(float64(used-before)/float64(passed)/float64(processors()), 1)
-		part := 1 - math.Exp(-passed.Seconds()/processorWindow.Seconds())
+		used, since = cpuTime(), time.Now()
+		busy := min(float64(used-before)/float64(passed)/float64(cpuCount()), 1)
+		part := 1 - math.Exp(-passed.Seconds()/cpuWindow.Seconds())
 		weight += part * (1 - weight)
 		m.mu.Lock()
-		m.processor += part / weight * (busy - m.processor)
+		m.cpu += part / weight * (busy - m.cpu)
 		m.mu.Unlock()
 	}
 }
 
-// processors is how many the process may use. It has Go run one thread more.
-func processors() int {
+// cpuCount returns the number of usable CPUs. Unless GOMAXPROCS is set, the CLI adds one spare thread.
+func cpuCount() int {
 	if _, chosen := os.LookupEnv("GOMAXPROCS"); chosen {
 		return runtime.GOMAXPROCS(0)
 	}
 	return max(1, min(runtime.NumCPU(), runtime.GOMAXPROCS(0)-1))
 }
 
-// processorTime is how long the process has kept processors busy, all together.
-func processorTime() time.Duration {
+// cpuTime returns the total CPU time of the process.
+func cpuTime() time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		return 0
@@ -92,10 +91,10 @@ func processorTime() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// sizeOf is what the files in a directory take. Those that go meanwhile are left out.
+// sizeOf returns the disk space that a directory's files use. It skips files that disappear meanwhile.
 func sizeOf(ctx context.Context, dir string) uint64 {
 	var size uint64
-	_ = filepath.WalkDir(dir, func(_ string, file fs.DirEntry, err error) error { // what was found will do
+	_ = filepath.WalkDir(dir, func(_ string, file fs.DirEntry, err error) error { // a partial result is good enough
 		if ctx.Err() != nil {
 			return fs.SkipAll
 		}
@@ -112,9 +111,9 @@ func sizeOf(ctx context.Context, dir string) uint64 {
 	return size
 }
 
-// residentBytes is what the process has in memory; 0 where that cannot be read.
+// residentBytes returns the resident memory of the process, or 0 if it is unavailable.
 func residentBytes() uint64 {
-	text, err := os.ReadFile("/proc/self/statm") // pages: all, resident, ...
+	text, err := os.ReadFile("/proc/self/statm") // in pages: total, resident, ...
 	fields := strings.Fields(string(text))
 	if err != nil || len(fields) < 2 {
 		return 0
@@ -126,24 +125,24 @@ func residentBytes() uint64 {
 	return pages * uint64(os.Getpagesize())
 }
 
-// current is what the node has to do, and what room it has.
+// current returns this node's load and capacity.
 func (m *loadMonitor) current() *internalv1.LoadResponse {
-	said := &internalv1.LoadResponse{
+	load := &internalv1.LoadResponse{
 		NodeId: m.id(), MemoryBytes: residentBytes(), MemoryLimitBytes: memory.Find().Least(),
 		DiskReserveBytes: m.cfg.Disk.WithDefaults().LowBytes,
 	}
 	if free, err := m.freeBytes(); err == nil {
-		said.DiskFreeBytes = free
+		load.DiskFreeBytes = free
 	}
 	m.mu.Lock()
-	said.Processor, said.DataBytes = m.processor, m.data
+	load.Processor, load.DataBytes = m.cpu, m.data
 	m.mu.Unlock()
 	if m.storage.host != nil {
-		said.Replicas = placement.ReplicaLoads(m.storage.host.Loads())
-		said.StoreDamaged = m.storage.host.Store().Damage() != nil
-		said.Damage, said.ScrubbedMs = m.storage.dataProblem(), uint64(max(m.scrubs.files.LastSuccess().UnixMilli(), 0))
+		load.Replicas = placement.ReplicaLoads(m.storage.host.Loads())
+		load.StoreDamaged = m.storage.host.Store().Damage() != nil
+		load.Damage, load.ScrubbedMs = m.storage.dataProblem(), uint64(max(m.scrubs.files.LastSuccess().UnixMilli(), 0))
 	}
-	return said
+	return load
 }
 
 // of implements placement.LoadFunc.
@@ -151,7 +150,7 @@ func (m *loadMonitor) of(ctx context.Context, id string) (*internalv1.LoadRespon
 	if id == m.id() {
 		return m.current(), nil
 	}
-	return askMember(m.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.LoadResponse, error) {
-		return there.Load(ctx, &internalv1.LoadRequest{})
+	return callPeer(m.peers, id, func(remote internalv1grpc.MembershipServiceClient) (*internalv1.LoadResponse, error) {
+		return remote.Load(ctx, &internalv1.LoadRequest{})
 	})
 }

@@ -40,14 +40,14 @@ func (n *localNode) self() placement.Self {
 	return placement.Self{ClusterID: n.clusterID(), NodeID: n.id(), BootID: n.bootID}
 }
 
-// saveDirectory keeps what is known of the others on disk, as it changes.
+// saveDirectory writes the node directory to disk whenever it changes.
 func (n *localNode) saveDirectory(ctx context.Context) error {
 	n.directory.OnChange(ctx, func(records *internalv1.Directory) {
 		if records.GetRevision() == 0 {
 			return
 		}
 		if err := n.dir.SaveDirectory(records); err != nil {
-			n.log.Warn("what is known of other nodes is not kept", "err", err)
+			n.log.Warn("cannot save the addresses of other nodes", "err", err)
 		}
 	})
 	return nil
@@ -64,14 +64,13 @@ func (n *localNode) isOnlyNode() bool {
 	return len(known) > 0 || n.cfg.standalone() || len(n.cfg.Join) == 0
 }
 
-// isMember reports whether the catalog counts this node as one, as far as is known: else
-// there is nobody to tell that it stops.
+// isMember reports whether the cached catalog lists this node as a member.
 func (n *localNode) isMember() bool {
 	record := n.directory.Node(n.id())
 	return record != nil && record.GetState() != internalv1.NodeState_NODE_STATE_REMOVED
 }
 
-// successors are the other nodes that are alive, as far as is known.
+// successors returns the other live nodes, which can take over leadership.
 func (n *localNode) successors() []string {
 	var list []string
 	for id, record := range n.directory.Nodes() {
@@ -82,8 +81,7 @@ func (n *localNode) successors() []string {
 	return list
 }
 
-// replaceable reports whether a shard has voters on other nodes, as far as is
-// known, from which a new replica here would be filled.
+// replaceable reports whether a shard is known to have other voters, from which the replica could be rebuilt.
 func (n *localNode) replaceable(shard shards.ShardID, replica uint64) bool {
 	for _, other := range n.directory.Placement(shard).GetReplicas() {
 		if other.GetReplicaId() != replica && other.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER {
@@ -101,7 +99,7 @@ func (n *localNode) freeBytes() (uint64, error) {
 	return usage.AvailBytes, nil
 }
 
-// isRegistered reports whether the catalog knows this process.
+// isRegistered reports whether the catalog has recorded this process.
 func (n *localNode) isRegistered() bool {
 	select {
 	case <-n.registered:
@@ -111,7 +109,7 @@ func (n *localNode) isRegistered() bool {
 	}
 }
 
-// checkName refuses the data directory of one node under the name of another, which would be removed from the cluster for it.
+// checkName rejects one node's data directory under another node's name. Joining would remove that other node.
 func (n *localNode) checkName(nodes map[string]*internalv1.NodeRecord) error {
 	had := nodes[n.id()].GetName()
 	if had == "" || had == n.cfg.Name || n.cfg.standalone() {
@@ -119,17 +117,17 @@ func (n *localNode) checkName(nodes map[string]*internalv1.NodeRecord) error {
 	}
 	for _, other := range nodes {
 		if other.GetName() == n.cfg.Name && other.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
-			return fmt.Errorf("the data directory %s is that of node %s, and %s is another node of its cluster: give this node its own directory or an empty one, or start it with --node-name %[2]s",
+			return fmt.Errorf("the data directory %s belongs to node %s, and %s is another node in its cluster: give this node its own directory or an empty one, or start it with --node-name %[2]s",
 				n.dir.Path(), had, n.cfg.Name)
 		}
 	}
 	return nil
 }
 
-// warnIfRenamed warns if the node had another name. That is allowed, as the default is the name of the host.
+// warnIfRenamed logs a change of the node's name. That is allowed, because the name defaults to the host name.
 func (n *localNode) warnIfRenamed() {
 	if had := n.directory.Node(n.id()).GetName(); had != "" && had != n.cfg.Name && !n.cfg.standalone() {
-		n.log.Warn("the data directory is that of a node with another name, which is renamed", "was", had, "is", n.cfg.Name,
-			"advice", "if it is the wrong directory, stop this node and look at --data-dir")
+		n.log.Warn("the data directory belongs to a node with another name; renaming the node", "was", had, "is", n.cfg.Name,
+			"advice", "if this is the wrong directory, stop the node and check --data-dir")
 	}
 }

@@ -30,10 +30,10 @@ func (m *membershipServer) Hello(ctx context.Context, req *internalv1.HelloReque
 		return nil, err
 	}
 	if req.GetClusterId() == m.clusterID() {
-		m.peers.noteSeen(req.GetNodeId(), req.GetNode())
+		m.peers.addAnnouncement(req.GetNodeId(), req.GetNode())
 	}
-	response.Node, response.Seen = m.peers.record(), m.peers.seen.news(m.directory.Nodes())
-	m.rollback.tellPast(req.GetNodeId(), response)
+	response.Node, response.Seen = m.peers.record(), m.peers.announced.newerThan(m.directory.Nodes())
+	m.rollback.describe(req.GetNodeId(), response)
 	return response, nil
 }
 

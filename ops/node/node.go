@@ -47,7 +47,7 @@ func newNode(cfg Config) *Node {
 	}
 	local.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n := &Node{local: local, telemetry: &telemetry{localNode: local, access: access.New(cfg.AccessLog)}}
-	local.log = n.telemetry.recent.beside(cfg.Log)
+	local.log = n.telemetry.recent.tee(cfg.Log)
 	n.telemetry.slow = shards.NewSlowLog(cfg.SlowOperation, local.log, local.metrics)
 	n.certs = &certificates{localNode: local}
 	n.ports = &ports{localNode: local, certs: n.certs}
@@ -96,28 +96,28 @@ func (n *Node) parts() []part {
 		{"the certificates", n.certs.load},
 		{"the first operator's credential", n.admin.loadFirstOperator},
 		{"the ports", n.ports.listen}, // a port that is in use is reported before anything is written
-		{"the names", n.ports.checkNames},
+		{"the DNS check", n.ports.checkNames},
 		{"the data directory", n.discovery.start},
 	}, n.servers(stageProbes), []part{
-		{"the wait for room on the disk", n.disk.awaitSpace},
-		{"the traces", n.telemetry.startTracing},
+		{"the wait for free disk space", n.disk.awaitSpace},
+		{"tracing", n.telemetry.startTracing},
 		{"the store", n.storage.openStore},
-		{"the repair of the Raft log", n.storage.repairLogs},
+		{"the Raft log repair", n.storage.repairLogs},
 		{"the shards", n.storage.startHost},
-		{"the routing", n.routing.start},
+		{"routing", n.routing.start},
 		{"the middleware", n.middleware.start},
 		{"the scrubbers", n.scrubs.start},
 		{"the set-aside replicas", (&setAsideWatcher{n.local, n.routing}).start},
 		{"the replicas", n.rollback.startReplicas}, // other nodes may need them for a quorum
 	}, n.servers(stagePeers), []part{
-		{"the disk watch", n.disk.start}, // a full disk must be known before clients connect
-		{"the membership", n.registration.join},
-		{"the placement", n.startPlacement},
-		{"the operators' service", n.admin.start},
-		{"the recovery of an owner credential", n.admin.watchNewOwners},
-		{"the metering", n.routing.startMeter},
+		{"the disk monitor", n.disk.start}, // a full disk must be known before clients connect
+		{"cluster membership", n.registration.join},
+		{"placement", n.startPlacement},
+		{"the admin API", n.admin.start},
+		{"owner credential recovery", n.admin.watchNewOwners},
+		{"metering", n.routing.startMeter},
 	}, n.servers(stageClients), n.servers(stageLast), []part{
-		{"the hand-over", n.registration.drain},
+		{"leadership transfer", n.registration.drain},
 		{"the readiness check", n.health.start}, // last, so that probes fail before anything stops
 	})
 }
@@ -184,7 +184,7 @@ func (n *Node) Inspect(ctx context.Context, profileSeconds uint32) map[string][]
 func (n *Node) adminConfig() admin.Config {
 	cfg := admin.Config{
 		Loads: n.load.cluster, ShortenLog: n.storage.shortenLogOf, Inspect: n.inspector.inspectionOf, Scrub: n.scrubs.checkOf, Policy: n.local.cfg.policy(),
-		Catalog: n.routing.catalog, ClusterID: n.local.clusterID(), KV: n.routing.exec, Guard: n.middleware.guard, Metrics: n.middleware.requests, Now: n.local.cfg.System.Now, Log: n.local.log,
+		Catalog: n.routing.catalog, ClusterID: n.local.clusterID(), KV: n.routing.exec, Guard: n.middleware.loginLimiter, Metrics: n.middleware.requests, Now: n.local.cfg.System.Now, Log: n.local.log,
 	}
 	if n.storage.host != nil {
 		cfg.Leader = func(id shards.ShardID) string {
@@ -202,7 +202,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	n.load.cluster = placement.NewLoads(local.directory, n.load.of)
 	tasks := []func(context.Context) error{cat.Run, local.saveDirectory, n.middleware.keyUses.Run, n.load.run, n.certs.watchExpiry}
 	if host != nil {
-		agent := placement.NewAgent(id, keepingHost{doubtingHost{host, n.rollback}, n.storage, ctx}, cat, local.directory, log)
+		agent := placement.NewAgent(id, setAsideHost{rollbackHost{host, n.rollback}, n.storage, ctx}, cat, local.directory, log)
 		for _, r := range append(local.dir.Replicas(), local.dir.Outdated()...) {
 			if !host.HasReplica(r.Shard) {
 				agent.Lost(r.Shard, r.Replica)

@@ -15,20 +15,20 @@ const (
 	recentLineBytesMax = 1024
 )
 
-// recentLog is the last lines of a node's log, for Inspect. It has those from the level info up, whatever the log itself takes:
-// lines for debugging name the keys of tenants.
+// recentLog keeps the latest log lines for Inspect. It records info and above, regardless of the configured level,
+// because debug lines contain tenant keys.
 type recentLog struct {
 	mu    sync.Mutex
 	lines []string
-	next  int // the oldest, once all are taken
+	next  int // index of the oldest line once the buffer is full
 }
 
-// beside is a logger that writes to another one and to the recent lines.
-func (r *recentLog) beside(log *slog.Logger) *slog.Logger {
+// tee returns a logger that writes to both log and r.
+func (r *recentLog) tee(log *slog.Logger) *slog.Logger {
 	return slog.New(slog.NewMultiHandler(log.Handler(), slog.NewTextHandler(r, &slog.HandlerOptions{ReplaceAttr: withoutTenantsData})))
 }
 
-// withoutTenantsData leaves out what callers choose: the ids of their requests, and what errors quote.
+// withoutTenantsData removes client-supplied values: request IDs, and quoted text in errors.
 func withoutTenantsData(_ []string, a slog.Attr) slog.Attr {
 	switch a.Key {
 	case "request_id":
@@ -43,7 +43,7 @@ func withoutTenantsData(_ []string, a slog.Attr) slog.Attr {
 // Write implements io.Writer, for one line at a time.
 func (r *recentLog) Write(written []byte) (int, error) {
 	line := string(written[:min(len(written), recentLineBytesMax)])
-	if len(line) < len(written) { // at a space: a part of a secret would not be recognised
+	if len(line) < len(written) { // cut at a space, because redaction would miss a partial secret
 		line = line[:strings.LastIndexByte(line, ' ')+1] + "...\n"
 	}
 	r.mu.Lock()
@@ -56,7 +56,7 @@ func (r *recentLog) Write(written []byte) (int, error) {
 	return len(written), nil
 }
 
-// String is the lines, the oldest first.
+// String returns the lines, oldest first.
 func (r *recentLog) String() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

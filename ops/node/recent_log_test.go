@@ -13,7 +13,7 @@ func TestRecentLogIsBoundedAndHasNoKeys(t *testing.T) {
 	t.Parallel()
 	var recent recentLog
 	var whole strings.Builder
-	log := recent.beside(slog.New(slog.NewTextHandler(&whole, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	log := recent.tee(slog.New(slog.NewTextHandler(&whole, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	for i := range recentLinesMax {
 		log.Info("line", "number", i)
 	}

@@ -25,10 +25,8 @@ type routing struct {
 	exec    *route.Executor
 }
 
-// start makes the way to all shards, wherever they are, and the catalog
-// over it.
 func (r *routing) start(ctx context.Context) (func() error, error) {
-	stop := nothing
+	stop := noStop
 	metering := meter.Config{NodeID: r.id(), Now: r.cfg.System.Now, Log: r.log}
 	cfg := route.RouterConfig{NodeID: r.id(), Level: r.directory.Level, Tracing: r.telemetry.tracing, Slow: r.telemetry.slow, Metrics: route.NewMetrics(r.metrics), Logged: r.telemetry.access != nil}
 	if r.storage.host != nil {
@@ -58,8 +56,7 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 	return stop, nil
 }
 
-// startMeter has the rates of tenants shared with other nodes, and their usage
-// written down.
+// startMeter starts sharing tenant rates with other nodes, and recording usage.
 func (r *routing) startMeter(ctx context.Context) (func() error, error) {
 	stopRun, stopCount := r.life.background(ctx, r.meter.Run), r.life.background(ctx, r.meter.Count)
 	return func() error { return errors.Join(stopCount(), stopRun()) }, nil
@@ -73,18 +70,18 @@ type middleware struct {
 	proxies       intercept.Proxies
 	authenticator *intercept.Authenticator
 	keyUses       *intercept.KeyUses
-	guard         *intercept.Guard
+	loginLimiter  *intercept.Guard
 	requests      *intercept.Metrics
 	unread        *unread.Answers
 }
 
 func (m *middleware) start(context.Context) (func() error, error) {
-	m.guard, m.requests = intercept.NewGuard(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
+	m.loginLimiter, m.requests = intercept.NewGuard(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
 	m.unread = unread.New(unread.BytesMax)
 	m.keyUses = intercept.NewKeyUses(m.routing.catalog, m.cfg.System.Now, m.log)
 	m.authenticator = intercept.NewAuthenticator(intercept.AuthConfig{
-		Records: m.routing.catalog, ClusterID: m.clusterID(), Uses: m.keyUses, Guard: m.guard, Now: m.cfg.System.Now,
+		Records: m.routing.catalog, ClusterID: m.clusterID(), Uses: m.keyUses, Guard: m.loginLimiter, Now: m.cfg.System.Now,
 		Issuers: oidc.New(oidc.Config{AllowPrivate: m.cfg.PrivateIssuers, Now: m.cfg.System.Now, Log: m.log}),
 	})
-	return nothing, nil
+	return noStop, nil
 }

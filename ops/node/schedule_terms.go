@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// suspendedRest is how long schedules of a suspended tenant rest until they look again.
-const suspendedRest = 30 * time.Second
+// suspendedBackoff is how long a suspended tenant's schedules wait before they are checked again.
+const suspendedBackoff = 30 * time.Second
 
 // scheduleAdmission applies the tenants' limits to the schedules that are due on this node's shards.
 type scheduleAdmission struct {
@@ -25,37 +25,35 @@ type scheduleAdmission struct {
 // dueTenant is a tenant with schedules that are due.
 type dueTenant struct {
 	terms        []catalog.Terms
-	timers, runs []int // that are due, for each namespace
+	timers, runs []int // the number due in each namespace
 	all          int
 	meter        *meter.Tenant
 }
 
-// termsOf implements shards.Terms: the catalog knows what holds for tenants, and the meter counts what their schedules
-// send.
-func (a scheduleAdmission) termsOf(ctx context.Context, due []machine.DueSchedules, turns int) ([]*internalv1.NamespaceTerms, func([]*internalv1.NamespaceSent)) {
+// termsOf implements shards.Terms. It reads the tenants' limits from the catalog, and meters the messages sent.
+func (a scheduleAdmission) termsOf(ctx context.Context, due []machine.DueSchedules, slots int) ([]*internalv1.NamespaceTerms, func([]*internalv1.NamespaceSent)) {
 	namespaces, byNamespace := make([]tenancy.NamespaceID, len(due)), make(map[uint64]machine.DueSchedules, len(due))
 	for i, one := range due {
 		namespaces[i], byNamespace[uint64(one.Namespace)] = one.Namespace, one
 	}
 	tenants, metered := a.dueTenants(a.catalog.TermsOf(ctx, namespaces), byNamespace)
-	return takeTurns(tenants, turns), func(sent []*internalv1.NamespaceSent) {
+	return divideSlots(tenants, slots), func(sent []*internalv1.NamespaceSent) {
 		for _, one := range sent {
 			for _, bytes := range one.GetBytes() {
-				metered[one.GetNamespaceId()].Sent(int(bytes)) // it is nil where nobody knew in time whose namespace it is
+				metered[one.GetNamespaceId()].Sent(int(bytes)) // nil if the namespace's tenant was not found in time
 			}
 		}
 	}
 }
 
-// dueTenants are the tenants that have schedules which are due, in the order of their namespaces, and who is to be charged for
-// each of these.
+// dueTenants groups the due schedules by tenant, in namespace order. It also returns each namespace's meter.
 func (a scheduleAdmission) dueTenants(found []catalog.Terms, due map[uint64]machine.DueSchedules) (tenants []*dueTenant, metered map[uint64]*meter.Tenant) {
 	byNumber := make(map[tenancy.TenantNumber]*dueTenant)
 	metered = make(map[uint64]*meter.Tenant, len(found))
 	for _, terms := range found {
 		t := byNumber[terms.Tenant.Number]
 		if t == nil {
-			// The error says that there are too many to count at this node: its nil tenant lets everything in.
+			// An error means that this node tracks too many tenants. The resulting nil meter admits everything.
 			counted, _ := a.meter.Tenant(&tenancy.Principal{Tenant: terms.Tenant.ID, Number: terms.Tenant.Number, Limits: terms.Tenant.Limits})
 			t = &dueTenant{meter: counted}
 			byNumber[terms.Tenant.Number], tenants = t, append(tenants, t)
@@ -68,26 +66,26 @@ func (a scheduleAdmission) dueTenants(found []catalog.Terms, due map[uint64]mach
 	return tenants, metered
 }
 
-// takeTurns divides the turns of a command among tenants.
-func takeTurns(tenants []*dueTenant, turns int) (all []*internalv1.NamespaceTerms) {
+// divideSlots divides the slots of a command fairly among tenants.
+func divideSlots(tenants []*dueTenant, slots int) (all []*internalv1.NamespaceTerms) {
 	wants := make([]int, len(tenants))
 	for i, t := range tenants {
 		wants[i] = t.all
 	}
-	for i, turns := range fair.Divide(turns, wants) {
-		all = append(all, tenants[i].admit(turns)...)
+	for i, slots := range fair.Divide(slots, wants) {
+		all = append(all, tenants[i].admit(slots)...)
 	}
 	return all
 }
 
-// admit divides the turns of a tenant among its namespaces, and lets in as many runs as its rates allow. Those that are
-// over them look again one after another, as fast as the tenant's requests are let in.
-func (t *dueTenant) admit(turns int) []*internalv1.NamespaceTerms {
+// admit divides a tenant's slots among its namespaces, and admits as many runs as its rate limits allow. The
+// remaining runs are retried one by one, at the tenant's request rate.
+func (t *dueTenant) admit(slots int) []*internalv1.NamespaceTerms {
 	terms := make([]*internalv1.NamespaceTerms, len(t.terms))
 	var later, apart time.Duration
-	for i, turns := range fair.Divide(turns, t.timers) {
-		of, runs := t.terms[i].NamespaceTerms, uint32(min(turns, t.runs[i]))
-		terms[i], of.Turns = of, uint32(turns)
+	for i, slots := range fair.Divide(slots, t.timers) {
+		of, runs := t.terms[i].NamespaceTerms, uint32(min(slots, t.runs[i]))
+		terms[i], of.Turns = of, uint32(slots)
 		for later == 0 && of.GetRuns() < runs {
 			if later, apart = t.admitOne(t.terms[i].Tenant); later == 0 {
 				of.Runs++
@@ -99,10 +97,10 @@ func (t *dueTenant) admit(turns int) []*internalv1.NamespaceTerms {
 	return terms
 }
 
-// admitOne lets in one run, or says after how long to look again, and how long after that for the next one.
+// admitOne admits one run, or returns the retry delay and the spacing between further retries.
 func (t *dueTenant) admitOne(tenant *catalog.Tenant) (later, apart time.Duration) {
 	if tenant.State != catalog.TenantActive {
-		return suspendedRest, 0
+		return suspendedBackoff, 0
 	}
 	err := t.meter.Admit(1, 0)
 	if err == nil {

@@ -36,7 +36,7 @@ func TestDueSchedulesTakeTurns(t *testing.T) {
 	require.NotSame(t, metered[10], metered[11])
 	metered[14].Sent(1) // of a namespace that came due after it was asked about
 	got := make(map[uint64]*internalv1.NamespaceTerms)
-	for _, one := range takeTurns(tenants, 1000) {
+	for _, one := range divideSlots(tenants, 1000) {
 		got[one.GetNamespaceId()] = one
 	}
 	require.EqualValues(t, 300, got[11].GetTurns(), "a third of the turns, or less if it wants less")

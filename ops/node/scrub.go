@@ -38,7 +38,7 @@ func (s *scrubService) start(context.Context) (func() error, error) {
 		s.files = scrub.New(scrubbedFiles{host, s.localNode}, s.cfg.ScrubInterval, s.metrics, s.log)
 		s.rows = scrub.NewForRows(comparedRows{host, s.routing.router}, s.cfg.ScrubInterval, s.metrics, s.log)
 	}
-	return nothing, nil
+	return noStop, nil
 }
 
 // scrubOf starts a scrub of any node's files, or returns its progress. If the node does not respond, the scrub ends with that error.
@@ -57,12 +57,12 @@ func (s *scrubService) send(ctx context.Context, req *internalv1.ScrubRequest) (
 		return s.scrub(ctx, req), nil
 	}
 	if s.directory.Node(id) == nil {
-		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the id of a node of the cluster"}
+		return nil, &mvcc.InvalidError{Field: "node_id", Message: "must be the ID of a node in the cluster"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, scrubCallTimeout)
 	defer cancel()
-	response, err := askMember(s.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.ScrubResponse, error) {
-		return there.Scrub(ctx, req)
+	response, err := callPeer(s.peers, id, func(remote internalv1grpc.MembershipServiceClient) (*internalv1.ScrubResponse, error) {
+		return remote.Scrub(ctx, req)
 	})
 	switch status.Code(err) {
 	case codes.OK:

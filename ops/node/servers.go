@@ -42,18 +42,18 @@ func (n *Node) servers(at stage) (parts []part) {
 
 func (n *Node) serve(ctx context.Context, p *port) (func() error, error) {
 	if p.socket == nil {
-		return nothing, nil
+		return noStop, nil
 	}
 	s, err := p.newServer(n, p)
 	if err != nil {
 		return nil, err
 	}
-	wait, deadline := n.local.life.background(ctx, func(context.Context) error { return s.Serve(p.socket) }), answeredBy
+	wait, deadline := n.local.life.background(ctx, func(context.Context) error { return s.Serve(p.socket) }), clientsDeadline
 	if p.internal {
-		deadline = peersBy
+		deadline = peersDeadline
 	}
 	return func() error {
-		ctx, cancel := n.local.life.until(ctx, deadline)
+		ctx, cancel := n.local.life.stopContext(ctx, deadline)
 		defer cancel()
 		s.Stop(ctx)
 		return wait()
@@ -68,7 +68,7 @@ func newAPIServer(n *Node, p *port) (server, error) {
 	s := gateway.New(cfg, n.routing.exec, n.routing.catalog, n.middleware.authenticator, n.middleware.requests, n.local.log)
 	return serverFuncs{s.Serve, func(ctx context.Context) {
 		if err := s.Stop(ctx); err != nil {
-			n.local.log.Warn("requests were cut off that were not answered in time", "err", err)
+			n.local.log.Warn("canceled requests that did not finish before the shutdown", "err", err)
 		}
 	}}, nil
 }
@@ -82,7 +82,7 @@ func newSQSServer(n *Node, p *port) (server, error) {
 
 func (c Config) checkSQS() error {
 	if !validName.MatchString(c.SQSRegion) {
-		return fmt.Errorf("--sqs-region is %q, and takes a name such as eu-west-1", c.SQSRegion)
+		return fmt.Errorf("--sqs-region is %q, but must be a region name such as eu-west-1", c.SQSRegion)
 	}
 	return nil
 }

@@ -14,13 +14,11 @@ import (
 
 const (
 	skewInterval = 5 * time.Second
-	// skewMax is how far the wall clocks of two nodes may be apart. Leases and
-	// locks do not depend on them, but creation times and compaction by age do,
-	// and whoever reads the logs.
+	// skewMax is the tolerated clock skew. It affects creation times, compaction by age and logs, but not leases or locks.
 	skewMax = 500 * time.Millisecond
 )
 
-// skews are how far the clocks of other nodes are ahead of this one's.
+// skews records how far each other node's clock is ahead of the local one.
 type skews struct {
 	mu     sync.Mutex
 	byNode map[string]time.Duration
@@ -35,16 +33,15 @@ type clockMonitor struct {
 	skews skews
 }
 
-// run compares the clocks of the nodes every now and then, and warns of
-// those that are too far apart, once each time that it begins.
+// run compares clocks periodically, and warns once each time a node exceeds skewMax.
 func (m *clockMonitor) run(ctx context.Context) error {
 	largest := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "flotilla_node_clock_skew_seconds", Help: "How far the clock of another node is from this one's, of all the farthest.",
+		Name: "flotilla_node_clock_skew_seconds", Help: "Largest difference between this node's clock and that of another node.",
 	})
 	m.metrics.MustRegister(largest)
 	for range clock.Every(ctx, skewInterval) {
 		var most time.Duration
-		for _, address := range m.peers.others() {
+		for _, address := range m.peers.knownAddresses() {
 			if ctx.Err() == nil {
 				most = max(most, m.compare(ctx, address).Abs())
 			}
@@ -54,36 +51,34 @@ func (m *clockMonitor) run(ctx context.Context) error {
 	return nil
 }
 
-// compare asks a node how late it is.
+// compare returns the skew of the node at an address, or 0 if it is unreachable.
 func (m *clockMonitor) compare(ctx context.Context, address string) time.Duration {
 	sent := m.cfg.System.Now()
-	there, err := m.peers.hello(ctx, address)
+	remote, err := m.peers.hello(ctx, address)
 	if err != nil {
 		return 0
 	}
-	return m.observe(there, sent)
+	return m.observe(remote, sent)
 }
 
-// observe takes the time of a node that has just answered. The answer was given at some moment
-// since the question was sent, so half of that time is the error.
-func (m *clockMonitor) observe(there *internalv1.HelloResponse, sent time.Time) time.Duration {
-	if there.GetBootId() == m.bootID || there.GetClusterId() != m.clusterID() {
+// observe records the skew from a response that has just arrived. The uncertainty is half the round trip.
+func (m *clockMonitor) observe(remote *internalv1.HelloResponse, sent time.Time) time.Duration {
+	if remote.GetBootId() == m.bootID || remote.GetClusterId() != m.clusterID() {
 		return 0
 	}
 	trip := time.Since(sent)
-	skew := time.UnixMicro(int64(there.GetTimeUs())).Sub(sent.Round(0).Add(trip / 2))
-	skew -= max(-trip/2, min(trip/2, skew)) // what is certain of it
-	if m.skews.note(there.GetNodeId(), skew, m.directory.Nodes()) {
-		m.log.Warn("the clocks of two nodes are far apart: check that both are set by NTP",
-			"node", cmp.Or(there.GetNode().GetName(), m.directory.Node(there.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", skewMax,
-			"affected", "schedules, delays of messages, the ends of tokens, and how long history is kept")
+	skew := time.UnixMicro(int64(remote.GetTimeUs())).Sub(sent.Round(0).Add(trip / 2))
+	skew -= max(-trip/2, min(trip/2, skew)) // subtract the uncertainty
+	if m.skews.record(remote.GetNodeId(), skew, m.directory.Nodes()) {
+		m.log.Warn("the clocks of two nodes are far apart: check that both are synchronized by NTP",
+			"node", cmp.Or(remote.GetNode().GetName(), m.directory.Node(remote.GetNodeId()).GetName()), "ahead", skew.Round(time.Millisecond), "allowed", skewMax,
+			"affected", "schedules, message delays, token expiry and history retention")
 	}
 	return skew
 }
 
-// note keeps a node's skew, and reports whether to warn. It forgets nodes that are
-// not known any more.
-func (s *skews) note(id string, skew time.Duration, known map[string]*internalv1.NodeRecord) (warn bool) {
+// record stores a node's skew, and reports whether to warn. It drops nodes that are no longer known.
+func (s *skews) record(id string, skew time.Duration, known map[string]*internalv1.NodeRecord) (warn bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byNode == nil {

@@ -13,12 +13,12 @@ func TestClocksAreWarnedOfOnce(t *testing.T) {
 	t.Parallel()
 	var s skews
 	known := map[string]*internalv1.NodeRecord{"n2": {}, "n3": {}}
-	require.False(t, s.note("n2", 20*time.Millisecond, known))
-	require.False(t, s.note("n3", -skewMax, known), "as far as is allowed")
-	require.True(t, s.note("n3", -skewMax-time.Millisecond, known))
-	require.False(t, s.note("n3", -time.Hour, known), "it was told")
-	require.False(t, s.note("n3", 0, known))
-	require.True(t, s.note("n3", time.Second, known), "anew")
+	require.False(t, s.record("n2", 20*time.Millisecond, known))
+	require.False(t, s.record("n3", -skewMax, known), "as far as is allowed")
+	require.True(t, s.record("n3", -skewMax-time.Millisecond, known))
+	require.False(t, s.record("n3", -time.Hour, known), "it was told")
+	require.False(t, s.record("n3", 0, known))
+	require.True(t, s.record("n3", time.Second, known), "anew")
 
 	skew, ok := s.of("n3")
 	require.True(t, ok)
@@ -26,7 +26,7 @@ func TestClocksAreWarnedOfOnce(t *testing.T) {
 	_, ok = s.of("n4")
 	require.False(t, ok)
 	delete(known, "n3")
-	s.note("n2", 0, known)
+	s.record("n2", 0, known)
 	_, ok = s.of("n3")
 	require.False(t, ok, "it is no node any more")
 }

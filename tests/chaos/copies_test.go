@@ -93,7 +93,7 @@ func TestClusterGoesOnFromOlderCopies(t *testing.T) {
 				}
 				put(t, c, 0, "new")
 				if late {
-					require.Contains(t, c.Nodes[0].Output()+c.Nodes[1].Output(), "put back to older copies")
+					require.Contains(t, c.Nodes[0].Output()+c.Nodes[1].Output(), "restored from older copies")
 					c.Nodes[2].Launch(t)
 				}
 				c.Nodes[2].WaitReady(t)

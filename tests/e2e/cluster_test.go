@@ -41,7 +41,7 @@ func TestNodesThatMustNotJoin(t *testing.T) {
 
 	t.Run("nobody at the address", func(t *testing.T) {
 		said := c.Refused(t, "--node-name", "n2", "--data-dir", empty(), "--join", "127.0.0.1:1", "--join-timeout", "2s")
-		require.Contains(t, said, "none of the addresses of --join answers")
+		require.Contains(t, said, "no address in --join responds")
 		require.Contains(t, said, "127.0.0.1:1")
 	})
 	t.Run("neither bootstrap nor join", func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestNodesThatMustNotJoin(t *testing.T) {
 	})
 	t.Run("bootstrap and join", func(t *testing.T) {
 		said := c.Refused(t, "--node-name", "n2", "--data-dir", empty(), "--bootstrap", "--join", c.PeerAddress(0))
-		require.Contains(t, said, "take one of them")
+		require.Contains(t, said, "use only one of them")
 	})
 	t.Run("a node of another cluster", func(t *testing.T) {
 		stranger := other.Add(t)
@@ -193,7 +193,7 @@ func TestClusterOverTLS(t *testing.T) {
 				args = append(args, "--cluster-ca-file", filepath.Join(certs, "ca.crt"),
 					"--cluster-cert-file", filepath.Join(files[0], files[1]+".crt"), "--cluster-key-file", filepath.Join(files[0], files[1]+".key"))
 			}
-			require.Regexp(t, "certificate|authority|--join answers", c.Refused(t, args...))
+			require.Regexp(t, "certificate|authority|--join responds", c.Refused(t, args...))
 		})
 	}
 	t.Run("an expired certificate", func(t *testing.T) {

@@ -65,7 +65,7 @@ func TestNewClusterWithoutRoom(t *testing.T) {
 		result := home.Run(t, "dev", "--data-dir", dir, "--disk-reserve-bytes", "1000000000000000000",
 			"--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0")
 		require.NotZero(t, result.Code)
-		require.Contains(t, result.Stderr, "--disk-reserve-bytes keeps 1000000000000000000 free")
+		require.Contains(t, result.Stderr, "--disk-reserve-bytes reserves 1000000000000000000,")
 	}
 }
 

@@ -148,6 +148,6 @@ func TestMakingAClusterGoesOnAfterACrash(t *testing.T) {
 	p.Start(t)
 	require.NoFileExists(t, filepath.Join(p.DataDir, "founding"))
 
-	require.Contains(t, c.Refused(t, "--bootstrap-expect", "3"), "--bootstrap-expect needs --join")
-	require.Contains(t, c.Refused(t, "--bootstrap", "--first-operator-file", filepath.Join(p.DataDir, "identity.json")), "has no operator's credential")
+	require.Contains(t, c.Refused(t, "--bootstrap-expect", "3"), "--bootstrap-expect requires --join")
+	require.Contains(t, c.Refused(t, "--bootstrap", "--first-operator-file", filepath.Join(p.DataDir, "identity.json")), "does not contain an operator credential")
 }

@@ -21,7 +21,7 @@ func TestNodeOnAnothersData(t *testing.T) {
 		c.Nodes[1].Stop(t)
 		c.Nodes[2].Stop(t)
 		said := c.Refused(t, "--node-name", "n2", "--data-dir", c.Nodes[2].DataDir, "--join", c.PeerAddress(0))
-		require.Contains(t, said, "is that of node n3, and n2 is another node")
+		require.Contains(t, said, "belongs to node n3, and n2 is another node")
 		require.Contains(t, said, "--node-name n3")
 
 		c.Nodes[1].Start(t)
@@ -34,7 +34,7 @@ func TestNodeOnAnothersData(t *testing.T) {
 		etcd := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Join(etcd, "member", "snap"), 0o700))
 		require.NoError(t, os.WriteFile(filepath.Join(etcd, "member", "snap", "db"), nil, 0o600))
-		require.Contains(t, c.Refused(t, "--data-dir", etcd, "--bootstrap"), "has the data of an etcd")
+		require.Contains(t, c.Refused(t, "--data-dir", etcd, "--bootstrap"), "contains etcd data")
 		require.NoFileExists(t, filepath.Join(etcd, "identity.json"))
 	})
 }
@@ -47,7 +47,7 @@ func TestClockAnHourAhead(t *testing.T) {
 		c.SetFaults(t, node, process.Faults{ClockStepSeconds: 3600})
 		p := c.Add(t)
 		require.Eventually(t, func() bool { return strings.Contains(p.Output(), "far apart") }, time.Minute, 10*time.Millisecond) // its two outputs have no order
-		require.Regexp(t, `check that both are set by NTP.* node=n1 ahead=-(59m5|1h0m)`, p.Output())
+		require.Regexp(t, `check that both are synchronized by NTP.* node=n1 ahead=-(59m5|1h0m)`, p.Output())
 	}
 	c.WaitReplicated(t, 0, 3, time.Minute)
 	for node, p := range c.Nodes {
@@ -72,7 +72,7 @@ func TestNamesThatResolveToNothing(t *testing.T) {
 	const nowhere = "n1..example"
 	c := process.NewCluster(t, 1, "--data-shards", "1")
 	empty := func() string { return filepath.Join(t.TempDir(), "data") }
-	require.Contains(t, c.Refused(t, "--data-dir", empty(), "--bootstrap", "--insecure", "--listen-api", nowhere+":0"), "an address that this machine has")
+	require.Contains(t, c.Refused(t, "--data-dir", empty(), "--bootstrap", "--insecure", "--listen-api", nowhere+":0"), "an address of this machine")
 
 	// Nobody can reach its replicas, so it gets ready only if that happens before it is given one.
 	p := c.Launch(t, "--insecure", "--join", nowhere+":7701", "--advertise-raft", nowhere+":0")

@@ -106,7 +106,7 @@ func TestRefusedStarts(t *testing.T) {
 	require.Equal(t, "kept", curlOf(node).get(t, "/v1/kv/k").ok(t).body, "the node was not disturbed")
 
 	node.Stop(t)
-	refused(t, node.DataDir, "take shards away with", "--data-shards", "2")
+	refused(t, node.DataDir, "remove shards with", "--data-shards", "2")
 	state, away := filepath.Join(node.DataDir, "state"), filepath.Join(t.TempDir(), "state")
 	require.NoError(t, os.Rename(state, away))
 	refused(t, node.DataDir, "the state is missing")

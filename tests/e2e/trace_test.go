@@ -196,9 +196,9 @@ func TestTraces(t *testing.T) {
 		require.False(t, span.parent == "" && (span.name == "put" || strings.HasPrefix(span.name, "PUT")), "and no other trace is begun for it")
 	}
 	other := process.NewHome(t).With("OTEL_TRACES_EXPORTER=zipkin").Dev(t, t.TempDir())
-	require.Contains(t, other.Output(), `takes otlp or none`)
+	require.Contains(t, other.Output(), `must be otlp or none`)
 	without := process.NewHome(t).With("OTEL_EXPORTER_OTLP_ENDPOINT=127.0.0.1:4318").Dev(t, t.TempDir())
-	require.Contains(t, without.Output(), `begins with http:// or https://`)
+	require.Contains(t, without.Output(), `must begin with http:// or https://`)
 }
 
 // TestTracesOverNodes has callers' traces go on at the node that has the shard.

@@ -315,6 +315,6 @@ func TestLongPollsEndWithTheNode(t *testing.T) {
 	polled := longPoll(t, e, q)
 	node.Stop(t)
 	require.Equal(t, http.StatusOK, <-polled)
-	require.NotContains(t, node.Output(), "cut off")
+	require.NotRegexp(t, "cut off|did not finish before the shutdown|still unknown at shutdown", node.Output())
 	require.NotContains(t, node.Output(), e.pair.SecretAccessKey)
 }

@@ -2,7 +2,7 @@
 // its rows with other replicas. Each kind has its own Scrubber, because only the second depends on other nodes.
 //
 // The first pass starts shortly after the node, because damage often comes with a crash. A scheduled pass is spread over half the
-// interval. A pass that somebody waits for replaces it, and runs much faster.
+// interval. A requested pass replaces it, and runs much faster.
 package scrub
 
 import (

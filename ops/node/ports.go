@@ -91,7 +91,7 @@ func (ps *ports) openPort(ctx context.Context, p *port) (err error) {
 		return nil
 	}
 	if p.address, err = advertised(ps.cfg.setting(p.advertiseFlag()), p.socket.Addr(), os.Hostname); err != nil {
-		return fmt.Errorf("find the name of this host, which --%s would give: %w", p.advertiseFlag(), err)
+		return fmt.Errorf("get the host name: set --%s instead: %w", p.advertiseFlag(), err)
 	}
 	// The certificate must match the address, unless only local clients can use it.
 	if host, _, _ := net.SplitHostPort(p.address); p.identity != nil && (p.internal || !isLoopback(host)) {
@@ -107,7 +107,7 @@ func (ps *ports) bind(ctx context.Context, flag, address string) (net.Listener, 
 		socket, err = ps.cfg.System.Listen(ctx, net.JoinHostPort(host, "0"))
 	}
 	if err != nil { // if this node is already running, report that instead
-		return nil, cmp.Or(datadir.CheckFree(ps.cfg.DataDir), fmt.Errorf("--%s: %w: %s", flag, err, adviceOfListening(err)))
+		return nil, cmp.Or(datadir.CheckFree(ps.cfg.DataDir), fmt.Errorf("--%s: %w: %s", flag, err, listenAdvice(err)))
 	}
 	ps.sockets = append(ps.sockets, socket)
 	return socket, nil
@@ -120,9 +120,9 @@ func (ps *ports) close() error {
 	return nil
 }
 
-// source is the local address that connections to others leave from: where the
-// node listens, if that is one address, so that firewalls see one for each node.
-func source(listen string) net.IP {
+// sourceIP returns the listen IP, or nil for a wildcard. Outgoing connections use it, so that firewalls see one
+// address per node.
+func sourceIP(listen string) net.IP {
 	host, _, err := net.SplitHostPort(listen)
 	ip := net.ParseIP(host)
 	if err != nil || ip == nil || ip.IsUnspecified() {
@@ -131,9 +131,8 @@ func source(listen string) net.IP {
 	return ip
 }
 
-// advertised is the address under which others reach a listener: the one that
-// is set, with the listener's port in place of port 0, or else the listener's.
-// One that listens on every address of this host is reached by the host's name.
+// advertised returns the configured address, with the listener's port in place of port 0. The default is the
+// listener's address, with the host name in place of a wildcard.
 func advertised(set string, listener net.Addr, hostname func() (string, error)) (string, error) {
 	host, port, err := net.SplitHostPort(listener.String())
 	if err != nil {
@@ -157,14 +156,13 @@ func advertised(set string, listener net.Addr, hostname func() (string, error)) 
 	return net.JoinHostPort(host, port), nil
 }
 
-// lookUpMax is how long a name may take to be resolved.
-const lookUpMax = 5 * time.Second
+const lookupTimeout = 5 * time.Second
 
-// checkNames warns of names that this node is to call, or to be called by, and that have no address. The start goes on beside
-// it, and also afterwards: in a container a name may come only once its node runs.
+// checkNames warns about internal and Join addresses that do not resolve, which would cause confusing failures
+// later. It never delays or fails the start, because a container's name may resolve only once it is running.
 func (ps *ports) checkNames(ctx context.Context) (func() error, error) {
 	type use struct{ flag, address, advice string }
-	const own = "other nodes may not find this one: give it a name or an address that they reach, or add this one to DNS"
+	const own = "other nodes may not find this one: use a name or an address that they can reach, or add this name to DNS"
 	var uses []use
 	for _, p := range ps.open {
 		if p.internal {
@@ -172,32 +170,32 @@ func (ps *ports) checkNames(ctx context.Context) (func() error, error) {
 		}
 	}
 	for _, address := range ps.cfg.Join {
-		uses = append(uses, use{"--join", address, "correct it, or add it to DNS; it is tried again"})
+		uses = append(uses, use{"--join", address, "correct it, or add it to DNS; the node will retry"})
 	}
 	return ps.life.background(ctx, func(ctx context.Context) error {
-		var looking sync.WaitGroup
+		var lookups sync.WaitGroup
 		for _, u := range uses {
-			looking.Go(func() {
+			lookups.Go(func() {
 				host, _, err := net.SplitHostPort(u.address)
 				if err != nil || host == "" {
 					return
 				}
-				bounded, cancel := context.WithTimeout(ctx, lookUpMax)
+				bounded, cancel := context.WithTimeout(ctx, lookupTimeout)
 				defer cancel()
 				if _, err := net.DefaultResolver.LookupHost(bounded, host); err != nil && ctx.Err() == nil {
-					ps.log.Warn("a name resolves to no address", "flag", u.flag, "name", host, "advice", u.advice, "err", err)
+					ps.log.Warn("cannot resolve a host name", "flag", u.flag, "name", host, "advice", u.advice, "err", err)
 				}
 			})
 		}
-		looking.Wait()
+		lookups.Wait()
 		return nil
 	}), nil
 }
 
-// adviceOfListening says what to do about a port that cannot be had.
-func adviceOfListening(err error) string {
+// listenAdvice suggests a fix for a failure to listen.
+func listenAdvice(err error) string {
 	if _, unknown := errors.AsType[*net.DNSError](err); unknown {
-		return "write a name or an address that this machine has, or only :PORT for all of them"
+		return "use a name or an address of this machine, or :PORT for all its addresses"
 	}
-	return "choose another address, or end the process that has it"
+	return "choose another address, or stop the process that is using it"
 }

@@ -31,7 +31,7 @@ type storage struct {
 
 func (s *storage) openStore(context.Context) (func() error, error) {
 	if !s.cfg.hosts() {
-		return nothing, nil
+		return noStop, nil
 	}
 	if err := s.dir.CheckState(); err != nil && s.isOnlyNode() { // otherwise it is rebuilt like a missing database
 		return nil, err
@@ -64,10 +64,10 @@ func (s *storage) storeConfig() store.Config {
 	return cfg
 }
 
-// startHost starts the engine of the node's replicas, without any.
+// startHost starts the Raft engine, but no replicas yet.
 func (s *storage) startHost(ctx context.Context) (func() error, error) {
 	if !s.cfg.hosts() {
-		return nothing, nil
+		return noStop, nil
 	}
 	identity, cfg := s.dir.Identity(), s.hostConfig()
 	if raft := s.ports.get(raftListener); raft.socket != nil {
@@ -75,32 +75,32 @@ func (s *storage) startHost(ctx context.Context) (func() error, error) {
 			NodeID: identity.NodeID, ClusterID: identity.ClusterID,
 			Listener: raft.socket, ServerTLS: raft.tls, ClientTLS: raft.clientTLS,
 			Resolve: s.peers.raftAddress, Dial: s.cfg.System.Dial,
-			Source: source(s.cfg.ListenRaft), SnapshotBytesPerSecond: s.cfg.SnapshotBytesPerSecond, Log: s.log,
+			Source: sourceIP(s.cfg.ListenRaft), SnapshotBytesPerSecond: s.cfg.SnapshotBytesPerSecond, Log: s.log,
 		}, s.metrics)
 	}
 	cfg.Slow = s.telemetry.slow
 	if !s.cfg.standalone() {
-		cfg.Ask = s.peers.askReplica
+		cfg.Ask = s.peers.queryReplica
 	}
 	host, err := host.Start(ctx, cfg, s.store, s.dir, s.metrics, s.log, s.life.fail)
 	if err != nil {
 		return nil, err
 	}
 	s.host, s.store = host, nil // a store that is replaced must not stay in memory
-	s.noteDamaged()
+	s.findDamaged()
 	s.metrics.MustRegister(s.damaged.gauge(), s.storeDamagedGauge())
 	s.metrics.MustRegister(newStoreCollector(func() store.Metrics { return host.Store().Metrics() }, s.dir.Path(), s.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
 	return func() error {
-		ctx, cancel := s.life.until(ctx, shardsBy)
+		ctx, cancel := s.life.stopContext(ctx, shardsDeadline)
 		defer cancel()
 		if err := host.Stop(ctx); err != nil {
-			s.log.Warn("writes were cut off whose outcome was not known in time", "err", err)
+			s.log.Warn("canceled writes whose outcome was still unknown at shutdown", "err", err)
 		}
 		return nil
 	}, nil
 }
 
-// hostConfig is the part of the host's configuration that needs no running part of the node.
+// hostConfig returns the host settings that do not depend on running components.
 func (s *storage) hostConfig() host.Config {
 	cfg := s.cfg.Shards
 	cfg.NodeID, cfg.Dir, cfg.LogStores = s.id(), s.dir.Raft(), s.dir.Identity().LogStoreShards
@@ -108,8 +108,8 @@ func (s *storage) hostConfig() host.Config {
 	return cfg
 }
 
-// startKnown starts the replicas that ran here before. In a copy of the directory one that has
-// no other voter may have some by now: it would lead by itself, so it is not started in doubt.
+// startKnown starts the replicas that ran here before. If inDoubt is set, it skips single-voter replicas. Their
+// shards may have gained voters since the directory was copied, and they would still elect themselves.
 func (s *storage) startKnown(inDoubt bool) error {
 	for _, r := range s.dir.Replicas() {
 		if inDoubt && !s.replaceable(r.Shard, r.Replica) {
@@ -117,15 +117,15 @@ func (s *storage) startKnown(inDoubt bool) error {
 		}
 		err := s.host.StartReplica(shards.ReplicaSpec{Shard: r.Shard, Replica: r.Replica, Again: true})
 		if missing, ok := errors.AsType[*shards.LogMissingError](err); ok && (missing.Partly || s.replaceable(r.Shard, r.Replica) || !s.isOnlyNode()) {
-			if !missing.Partly { // else settlePast has told it of all
+			if !missing.Partly { // otherwise, rollbackCheck has already logged it
 				s.damaged.add(r)
-				s.log.Error("a replica is not started and has to be replaced", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", missing)
+				s.log.Error("a replica cannot start and has to be replaced", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", missing)
 			}
 			continue
 		} else if ok {
 			return fmt.Errorf("%s: %w", s.host.LogDir(r.Shard), err)
 		}
-		if err != nil && !errors.As(err, new(*store.DamagedError)) { // see repairStore
+		if err != nil && !errors.As(err, new(*store.DamagedError)) { // see storeRepair
 			return err
 		}
 	}
@@ -143,28 +143,28 @@ func (s *storage) shortenLog(ctx context.Context, shard shards.ShardID) (*intern
 	return &internalv1.ShortenLogResponse{Replica: done.Replica, DurableIndex: done.Durable, Dropped: done.Dropped}, nil
 }
 
-// shortenLogOf has a node shorten its log of a shard.
+// shortenLogOf compacts a shard's Raft log on any node.
 func (s *storage) shortenLogOf(ctx context.Context, id string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error) {
 	if id == s.id() {
 		return s.shortenLog(ctx, shard)
 	}
-	return askMember(s.peers, id, func(there internalv1grpc.MembershipServiceClient) (*internalv1.ShortenLogResponse, error) {
-		return there.ShortenLog(ctx, &internalv1.ShortenLogRequest{Shard: uint64(shard)})
+	return callPeer(s.peers, id, func(remote internalv1grpc.MembershipServiceClient) (*internalv1.ShortenLogResponse, error) {
+		return remote.ShortenLog(ctx, &internalv1.ShortenLogRequest{Shard: uint64(shard)})
 	})
 }
 
-// distrust gives a replica up.
+// distrust prevents a replica from ever starting again.
 func (s *storage) distrust(r datadir.Replica) {
 	if s.host != nil {
 		s.host.Distrust(r.Shard, r.Replica)
 		return
 	}
 	if err := s.dir.DistrustReplica(r.Shard, r.Replica); err != nil {
-		s.log.Error("it is not kept that a replica must not start again", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", err)
+		s.log.Error("cannot record that a replica must not start again", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", err)
 	}
 }
 
-// transferLeadership reports whether others lead all shards, or there are none that could.
+// transferLeadership hands over all shards. It returns true on success, or if no other node is available.
 func (s *storage) transferLeadership(ctx context.Context) bool {
 	successors := s.successors()
 	if len(successors) == 0 {

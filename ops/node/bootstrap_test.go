@@ -14,23 +14,23 @@ import (
 func TestDecide(t *testing.T) {
 	t.Parallel()
 	all := []string{"A", "B", "C"}
-	empty := func(name, bootID string, founders ...string) listed {
-		return listed{empty: &internalv1.GatherResponse{Name: name, BootId: bootID, Founders: founders}}
+	empty := func(name, bootID string, founders ...string) joinResponse {
+		return joinResponse{empty: &internalv1.GatherResponse{Name: name, BootId: bootID, Founders: founders}}
 	}
 	a, b, c := empty("a", "A", all...), empty("b", "B", all...), empty("c", "C", all...)
 	for name, test := range map[string]struct {
 		shown   []string
-		answers []listed
+		answers []joinResponse
 		waits   string
 	}{
-		"all agree":              {all, []listed{c, a, b}, ""},
-		"it is not listed":       {all, []listed{b, c}, ""},
-		"it has shown nothing":   {nil, []listed{b, c}, "waiting for a to find the same nodes"},
-		"a fourth one is silent": {all, []listed{a, b, c, {address: "d:1", err: errors.New("no such host")}}, "waiting for d:1 (no such host)"},
-		"one has two addresses":  {all, []listed{a, b, b}, "leads to 2"},
-		"two have one name":      {all, []listed{a, b, empty("b", "C")}, `two nodes have the name "b"`},
-		"one knows of another":   {all, []listed{a, b, empty("c", "C", "0", "A", "B", "C")}, "waiting for c to find the same nodes"},
-		"another one is first":   {all, []listed{a, b, empty("0", "C")}, "waiting for 0 to make it"},
+		"all agree":              {all, []joinResponse{c, a, b}, ""},
+		"it is not listed":       {all, []joinResponse{b, c}, ""},
+		"it has shown nothing":   {nil, []joinResponse{b, c}, "waiting for a to find the same nodes"},
+		"a fourth one is silent": {all, []joinResponse{a, b, c, {address: "d:1", err: errors.New("no such host")}}, "waiting for d:1 (no such host)"},
+		"one has two addresses":  {all, []joinResponse{a, b, b}, "leads to 2"},
+		"two have one name":      {all, []joinResponse{a, b, empty("b", "C")}, `two nodes have the name "b"`},
+		"one knows of another":   {all, []joinResponse{a, b, empty("c", "C", "0", "A", "B", "C")}, "waiting for c to find the same nodes"},
+		"another one is first":   {all, []joinResponse{a, b, empty("0", "C")}, "waiting for 0 to create it"},
 	} {
 		_, err := decide("a", "A", 3, test.shown, test.answers)
 		if test.waits == "" {
@@ -47,7 +47,7 @@ func TestOneNodeAtMostMakesTheCluster(t *testing.T) {
 	type gatherer struct {
 		name, bootID string
 		shown        []string
-		answers      []listed
+		answers      []joinResponse
 		made         bool
 	}
 	rapid.Check(t, func(t *rapid.T) {
@@ -64,7 +64,7 @@ func TestOneNodeAtMostMakesTheCluster(t *testing.T) {
 				*g = gatherer{name: g.name, bootID: fmt.Sprint(g.name, step)}
 			case len(g.answers) < inList:
 				other := nodes[len(g.answers)] // one that has decided answers for an instant yet
-				g.answers = append(g.answers, listed{empty: &internalv1.GatherResponse{Name: other.name, BootId: other.bootID, Founders: other.shown}})
+				g.answers = append(g.answers, joinResponse{empty: &internalv1.GatherResponse{Name: other.name, BootId: other.bootID, Founders: other.shown}})
 			default:
 				var err error
 				g.shown, err = decide(g.name, g.bootID, 2, g.shown, g.answers)

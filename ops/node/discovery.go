@@ -20,15 +20,14 @@ type discovery struct {
 	clocks  *clockMonitor
 	storage *storage
 
-	lobby *lobby // nil without BootstrapExpect
+	startup *startupServer // nil without BootstrapExpect
 }
 
-// start takes the data directory, which says who the node is, and finds
-// out which cluster it belongs to if it is new.
+// start opens and locks the data directory. If the directory is new, it first finds the cluster to join.
 func (d *discovery) start(ctx context.Context) (func() error, error) {
 	if d.cfg.BootstrapExpect > 0 {
-		d.lobby = openLobby(ctx, d.cfg.Name, d.bootID, d.ports.open)
-		defer d.lobby.close()
+		d.startup = newStartupServer(ctx, d.cfg.Name, d.bootID, d.ports.open)
+		defer d.startup.close()
 	}
 	return d.openDataDir(ctx)
 }
@@ -36,25 +35,25 @@ func (d *discovery) start(ctx context.Context) (func() error, error) {
 func (d *discovery) openDataDir(ctx context.Context) (func() error, error) {
 	recorded, known, err := datadir.Recorded(d.cfg.DataDir)
 	if err == nil && !known {
-		err = refuseEtcdData(d.cfg.DataDir)
+		err = checkEtcdData(d.cfg.DataDir)
 	}
 	if err != nil {
 		return nil, err
 	}
 	cluster := recorded.ClusterID
 	switch {
-	case known: // it is what it is; whoever answers must agree: see checkOthers
+	case known: // checkOthers verifies the recorded cluster
 	case d.cfg.Bootstrap:
-		d.bootstraps = true // and its directory makes the cluster's id
+		d.bootstraps = true // datadir.Open generates the cluster ID
 	case d.cfg.BootstrapExpect > 0:
 		cluster, err = d.gather(ctx)
 	case len(d.cfg.Join) > 0:
 		cluster, err = d.findCluster(ctx)
 	default:
-		err = fmt.Errorf("the data directory %s is new: start the cluster's first node with --bootstrap, and every other with --join and the peer address of one that runs", d.cfg.DataDir)
+		err = fmt.Errorf("the data directory %s is new: start the cluster's first node with --bootstrap, and the others with --join and the peer address of a running node", d.cfg.DataDir)
 	}
 	if err == nil && !known && !d.bootstraps {
-		err = datadir.EndFounding(d.cfg.DataDir) // of a start that ended before the directory had an identity
+		err = datadir.EndFounding(d.cfg.DataDir) // an earlier start may have stopped before it wrote an identity
 	}
 	if err != nil {
 		return nil, err
@@ -70,35 +69,34 @@ func (d *discovery) openDataDir(ctx context.Context) (func() error, error) {
 	}
 	directory, err := dir.LoadDirectory()
 	if err != nil {
-		d.log.Warn("the others are found by --join alone", "err", err)
+		d.log.Warn("cannot load the saved node addresses; using only --join", "err", err)
 	}
 	if known && err == nil && d.cfg.BootstrapExpect > 0 && neverJoined(dir, directory) {
-		return d.beginAnew(ctx) // the cluster that it was about to join may have been recovered since, or lost
+		return d.reset(ctx) // the cluster that it was about to join may have been recovered since, or lost
 	}
 	d.directory.Seed(directory)
 	if err := d.checkOthers(ctx, known); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	if known && d.cfg.BootstrapExpect > 0 && isRetired(d.peers.met, dir.Identity()) {
+	if known && d.cfg.BootstrapExpect > 0 && isRetired(d.peers.startupResponses, dir.Identity()) {
 		d.log.Warn("the node was removed from the cluster and other nodes have all its replicas: it empties its data directory and joins as a new node",
 			"node", dir.Identity().NodeID, "data_dir", dir.Path())
 		if err := d.storage.setAsideAll(ctx); err != nil {
 			return nil, errors.Join(err, dir.Close())
 		}
-		return d.beginAnew(ctx)
+		return d.reset(ctx)
 	}
 	d.warnIfRenamed()
-	// Later than the last start, also if the clock has been set back since.
+	// The boot time must increase even if the clock was set back.
 	d.peers.bootTimeMs = max(uint64(d.cfg.System.Now().UnixMilli()), d.directory.Node(dir.Identity().NodeID).GetBootTimeMs()+1)
-	d.peers.introduces = true
-	// A bootstrap that was cut short is gone on with. Not so if the node knows of
-	// a cluster: then its replicas were moved away.
+	d.peers.announces = true
+	// Resume an interrupted bootstrap. If the node knows a cluster, it has no replicas because they were moved away.
 	d.bootstraps = d.bootstraps || (d.cfg.Bootstrap || dir.IsFounding()) && len(dir.Replicas()) == 0 && d.directory.ClusterID() == ""
 	return dir.Close, nil
 }
 
-// beginAnew empties the data directory, and takes it as a new one.
-func (d *discovery) beginAnew(ctx context.Context) (func() error, error) {
+// reset empties the data directory and opens it again.
+func (d *discovery) reset(ctx context.Context) (func() error, error) {
 	if err := errors.Join(d.dir.Discard(), d.dir.Close()); err != nil {
 		return nil, err
 	}
@@ -106,20 +104,19 @@ func (d *discovery) beginAnew(ctx context.Context) (func() error, error) {
 	return d.openDataDir(ctx)
 }
 
-// neverJoined reports whether a directory has nothing but an identity. A node keeps the cluster's records, and gets replicas, only once
-// it was admitted.
+// neverJoined reports whether a directory has only an identity. A node gets records and replicas only after joining.
 func neverJoined(dir *datadir.Dir, kept *internalv1.Directory) bool {
 	return len(kept.GetNodes()) == 0 && len(dir.Replicas())+len(dir.Outdated()) == 0 && !dir.IsFounding()
 }
 
-// isAdmitted reports whether a node that answers is on record in its cluster. One that is not only has the id of the
-// cluster that it tries to join, and does not show that there still is such a cluster.
+// isAdmitted reports whether a responding node is registered in its cluster. An unregistered node only knows the ID
+// of the cluster that it is trying to join, which does not prove that the cluster still exists.
 func isAdmitted(other *internalv1.HelloResponse) bool {
 	return other.GetDirectory().GetNodes()[other.GetNodeId()] != nil
 }
 
-// isRetired reports whether another node knows that this one was removed from their cluster, and that
-// no shard counts on it any more. Neither is ever undone, so its replicas can never take part again.
+// isRetired reports whether another node knows that this node was removed, and that no shard lists it anymore. Both
+// facts are permanent, so its replicas can never participate again.
 func isRetired(met []*internalv1.HelloResponse, id datadir.Identity) bool {
 	return slices.ContainsFunc(met, func(other *internalv1.HelloResponse) bool {
 		records := other.GetDirectory()
@@ -135,13 +132,12 @@ func isRetired(met []*internalv1.HelloResponse, id datadir.Identity) bool {
 	})
 }
 
-// findCluster asks those that are to be joined which cluster they are, until one
-// answers.
+// findCluster polls the Join addresses until one responds, and returns its cluster ID.
 func (d *discovery) findCluster(ctx context.Context) (id string, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, d.cfg.JoinTimeout, errNobodyAnswers)
+	ctx, cancel := context.WithTimeoutCause(ctx, d.cfg.JoinTimeout, errNoResponse)
 	defer cancel()
-	err = again(ctx, d.log, "finding the cluster", func(ctx context.Context) error {
-		found, err := d.peers.meet(ctx, d.cfg.Join)
+	err = retry(ctx, d.log, "finding the cluster", func(ctx context.Context) error {
+		found, err := d.peers.helloAll(ctx, d.cfg.Join)
 		if found = withoutGivenUp(found); len(found) > 0 {
 			id, err = d.clusterOf(found)
 		}
@@ -153,40 +149,40 @@ func (d *discovery) findCluster(ctx context.Context) (id string, err error) {
 	return id, nil
 }
 
-// clusterOf is the cluster of nodes that have answered, and takes over what they know of it.
+// clusterOf returns the cluster ID of the responding nodes, and merges their directories into the local one.
 func (d *discovery) clusterOf(found []*internalv1.HelloResponse) (string, error) {
 	id := found[0].GetClusterId()
 	for _, other := range found {
 		if other.GetClusterId() != id {
-			return "", final(fmt.Errorf("--join names nodes of two clusters, %s and %s: name nodes of one", id, other.GetClusterId()))
+			return "", permanent(fmt.Errorf("--join lists nodes of two clusters, %s and %s: list nodes of only one", id, other.GetClusterId()))
 		}
 		d.directory.Seed(other.GetDirectory())
 	}
 	return id, nil
 }
 
-var errNobodyAnswers = errors.New("none of the addresses of --join answers: check them, that a node runs there, and that it shows a certificate of the same authority")
+var errNoResponse = errors.New("no address in --join responds: check that a node is running there, and that its certificate is from the same CA")
 
-// checkOthers asks other nodes whether this one may start on its directory.
+// checkOthers checks with other nodes that this node may start with its data directory.
 func (d *discovery) checkOthers(ctx context.Context, known bool) error {
 	if known {
 		if err := d.checkCluster(ctx); err != nil {
 			return err
 		}
 	}
-	if err := d.refuseClone(ctx); err != nil {
+	if err := d.checkClone(ctx); err != nil {
 		return err
 	}
 	return d.checkName(d.directory.Nodes())
 }
 
-// checkCluster refuses to start a node among those of another cluster. If nobody
-// answers, the node starts: it may be the first to come back.
+// checkCluster fails if Join leads to another cluster. It succeeds if no node responds, because this node may be
+// the first to restart.
 func (d *discovery) checkCluster(ctx context.Context) error {
 	if len(d.cfg.Join) == 0 {
 		return nil
 	}
-	found, _ := d.peers.meet(ctx, d.cfg.Join)
+	found, _ := d.peers.helloAll(ctx, d.cfg.Join)
 	if err := d.checkGivenUp(found); err != nil {
 		return err
 	}
@@ -197,7 +193,7 @@ func (d *discovery) checkCluster(ctx context.Context) error {
 			d.directory.Seed(other.GetDirectory())
 		case !isAdmitted(other):
 		case isGivenUp(d.directory.Records(), other.GetNodeId()):
-			d.log.Warn("a node still runs on its data of before the recovery, as another cluster: stop it, and start it with an empty data directory",
+			d.log.Warn("a node is still running as a separate cluster, with its data from before the recovery: stop it, and start it with an empty data directory",
 				"node", other.GetNode().GetName(), "address", other.GetNode().GetPeerAddress())
 		default:
 			return &datadir.ClusterError{Path: d.cfg.DataDir, Recorded: recorded, Wanted: other.GetClusterId()}
@@ -206,20 +202,19 @@ func (d *discovery) checkCluster(ctx context.Context) error {
 	return nil
 }
 
-// GivenUpError says that the cluster was recovered without this node, which kept its old data.
+// GivenUpError means that the cluster was recovered without this node, which still has its old data.
 type GivenUpError struct {
 	// Path is the data directory.
 	Path string
-	// ClusterID is the cluster as it is now.
+	// ClusterID is the ID of the recovered cluster.
 	ClusterID string
 }
 
 func (e *GivenUpError) Error() string {
-	return fmt.Sprintf("the cluster was recovered without this node, as cluster %s, and the data directory %s is of before: start the node with an empty one, and it joins as a new node", e.ClusterID, e.Path)
+	return fmt.Sprintf("the cluster was recovered without this node, as cluster %s, and the data directory %s predates the recovery: start the node with an empty one to join as a new node", e.ClusterID, e.Path)
 }
 
-// checkGivenUp returns a *GivenUpError if one of those who answer knows that the cluster was
-// recovered without this node.
+// checkGivenUp returns a *GivenUpError if a response shows that the cluster was recovered without this node.
 func (n *localNode) checkGivenUp(found []*internalv1.HelloResponse) error {
 	id := n.dir.Identity()
 	for _, other := range found {
@@ -230,13 +225,13 @@ func (n *localNode) checkGivenUp(found []*internalv1.HelloResponse) error {
 	return nil
 }
 
-// isGivenUp reports whether a cluster, which a node is not of, had it before it was recovered: nowhere
-// else is a node of another cluster on record.
+// isGivenUp reports whether another cluster lists a node as removed. That happens only if it was recovered from the
+// node's cluster.
 func isGivenUp(records *internalv1.Directory, node string) bool {
 	return records.GetNodes()[node].GetState() == internalv1.NodeState_NODE_STATE_REMOVED
 }
 
-// withoutGivenUp leaves out the nodes without which the cluster of another one was recovered.
+// withoutGivenUp omits the nodes that were left out when another responding node's cluster was recovered.
 func withoutGivenUp(found []*internalv1.HelloResponse) []*internalv1.HelloResponse {
 	return slices.DeleteFunc(slices.Clone(found), func(old *internalv1.HelloResponse) bool {
 		return slices.ContainsFunc(found, func(other *internalv1.HelloResponse) bool {
@@ -245,20 +240,19 @@ func withoutGivenUp(found []*internalv1.HelloResponse) []*internalv1.HelloRespon
 	})
 }
 
-// CloneError says that a process with the same identity runs.
+// CloneError means that another process is running with the same node ID.
 type CloneError struct {
 	NodeID string
-	// Address is where it answers.
+	// Address is the peer address of that process.
 	Address string
 }
 
 func (e *CloneError) Error() string {
-	return fmt.Sprintf("node %s runs already, and answers at %s: this data directory is a copy of the other's; run one of the two, and give the other an empty directory", e.NodeID, e.Address)
+	return fmt.Sprintf("node %s is already running at %s: this data directory is a copy of that node's; run only one of them, and give the other an empty directory", e.NodeID, e.Address)
 }
 
-// refuseClone looks whether this node runs elsewhere: where it was when it was
-// seen last, by itself and by whoever can be asked.
-func (d *discovery) refuseClone(ctx context.Context) error {
+// checkClone looks for another process with this node's ID, at the last addresses that any reachable node has for it.
+func (d *discovery) checkClone(ctx context.Context) error {
 	id := d.id()
 	addresses := map[string]bool{}
 	note := func(d *internalv1.Directory) {
@@ -268,8 +262,8 @@ func (d *discovery) refuseClone(ctx context.Context) error {
 	}
 	note(d.directory.Records())
 	asked := d.cfg.System.Now()
-	found, _ := d.peers.meet(ctx, d.peers.others())
-	d.peers.met = found
+	found, _ := d.peers.helloAll(ctx, d.peers.knownAddresses())
+	d.peers.startupResponses = found
 	for _, other := range found {
 		d.clocks.observe(other, asked)
 	}
@@ -278,24 +272,24 @@ func (d *discovery) refuseClone(ctx context.Context) error {
 	}
 	for _, other := range found {
 		if other.GetClusterId() != d.clusterID() {
-			continue // it has the address of one that was
+			continue // another cluster reuses the address
 		}
 		note(other.GetDirectory())
 		d.directory.Seed(other.GetDirectory())
 	}
 	for address := range addresses {
-		there, err := d.peers.hello(ctx, address)
-		if err == nil && there.GetNodeId() == id && there.GetBootId() != d.bootID {
+		remote, err := d.peers.hello(ctx, address)
+		if err == nil && remote.GetNodeId() == id && remote.GetBootId() != d.bootID {
 			return &CloneError{NodeID: id, Address: address}
 		}
 	}
 	return nil
 }
 
-// refuseEtcdData refuses to make a node in the data directory of an etcd: it would serve nothing of it, and look as if all was lost.
-func refuseEtcdData(dir string) error {
+// checkEtcdData rejects an etcd data directory. The node would ignore its data, which would look like data loss.
+func checkEtcdData(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "member", "snap", "db")); err != nil {
-		return nil //nolint:nilerr // it is none
+		return nil //nolint:nilerr // it is not an etcd directory
 	}
-	return fmt.Errorf("%s has the data of an etcd: give this node an empty directory with --data-dir, and bring the keys over with 'flotilla etcd restore'", dir)
+	return fmt.Errorf("%s contains etcd data: set --data-dir to an empty directory, and import the keys with 'flotilla etcd restore'", dir)
 }

@@ -16,25 +16,25 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// ownOperator is an operator that the node is itself. Its credential never leaves the process, and no port knows it.
-type ownOperator catalog.Operator
+// internalOperator is the node's own operator identity. Its credential stays in the process, and no port accepts it.
+type internalOperator catalog.Operator
 
 // Operator implements intercept.Operators.
-func (o *ownOperator) Operator(_ context.Context, name string) (*catalog.Operator, error) {
+func (o *internalOperator) Operator(_ context.Context, name string) (*catalog.Operator, error) {
 	if name != o.Name {
 		return nil, tenancy.ErrUnauthenticated
 	}
 	return (*catalog.Operator)(o), nil
 }
 
-// asOperator makes a client of the node's own AdminService, whose acts stand in the audit log under a name.
+// asOperator returns an in-process AdminService client, whose actions appear in the audit log under name.
 func asOperator(cfg admin.Config, name string) (adminv1connect.AdminServiceClient, error) {
 	key, secret, err := auth.GenerateOperatorKey(name, rand.Reader)
 	if err != nil {
 		return nil, err
 	}
 	hash := key.Hash()
-	cfg.Operators = &ownOperator{Name: name, SecretHash: hash[:], Role: catalog.RoleOwner}
+	cfg.Operators = &internalOperator{Name: name, SecretHash: hash[:], Role: catalog.RoleOwner}
 	_, handler := admin.Handler(cfg)
 	bearer := connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
 		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
@@ -42,18 +42,18 @@ func asOperator(cfg admin.Config, name string) (adminv1connect.AdminServiceClien
 			return next(ctx, req)
 		}
 	})
-	return adminv1connect.NewAdminServiceClient(&http.Client{Transport: inside{handler}}, "http://"+name+".inside",
+	return adminv1connect.NewAdminServiceClient(&http.Client{Transport: inProcessTransport{handler}}, "http://"+name+".inside",
 		connect.WithInterceptors(bearer), connect.WithAcceptCompression("gzip", nil, nil)), nil
 }
 
-// inside carries requests to a handler of the same process.
-type inside struct{ handler http.Handler }
+// inProcessTransport sends requests directly to a handler.
+type inProcessTransport struct{ handler http.Handler }
 
 // RoundTrip implements http.RoundTripper.
-func (i inside) RoundTrip(req *http.Request) (*http.Response, error) {
+func (i inProcessTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	served := req.Clone(req.Context())
 	served.RemoteAddr = "127.0.0.1:0"
-	w := &answer{header: make(http.Header), status: http.StatusOK}
+	w := &responseBuffer{header: make(http.Header), status: http.StatusOK}
 	i.handler.ServeHTTP(w, served)
 	return &http.Response{
 		StatusCode: w.status, Header: w.header, Body: io.NopCloser(&w.body), ContentLength: int64(w.body.Len()),
@@ -61,15 +61,15 @@ func (i inside) RoundTrip(req *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// answer is what a handler answers, in memory.
-type answer struct {
+// responseBuffer is an in-memory http.ResponseWriter.
+type responseBuffer struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func (a *answer) Header() http.Header { return a.header }
+func (a *responseBuffer) Header() http.Header { return a.header }
 
-func (a *answer) WriteHeader(status int) { a.status = status }
+func (a *responseBuffer) WriteHeader(status int) { a.status = status }
 
-func (a *answer) Write(data []byte) (int, error) { return a.body.Write(data) }
+func (a *responseBuffer) Write(data []byte) (int, error) { return a.body.Write(data) }

@@ -35,26 +35,26 @@ func TestOlderCopiesTakePartOnlyWhereNoQuorumRemembers(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		voters []internalv1.Memory // the first one is asked about
-		want   fate
+		want   decision
 		hasty  bool
 	}{
-		"the others are a quorum":                {voters: []internalv1.Memory{older, whole, whole}, want: givesWay},
-		"one of them is a copy, and takes part":  {voters: []internalv1.Memory{older, copied, whole}, want: givesWay},
-		"the third is down":                      {voters: []internalv1.Memory{older, whole, absent}, want: waits},
-		"both others are down":                   {voters: []internalv1.Memory{older, absent, absent}, want: waits},
-		"the other may be a copy":                {voters: []internalv1.Memory{older, unsure, absent}, want: waits},
-		"two copies, and the third is down":      {voters: []internalv1.Memory{older, copied, absent}, want: takesPart, hasty: true},
-		"two older copies, and the third knows":  {voters: []internalv1.Memory{older, older, whole}, want: takesPart},
-		"another one is replaced already":        {voters: []internalv1.Memory{older, replaced, whole}, want: takesPart},
-		"another one is replaced, none is left":  {voters: []internalv1.Memory{older, replaced, absent}, want: waits},
-		"two of five are copies":                 {voters: []internalv1.Memory{older, copied, whole, absent, absent}, want: waits},
-		"three of five are copies, two are down": {voters: []internalv1.Memory{older, older, copied, absent, absent}, want: takesPart, hasty: true},
-		"three of five are copies, one is down":  {voters: []internalv1.Memory{older, copied, copied, whole, absent}, want: givesWay},
+		"the others are a quorum":                {voters: []internalv1.Memory{older, whole, whole}, want: mustBeReplaced},
+		"one of them is a copy, and takes part":  {voters: []internalv1.Memory{older, copied, whole}, want: mustBeReplaced},
+		"the third is down":                      {voters: []internalv1.Memory{older, whole, absent}, want: mustWait},
+		"both others are down":                   {voters: []internalv1.Memory{older, absent, absent}, want: mustWait},
+		"the other may be a copy":                {voters: []internalv1.Memory{older, unsure, absent}, want: mustWait},
+		"two copies, and the third is down":      {voters: []internalv1.Memory{older, copied, absent}, want: mayParticipate, hasty: true},
+		"two older copies, and the third knows":  {voters: []internalv1.Memory{older, older, whole}, want: mayParticipate},
+		"another one is replaced already":        {voters: []internalv1.Memory{older, replaced, whole}, want: mayParticipate},
+		"another one is replaced, none is left":  {voters: []internalv1.Memory{older, replaced, absent}, want: mustWait},
+		"two of five are copies":                 {voters: []internalv1.Memory{older, copied, whole, absent, absent}, want: mustWait},
+		"three of five are copies, two are down": {voters: []internalv1.Memory{older, older, copied, absent, absent}, want: mayParticipate, hasty: true},
+		"three of five are copies, one is down":  {voters: []internalv1.Memory{older, copied, copied, whole, absent}, want: mustBeReplaced},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := ballotOf(it.voters...)
-			got, hasty := b.judge("a")
+			got, hasty := b.decide("a")
 			require.Equal(t, it.want, got)
 			require.Equal(t, it.hasty, hasty)
 		})
@@ -66,13 +66,13 @@ func TestWhatTookPartStaysIfItIsNeeded(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		voters []internalv1.Memory
-		want   fate
+		want   decision
 	}{
-		"the others are a quorum":     {[]internalv1.Memory{older, whole, whole}, givesWay},
-		"the third is down":           {[]internalv1.Memory{older, whole, absent}, givesWay},
-		"the third does not know yet": {[]internalv1.Memory{older, whole, unsure}, waits},
-		"the third is a copy too":     {[]internalv1.Memory{older, whole, older}, takesPart},
-		"the third has given way":     {[]internalv1.Memory{older, whole, replaced}, takesPart},
+		"the others are a quorum":     {[]internalv1.Memory{older, whole, whole}, mustBeReplaced},
+		"the third is down":           {[]internalv1.Memory{older, whole, absent}, mustBeReplaced},
+		"the third does not know yet": {[]internalv1.Memory{older, whole, unsure}, mustWait},
+		"the third is a copy too":     {[]internalv1.Memory{older, whole, older}, mayParticipate},
+		"the third has given way":     {[]internalv1.Memory{older, whole, replaced}, mayParticipate},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -92,10 +92,10 @@ func TestAsManyOlderCopiesTakePartAsAQuorumLacks(t *testing.T) {
 			slices.Reverse(b.voters) // the order on record is any
 			taking := voters - copies
 			for _, node := range b.voters[voters-copies:] {
-				fate, hasty := b.judge(node)
-				require.NotEqual(t, waits, fate)
+				fate, hasty := b.decide(node)
+				require.NotEqual(t, mustWait, fate)
 				require.False(t, hasty)
-				if fate == takesPart {
+				if fate == mayParticipate {
 					taking++
 				}
 			}

@@ -24,8 +24,8 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// lastSpansMax is how long a node that stops tries to send its last spans.
-const lastSpansMax = 2 * time.Second
+// flushSpansTimeout limits the export of the remaining spans at shutdown.
+const flushSpansTimeout = 2 * time.Second
 
 // telemetry holds the logs and the tracer that the other components write to.
 type telemetry struct {
@@ -37,17 +37,16 @@ type telemetry struct {
 	tracing *traces.Tracer // nil if tracing is off
 }
 
-// startTracing sends spans where the standard variables of OpenTelemetry say, which the libraries read
-// themselves. Without them there are no spans, and n.tracing stays nil.
+// startTracing enables tracing if the standard OpenTelemetry environment variables configure an exporter.
 func (t *telemetry) startTracing(ctx context.Context) (func() error, error) {
-	otel.SetLogger(logr.FromSlogHandler(t.log.Handler())) // else the libraries write to stderr in their own form
+	otel.SetLogger(logr.FromSlogHandler(t.log.Handler())) // otherwise, the libraries log to stderr in their own format
 	exporter, err := newExporter(ctx)
-	if err != nil { // such variables are often set for a whole machine
-		t.log.Warn("there are no traces", "err", err)
+	if err != nil { // not fatal, because these variables are often set for a whole machine
+		t.log.Warn("tracing is disabled", "err", err)
 		exporter = nil
 	}
 	if exporter == nil {
-		return nothing, nil
+		return noStop, nil
 	}
 	about, err := resource.New(ctx,
 		resource.WithAttributes(
@@ -57,10 +56,10 @@ func (t *telemetry) startTracing(ctx context.Context) (func() error, error) {
 		resource.WithTelemetrySDK(), resource.WithFromEnv(),
 	)
 	if err != nil {
-		t.log.Warn("traces do not say all of this node that they should", "err", err, "advice", "see OTEL_RESOURCE_ATTRIBUTES")
+		t.log.Warn("some resource attributes are missing from traces", "err", err, "advice", "see OTEL_RESOURCE_ATTRIBUTES")
 	}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		t.log.Warn("a setting of traces is not taken", "err", err, "advice", "see the OTEL_* variables")
+		t.log.Warn("ignoring an invalid tracing setting", "err", err, "advice", "see the OTEL_* variables")
 	}))
 	sampling := traces.ParseSampling(os.Getenv("OTEL_TRACES_SAMPLER"), os.Getenv("OTEL_TRACES_SAMPLER_ARG"))
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about), sdktrace.WithIDGenerator(sampling))
@@ -68,20 +67,20 @@ func (t *telemetry) startTracing(ctx context.Context) (func() error, error) {
 	now := rate.Sometimes{First: 1, Interval: time.Minute}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
 		now.Do(func() {
-			t.log.Warn("traces are lost", "err", err, "advice", "see the OTEL_EXPORTER_OTLP_* variables")
+			t.log.Warn("cannot export traces", "err", err, "advice", "see the OTEL_EXPORTER_OTLP_* variables")
 		})
 	}))
 	return func() error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSpansMax)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushSpansTimeout)
 		defer cancel()
 		if err := provider.Shutdown(ctx); err != nil {
-			t.log.Warn("the last traces are lost", "err", err)
+			t.log.Warn("cannot export the remaining traces at shutdown", "err", err)
 		}
 		return nil
 	}, nil
 }
 
-// newExporter is what sends spans; nil if nothing says where to.
+// newExporter returns the configured span exporter, or nil if there is none.
 func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	wanted := os.Getenv("OTEL_TRACES_EXPORTER")
 	endpoint := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT"))
@@ -90,12 +89,12 @@ func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	}
 	switch {
 	case strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") || wanted == "none":
-		return nil, nil //nolint:nilnil // none is wanted
+		return nil, nil //nolint:nilnil // tracing is off
 	case wanted != "" && wanted != "otlp":
-		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER is %q, and takes otlp or none", wanted)
+		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER is %q, but must be otlp or none", wanted)
 	}
 	if to, err := url.Parse(endpoint); endpoint != "" && (err != nil || to.Scheme != "http" && to.Scheme != "https") {
-		return nil, fmt.Errorf("the endpoint is %q, and begins with http:// or https://", endpoint) // the library would take localhost
+		return nil, fmt.Errorf("the endpoint is %q, but must begin with http:// or https://", endpoint) // the library would fall back to localhost
 	}
 	switch protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")); protocol {
 	case "", "http/protobuf":
@@ -103,6 +102,6 @@ func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	case "grpc":
 		return otlptracegrpc.New(ctx)
 	default:
-		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL is %q, and takes http/protobuf or grpc", protocol)
+		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL is %q, but must be http/protobuf or grpc", protocol)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-var errNotAdmitted = errors.New("the cluster takes no new node: its system shard has no leader, or cannot be reached")
+var errNotAdmitted = errors.New("the cluster cannot accept a new node: its system shard has no leader or is unreachable")
 
 // registration maintains the node's record in the catalog, from joining to draining.
 type registration struct {
@@ -36,9 +36,8 @@ func (r *registration) newMembership() *placement.Membership {
 	return r.membership
 }
 
-// join has the catalog know the node. A node that is new to the cluster waits for
-// it, because it has nothing to do before; one that was there goes on, because the
-// catalog may wait for it to have a quorum.
+// join registers the node in the catalog. A new node waits for that, because it has nothing else to do. A returning
+// node registers in the background, because the catalog may need it for a quorum.
 func (r *registration) join(ctx context.Context) (func() error, error) {
 	timeout := registerTimeoutMin
 	register := func(ctx context.Context) error {
@@ -49,31 +48,30 @@ func (r *registration) join(ctx context.Context) (func() error, error) {
 		}
 		return err
 	}
-	if r.cfg.standalone() { // it waits for nobody but its own log
+	if r.cfg.standalone() { // it waits only for its own log
 		defer close(r.registered)
-		return nothing, again(ctx, r.log, "reading the catalog", register)
+		return noStop, retry(ctx, r.log, "reading the catalog", register)
 	}
 	if r.bootstraps || r.directory.Node(r.id()) == nil {
 		waiting, cancel := context.WithTimeoutCause(ctx, r.cfg.JoinTimeout, errNotAdmitted)
 		defer cancel()
 		defer close(r.registered)
-		return nothing, again(waiting, r.log, "joining the cluster", register)
+		return noStop, retry(waiting, r.log, "joining the cluster", register)
 	}
 	return r.life.background(ctx, func(ctx context.Context) error {
-		err := r.rollback.askPast(ctx)
+		err := r.rollback.await(ctx)
 		if err == nil {
-			err = again(ctx, r.log, "joining the cluster", register)
+			err = retry(ctx, r.log, "joining the cluster", register)
 		}
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // it was to end
+			return nil //nolint:nilerr // the node is stopping
 		}
 		close(r.registered)
 		return err
 	}), nil
 }
 
-// keepAlive keeps the node's sign of life, once the catalog knows this process: until
-// then it would take the one before for a copy of it.
+// keepAlive renews the liveness lease after registration. Before that, the previous process would look like a clone.
 func (r *registration) keepAlive(ctx context.Context) error {
 	select {
 	case <-r.registered:
@@ -83,11 +81,11 @@ func (r *registration) keepAlive(ctx context.Context) error {
 	}
 }
 
-// register makes one attempt to have the catalog know the node.
+// register makes one attempt to record the node in the catalog.
 func (r *registration) register(ctx context.Context, timeout time.Duration) error {
 	if r.dir.HasReplica(shards.SystemShard, shards.FirstReplica) {
 		if err := r.routing.catalog.EnsureCluster(ctx, r.bootstrap()); err != nil {
-			return fmt.Errorf("make the cluster: %w", err)
+			return fmt.Errorf("create the cluster: %w", err)
 		}
 	}
 	if r.cfg.standalone() {
@@ -95,35 +93,35 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 			return err
 		}
 		if err := r.routing.catalog.UpgradeAlone(ctx, r.id(), r.peers.record()); err != nil {
-			return fmt.Errorf("tell the catalog the version: %w", err)
+			return fmt.Errorf("record the version in the catalog: %w", err)
 		}
-		if err := r.rollback.endDoubts(); err != nil {
+		if err := r.rollback.finish(); err != nil {
 			return err
 		}
 		return r.growShards(ctx)
 	}
-	// The others may have learned where the catalog is since they were asked.
-	found, err := r.peers.askAround(ctx)
+	// Other nodes may have located the catalog since the last attempt.
+	found, err := r.peers.refreshDirectory(ctx)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := r.checkShards(ctx); err != nil {
-		return err // before the catalog knows a node that does not start
+		return err // do not register a node that cannot start
 	}
-	// The catalog may know of a later start than whoever was asked, and forgets it now.
+	// The catalog may have a later boot ID than any peer reported. Check it before Join overwrites it.
 	records, err := r.routing.catalog.Records(ctx)
 	if err != nil {
 		return err
 	}
 	if err := r.checkName(records.Directory.GetNodes()); err != nil {
-		return final(err) // the other node may have joined while this one was away
+		return permanent(err) // the other node may have joined while this one was away
 	}
-	if err := r.rollback.settleWith(records.Directory.GetNodes()[r.id()], found); err != nil {
+	if err := r.rollback.resolveFromCatalog(records.Directory.GetNodes()[r.id()], found); err != nil {
 		return err
 	}
-	if err := r.rollback.leaveBehind(ctx, r.routing.catalog, records); err != nil {
+	if err := r.rollback.recordExcluded(ctx, r.routing.catalog, records); err != nil {
 		return err
 	}
 	if err := r.holdUpgrade(ctx); err != nil {
@@ -131,14 +129,14 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 	}
 	id := r.dir.Identity()
 	directory, err := r.membership.Join(ctx, placement.Joining{ClusterID: id.ClusterID, NodeID: id.NodeID, Node: r.peers.record()})
-	if _, refused := errors.AsType[*placement.RefusedError](err); refused {
-		return final(fmt.Errorf("join the cluster: %w", err))
+	if _, rejected := errors.AsType[*placement.RefusedError](err); rejected {
+		return permanent(fmt.Errorf("join the cluster: %w", err))
 	}
 	if err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	r.directory.Seed(directory)
-	if err := r.rollback.endDoubts(); err != nil {
+	if err := r.rollback.finish(); err != nil {
 		return err
 	}
 	return r.growShards(ctx)
@@ -169,7 +167,7 @@ const (
 	registerTimeoutMax = 40 * time.Second
 )
 
-// growShards adds the shards that --data-shards asks for beyond those there are.
+// growShards adds shards until there are as many as --data-shards.
 func (r *registration) growShards(ctx context.Context) error {
 	if err := r.checkShards(ctx); err != nil || r.cfg.DataShards == 0 {
 		return err
@@ -177,7 +175,7 @@ func (r *registration) growShards(ctx context.Context) error {
 	return r.routing.catalog.GrowShards(ctx, r.cfg.DataShards)
 }
 
-// checkShards refuses a --data-shards that is less than what there is.
+// checkShards rejects a --data-shards below the current number.
 func (r *registration) checkShards(ctx context.Context) error {
 	if r.cfg.DataShards == 0 {
 		return nil
@@ -187,12 +185,12 @@ func (r *registration) checkShards(ctx context.Context) error {
 		return err
 	}
 	if have := records.DataShards(); have > r.cfg.DataShards {
-		return final(fmt.Errorf("--data-shards is %d, but the cluster has %d: leave the flag out, and take shards away with `flotilla shard remove`", r.cfg.DataShards, have))
+		return permanent(fmt.Errorf("--data-shards is %d, but the cluster has %d: omit the flag, and remove shards with `flotilla shard remove`", r.cfg.DataShards, have))
 	}
 	return nil
 }
 
-// dataShards are the shards of a cluster that is made now.
+// dataShards returns the IDs of a new cluster's data shards.
 func (r *registration) dataShards() []shards.ShardID {
 	ids := make([]shards.ShardID, cmp.Or(r.cfg.DataShards, DataShardsDefault))
 	for i := range ids {
@@ -201,7 +199,7 @@ func (r *registration) dataShards() []shards.ShardID {
 	return ids
 }
 
-// bootstrap is what a cluster begins with that is made of this node.
+// bootstrap returns the initial records of a cluster that this node creates.
 func (r *registration) bootstrap() catalog.Bootstrap {
 	return catalog.Bootstrap{
 		ClusterID: r.clusterID(), NodeID: r.id(),
@@ -209,30 +207,29 @@ func (r *registration) bootstrap() catalog.Bootstrap {
 	}
 }
 
-// drainToldTimeout bounds telling the catalog, which may be gone.
-const drainToldTimeout = time.Second
+// drainRecordTimeout limits the catalog update, because the catalog may be unavailable.
+const drainRecordTimeout = time.Second
 
-// drain has the others lead the shards of this node before anything of it stops,
-// so that their callers wait for milliseconds and not for an election.
+// drain transfers leadership at the start of a shutdown, so that clients do not have to wait for an election.
 func (r *registration) drain(ctx context.Context) (func() error, error) {
 	return func() error {
 		if r.storage.host == nil || r.cfg.standalone() || r.life.killed || !r.isMember() {
 			return nil
 		}
-		ctx, cancel := r.life.until(ctx, drainedBy)
+		ctx, cancel := r.life.stopContext(ctx, drainDeadline)
 		defer cancel()
-		telling, told := context.WithTimeout(ctx, drainToldTimeout)
-		defer told()
-		// With it placement gives back nothing of what is handed over now.
-		if err := r.routing.catalog.Drain(telling, r.id(), r.bootID); err != nil {
-			r.log.Warn("the node stops without the catalog knowing", "err", err)
+		recording, cancelRecording := context.WithTimeout(ctx, drainRecordTimeout)
+		defer cancelRecording()
+		// This prevents placement from moving leadership back.
+		if err := r.routing.catalog.Drain(recording, r.id(), r.bootID); err != nil {
+			r.log.Warn("cannot record the shutdown in the catalog", "err", err)
 		}
 		successors := r.successors()
 		if len(successors) == 0 {
 			return nil
 		}
 		if left := r.storage.host.HandOver(ctx, successors); left > 0 {
-			r.log.Warn("the node stops while it leads shards: they elect others", "shards", left)
+			r.log.Warn("stopping while still leading shards; they will elect new leaders", "shards", left)
 		}
 		return nil
 	}, nil

@@ -1,0 +1,65 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+)
+
+// record is of the process of a number, which starts later than those before.
+func record(boot uint64, address string) *internalv1.NodeRecord {
+	return &internalv1.NodeRecord{BootId: fmt.Sprintf("boot-%d", boot), BootTimeMs: boot, PeerAddress: address}
+}
+
+// TestANodesOwnWordHoldsUntilTheCatalogKnowsBetter follows a node through
+// restarts under other addresses.
+func TestANodesOwnWordHoldsUntilTheCatalogKnowsBetter(t *testing.T) {
+	t.Parallel()
+	var s announcements
+	first := record(1, "a:1")
+	require.Equal(t, "a:1", s.current("n", first).GetPeerAddress(), "nobody said anything else")
+
+	s.add("n", record(1, "a:1"), first)
+	require.Empty(t, s.byNode, "it says what is known")
+
+	s.add("n", record(2, "b:1"), first)
+	require.Equal(t, "b:1", s.current("n", first).GetPeerAddress(), "it moved, and the catalog does not know")
+
+	// The catalog has followed, and the node has moved on since: an old word must
+	// not stand in the way.
+	third := record(3, "c:1")
+	require.Equal(t, "c:1", s.current("n", third).GetPeerAddress())
+	require.Equal(t, "a:1", s.current("n", first).GetPeerAddress())
+
+	s.add("n", record(2, "b:1"), third)
+	require.Equal(t, "c:1", s.current("n", third).GetPeerAddress(), "an earlier process speaks late")
+
+	s.add("", record(4, "d:1"), nil)
+	s.add("other", &internalv1.NodeRecord{BootTimeMs: 4, PeerAddress: "d:1"}, nil)
+	s.add("other", record(4, ""), nil)
+	require.Empty(t, s.byNode, "who names no node, no process or no address says nothing")
+}
+
+func TestWhatNodesSaidIsPassedOn(t *testing.T) {
+	t.Parallel()
+	var s announcements
+	first := record(1, "a:1")
+	s.add("moved", record(2, "b:1"), first)
+	s.add("stranger", record(2, "c:1"), nil)
+	news := s.newerThan(map[string]*internalv1.NodeRecord{"moved": first, "stays": record(1, "d:1")})
+	require.Len(t, news, 1)
+	require.Equal(t, "b:1", news["moved"].GetPeerAddress())
+	require.Empty(t, s.newerThan(map[string]*internalv1.NodeRecord{"moved": record(2, "b:1")}), "the catalog has followed")
+}
+
+func TestWhatNodesSayIsBounded(t *testing.T) {
+	t.Parallel()
+	var s announcements
+	for i := range 3 * announcementsMax {
+		s.add(fmt.Sprint(i), record(1, "a:1"), nil)
+		require.LessOrEqual(t, len(s.byNode), announcementsMax)
+	}
+}

@@ -1,0 +1,91 @@
+package node
+
+import (
+	"slices"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+)
+
+// ballot holds the rollback state of a shard's voters: see rollback.go.
+type ballot struct {
+	// voters are node IDs.
+	voters []string
+	// memory has an entry for each reachable voter.
+	memory map[string]internalv1.Memory
+}
+
+// decision is the outcome for a replica in an older copy.
+type decision int
+
+const (
+	mustWait decision = iota
+	mustBeReplaced
+	mayParticipate
+)
+
+// decide applies M2 and M3 to a replica in an older copy. The result is provisional if an absent voter could change it.
+func (b *ballot) decide(self string) (d decision, provisional bool) {
+	older, participants, unsure := b.count()
+	slices.Sort(older)
+	position, lacking := slices.Index(older, self), b.quorum()-participants
+	switch {
+	case position < 0, lacking <= 0:
+		return mustBeReplaced, false
+	case unsure, b.hasIntactQuorum(), len(older) < lacking:
+		return mustWait, false
+	case position < lacking:
+		return mayParticipate, len(b.absent()) > 0
+	default:
+		return mustBeReplaced, len(b.absent()) > 0
+	}
+}
+
+// review is for a replica that is already participating when the catalog reveals the rollback. Other older copies
+// may have been discarded in its favor.
+func (b *ballot) review() decision {
+	switch _, participants, unsure := b.count(); {
+	case unsure:
+		return mustWait
+	case participants >= b.quorum(), b.hasIntactQuorum():
+		return mustBeReplaced
+	default:
+		return mayParticipate
+	}
+}
+
+// count returns the waiting older copies, the number of participants, and whether any voter is unsure.
+func (b *ballot) count() (older []string, participants int, unsure bool) {
+	for _, voter := range b.voters {
+		memory, reachable := b.memory[voter]
+		switch {
+		case memory == internalv1.Memory_MEMORY_OLDER:
+			older = append(older, voter)
+		case memory == internalv1.Memory_MEMORY_UNSURE:
+			unsure = true
+		case reachable && memory != internalv1.Memory_MEMORY_REPLACED:
+			participants++
+		}
+	}
+	return older, participants, unsure
+}
+
+func (b *ballot) quorum() int { return len(b.voters)/2 + 1 }
+
+// hasIntactQuorum reports whether the voters that are not known to be copies could form a quorum.
+func (b *ballot) hasIntactQuorum() bool {
+	intact := 0
+	for _, voter := range b.voters {
+		if m := b.memory[voter]; m == internalv1.Memory_MEMORY_UNSPECIFIED || m == internalv1.Memory_MEMORY_UNSURE {
+			intact++
+		}
+	}
+	return intact >= b.quorum()
+}
+
+// absent returns the unreachable voters.
+func (b *ballot) absent() []string {
+	return slices.DeleteFunc(slices.Clone(b.voters), func(voter string) bool {
+		_, reachable := b.memory[voter]
+		return reachable
+	})
+}
