@@ -243,7 +243,7 @@ test-race-packages: $(GOTESTSUM) faults-program
 
 .PHONY: test-race-clusters
 test-race-clusters: $(GOTESTSUM) faults-program
-	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race -run '^($(CONCURRENT_CLUSTERS)|$(CGO_TESTS))$$' ./tests/chaos ./ops/cli
+	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race -run '^($(CONCURRENT_CLUSTERS)|$(CGO_TESTS))$$' ./tests/chaos ./ops/cli/internal/cmd/serve
 
 .PHONY: test-slow
 test-slow: ## Test at length: more crashes, longer histories, larger data

@@ -10,6 +10,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
 // TestPortsThatEncryptAndThoseThatDoNot: who takes one for the other is told once what to write, by every command.
@@ -26,7 +32,7 @@ func TestPortsThatEncryptAndThoseThatDoNot(t *testing.T) {
 		ask := func(url string) string {
 			var stderr bytes.Buffer
 			env := &Env{In: strings.NewReader(""), Out: io.Discard, Err: &stderr, LookupEnv: func(name string) (string, bool) {
-				return "\ufeffkey", name == apiKeyVariable && flag == "--api-url" || name == operatorTokenVariable && flag == "--ops-url"
+				return "\ufeffkey", name == target.APIKeyVariable && flag == "--api-url" || name == api.OperatorTokenVariable && flag == "--ops-url"
 			}}
 			args := append(strings.Fields(line), flag, url)
 			if flag == "--api-url" {
@@ -46,25 +52,25 @@ func TestNothingCommandsATerminal(t *testing.T) {
 	t.Parallel()
 	const wild = "a\x1b[31m\u009b2J\u202eb\x7f"
 	var out bytes.Buffer
-	require.NoError(t, printJSON(&out, map[string]string{wild: "\u00e9\u2069<\n"}))
+	require.NoError(t, output.JSON(&out, map[string]string{wild: "\u00e9\u2069<\n"}))
 	require.JSONEq(t, `{"a\u001b[31m\u009b2J\u202eb\u007f": "\u00e9\u2069<\n"}`, out.String())
 	require.Contains(t, out.String(), `a\u001b[31m\u009b2J\u202eb\u007f`)
 	require.Contains(t, out.String(), "\u00e9"+`\u2069<\n`, "what is no command is as it was")
 	out.Reset()
-	require.NoError(t, printValue(&Env{Out: &out, Terminal: true}, []byte(wild+"\xff\tc\n")))
+	require.NoError(t, output.Value(&term.Env{Out: &out, Terminal: true}, []byte(wild+"\xff\tc\n")))
 	require.Equal(t, `a\x1b[31m\u009b2J\u202eb\x7f\xff`+"\tc\n\n", out.String())
 	out.Reset()
-	require.NoError(t, printValue(&Env{Out: &out}, []byte(wild)))
+	require.NoError(t, output.Value(&term.Env{Out: &out}, []byte(wild)))
 	require.Equal(t, wild, out.String(), "a file gets the value as it is")
 
 	for text, want := range map[string]string{
 		"a/b": "a/b", "a b": "'a b'", "it's": `'it'\''s'`, "z\u00fcrich": "'z\u00fcrich'", "a\x1b'\\": `$'a\x1b\x27\x5c'`, "\u202e": `$'\xe2\x80\xae'`, "\xff": `$'\xff'`,
 	} {
-		require.Equal(t, want, shellWord(text))
+		require.Equal(t, want, term.ShellQuote(text))
 	}
 	for _, line := range [][]string{{"kv", "range", "a\x1b[31m"}, {"a\x1b[31m"}, {"kv", "get", "a", "--a\x1b[31m"}} {
 		code, _, told := run(t, line...)
-		require.Equal(t, exitUsage, code)
+		require.Equal(t, exit.BadUsage, code)
 		require.NotContains(t, told, "\x1b")
 	}
 }
@@ -79,7 +85,7 @@ func TestHints(t *testing.T) {
 		"nonsense": "'flotilla --help' has those that there are",
 	} {
 		code, _, told := run(t, strings.Fields(line)...)
-		require.Equal(t, exitUsage, code, line)
+		require.Equal(t, exit.BadUsage, code, line)
 		require.Contains(t, told, want, line)
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -8,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 )
 
 // TestNodesThatStartTogetherAreAllKnown, and those whose data is gone are forgotten.
@@ -17,7 +20,7 @@ func TestNodesThatStartTogetherAreAllKnown(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(home, "config"))
 	const nodes = 50
 	start := func(i int) string {
-		file := filepath.Join(home, strconv.Itoa(i), devFile)
+		file := filepath.Join(home, strconv.Itoa(i), target.DevFile)
 		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o700))
 		require.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
 		return file
@@ -26,20 +29,29 @@ func TestNodesThatStartTogetherAreAllKnown(t *testing.T) {
 	errs := make([]error, nodes)
 	for i := range nodes {
 		file := start(i)
-		starting.Go(func() { errs[i] = saveDevNode(file) })
+		starting.Go(func() { errs[i] = target.SaveDevNode(file) })
 	}
 	starting.Wait()
 	for _, err := range errs {
 		require.NoError(t, err)
 	}
-	known := &devNodes{}
-	require.NoError(t, readSettings(devNodesFile, known))
+	var known struct {
+		Newest string `json:"dev_file"`
+		Nodes  []any  `json:"dev_nodes"`
+	}
+	read := func() {
+		dir, err := os.UserConfigDir()
+		require.NoError(t, err)
+		data, err := os.ReadFile(filepath.Join(dir, "flotilla", "context.json"))
+		require.NoError(t, err)
+		require.NoError(t, json.Unmarshal(data, &known))
+	}
+	read()
 	require.Len(t, known.Nodes, nodes)
 
 	require.NoError(t, os.RemoveAll(filepath.Join(home, "0")))
-	require.NoError(t, saveDevNode(start(nodes)))
-	known = &devNodes{}
-	require.NoError(t, readSettings(devNodesFile, known))
+	require.NoError(t, target.SaveDevNode(start(nodes)))
+	read()
 	require.Len(t, known.Nodes, nodes)
-	require.Equal(t, filepath.Join(home, strconv.Itoa(nodes), devFile), known.Newest)
+	require.Equal(t, filepath.Join(home, strconv.Itoa(nodes), target.DevFile), known.Newest)
 }

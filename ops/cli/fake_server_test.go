@@ -4,10 +4,15 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"connectrpc.com/connect"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -28,4 +33,28 @@ func rejection(code connect.Code, reason flotillav1.Reason) error {
 	detail, _ := connect.NewErrorDetail(&flotillav1.ErrorInfo{Reason: reason}) // the message can be encoded
 	err.AddDetail(detail)
 	return err
+}
+
+// runAdmin runs an operator command against a fake cluster.
+func runAdmin(t *testing.T, cluster adminv1connect.AdminServiceHandler, line string) (code int, stdout, stderr string) {
+	t.Helper()
+	_, handler := adminv1connect.NewAdminServiceHandler(cluster)
+	return runAdminAt(t, serveFake(t, handler), line)
+}
+
+func runAdminAt(t *testing.T, url, line string) (code int, stdout, stderr string) {
+	t.Helper()
+	var out, errs strings.Builder
+	env := &Env{In: strings.NewReader(""), Out: &out, Err: &errs, LookupEnv: func(name string) (string, bool) {
+		return "token", name == api.OperatorTokenVariable
+	}}
+	return Main(t.Context(), env, append(strings.Fields(line), "--ops-url", url)), out.String(), errs.String()
+}
+
+// adminOutput returns what an operator command prints for a response.
+func adminOutput(t *testing.T, line string, response proto.Message) string {
+	t.Helper()
+	code, stdout, stderr := runAdminAt(t, serveFake(t, answers{proto.MessageName(response): response}), line)
+	require.Zero(t, code, stderr)
+	return stdout
 }

@@ -11,14 +11,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/child"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/lock"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
 // TestMain is the guard too, which a program runs itself as.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == guardCommand {
+	if len(os.Args) > 1 && os.Args[1] == child.SupervisorCommand {
 		os.Exit(Main(context.Background(), System(), os.Args[1:]))
 	}
 	// Commands would warn of these variables of the test run.
@@ -41,14 +46,14 @@ func TestSignalsAreNotMissed(t *testing.T) {
 	server := httptest.NewServer(nil)
 	defer server.Close()
 	var out bytes.Buffer
-	env := &Env{In: strings.NewReader(""), Out: &out, Err: &out}
-	opts := &holdOptions{
-		client: clientOptions{apiURLs: []string{server.URL}, apiKey: "flk_test"}, ttl: time.Minute, command: []string{"sleep", "1000"},
-	}
+	env := &term.Env{In: strings.NewReader(""), Out: &out, Err: &out}
+	opts, cmd := &lock.HoldOptions{Command: []string{"sleep", "1000"}}, &cobra.Command{}
+	opts.Bind(env, cmd)
+	require.NoError(t, cmd.ParseFlags([]string{"--api-url", server.URL, "--api-key", "flk_test", "--ttl", "1m"}))
 	signals := make(chan os.Signal, 1)
 	returned := 0
 	run := func(ctx context.Context, take, giveBack func(context.Context)) error {
-		return opts.run(ctx, env, signals, "the lock", func(ctx context.Context, _ *flotilla.Namespace) (heldThing, error) {
+		return opts.Run(ctx, env, signals, "the lock", func(ctx context.Context, _ *flotilla.Namespace) (child.Claim, error) {
 			take(ctx)
 			return heldForever{}, nil
 		}, func(ctx context.Context) error {
@@ -58,7 +63,7 @@ func TestSignalsAreNotMissed(t *testing.T) {
 		})
 	}
 	nothing := func(context.Context) {}
-	for s, want := range map[os.Signal]error{syscall.SIGTERM: errNotRun, syscall.SIGINT: errInterrupted} {
+	for s, want := range map[os.Signal]error{syscall.SIGTERM: exit.ErrNotRun, syscall.SIGINT: exit.ErrInterrupted} {
 		err := run(t.Context(), func(ctx context.Context) {
 			signals <- s
 			<-ctx.Done()
@@ -67,14 +72,14 @@ func TestSignalsAreNotMissed(t *testing.T) {
 	}
 	early, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("interrupt signal received"))
-	require.ErrorIs(t, run(early, func(ctx context.Context) { <-ctx.Done() }, nothing), errInterrupted)
+	require.ErrorIs(t, run(early, func(ctx context.Context) { <-ctx.Done() }, nothing), exit.ErrInterrupted)
 
-	opts.command = []string{"true"}
-	require.ErrorIs(t, run(t.Context(), nothing, func(context.Context) { signals <- syscall.SIGINT }), errInterrupted)
+	opts.Command = []string{"true"}
+	require.ErrorIs(t, run(t.Context(), nothing, func(context.Context) { signals <- syscall.SIGINT }), exit.ErrInterrupted)
 	require.Equal(t, 4, returned)
 
 	signals <- syscall.SIGTERM
-	command := &heldCommand{args: []string{"sleep", "1000"}, grace: time.Minute, feedEvery: time.Minute}
-	require.Equal(t, statusError(128+int(syscall.SIGTERM)), command.run(env, heldForever{}, signals))
+	command := &child.HeldCommand{Args: []string{"sleep", "1000"}, Grace: time.Minute, RenewEvery: time.Minute}
+	require.Equal(t, exit.StatusError(128+int(syscall.SIGTERM)), command.Run(env, heldForever{}, signals))
 	require.Empty(t, out.String())
 }

@@ -12,22 +12,42 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/config"
 )
 
-// What people type who know other tools, or do not know the words yet.
-
 // addAliases has commands be found by the names that shells and other tools have for them.
-func addAliases(root *cobra.Command) {
-	for _, cmd := range allCommands(root) {
-		switch cmd.Name() {
-		case "list":
-			cmd.Aliases = append(cmd.Aliases, "ls")
-		case "delete":
-			cmd.Aliases = append(cmd.Aliases, "del", "rm")
-		case "range":
-			cmd.Aliases = append(cmd.Aliases, "ls", "list")
+func addAliases(cmd *cobra.Command) {
+	switch cmd.Name() {
+	case "list":
+		cmd.Aliases = append(cmd.Aliases, "ls")
+	case "delete":
+		cmd.Aliases = append(cmd.Aliases, "del", "rm")
+	case "range":
+		cmd.Aliases = append(cmd.Aliases, "ls", "list")
+	}
+}
+
+// checkArgs makes a command check its arguments, and show its usage line if they are wrong. Unless the command sets
+// Args, the check follows from Use.
+func checkArgs(cmd *cobra.Command) {
+	if cmd.HasSubCommands() { // suggestCommand handles unknown subcommands
+		return
+	}
+	check := cmd.Args
+	if check == nil {
+		check = cmdline.ArgsFromUse(cmd.Use)
+	}
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		err := check(cmd, args)
+		if err == nil || exit.IsUsage(err) {
+			return err
 		}
+		return cmdline.UsageError(cmd, err)
 	}
 }
 
@@ -40,8 +60,8 @@ func allCommands(cmd *cobra.Command) []*cobra.Command {
 	return all
 }
 
-// hinted says what may be meant by a command that does not exist.
-func hinted(root *cobra.Command, args []string, err error) error {
+// suggestCommand says what may be meant by a command that does not exist.
+func suggestCommand(root *cobra.Command, args []string, err error) error {
 	if err == nil || !strings.HasPrefix(err.Error(), "unknown command") {
 		return err
 	}
@@ -56,7 +76,7 @@ func hinted(root *cobra.Command, args []string, err error) error {
 	quoted, quoteErr := strconv.QuotedPrefix(strings.TrimPrefix(first, "unknown command "))
 	typed, unquoteErr := strconv.Unquote(quoted) // args may have values of flags before it
 	if quoteErr != nil || unquoteErr != nil {
-		return usageError{errors.New(first)}
+		return exit.Usage(errors.New(first))
 	}
 	var meant []string
 	for _, cmd := range allCommands(found) {
@@ -76,36 +96,36 @@ func hinted(root *cobra.Command, args []string, err error) error {
 	const some = 3
 	switch {
 	case len(meant) == 0:
-		return usageError{fmt.Errorf("%s: '%s --help' has those that there are", first, found.CommandPath())}
+		return exit.Usagef("%s: '%s --help' has those that there are", first, found.CommandPath())
 	case len(meant) > some:
 		meant = append(meant[:some], "others")
 	}
-	return usageError{fmt.Errorf("%s: do you mean '%s'?", first, strings.Join(meant, "', '"))}
+	return exit.Usagef("%s: do you mean '%s'?", first, strings.Join(meant, "', '"))
 }
 
-// notForCommands are variables that are no settings: those that Kubernetes has for a service called flotilla, those
+// ignoredVariables are variables that are no settings: those that Kubernetes has for a service called flotilla, those
 // that commands under a lock or with a message are given, and those of tests.
-var notForCommands = regexp.MustCompile(`_(SERVICE|PORT)(_|$)|^FLOTILLA_(FENCING_TOKEN|MESSAGE_.*|FAULTS)$`)
+var ignoredVariables = regexp.MustCompile(`_(SERVICE|PORT)(_|$)|^FLOTILLA_(FENCING_TOKEN|MESSAGE_.*|FAULTS)$`)
 
-// warnOfVariables tells of settings in the environment that no command has: they are misspelt.
-func warnOfVariables(env *Env, root *cobra.Command) {
+// warnUnknownVariables tells of settings in the environment that no command has: they are misspelt.
+func warnUnknownVariables(env *Env, root *cobra.Command) {
 	if env.Environ == nil {
 		return
 	}
-	known := map[string]bool{apiKeyVariable: true, operatorTokenVariable: true}
+	known := map[string]bool{target.APIKeyVariable: true, api.OperatorTokenVariable: true}
 	for _, cmd := range allCommands(root) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { known[config.EnvName(f.Name)] = true })
 	}
 	for _, variable := range env.Environ() {
 		name, _, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "FLOTILLA_") && !known[name] && !notForCommands.MatchString(name) {
-			tellf(env.Err, "flotilla: %s is no setting, and is ignored\n", name)
+		if strings.HasPrefix(name, "FLOTILLA_") && !known[name] && !ignoredVariables.MatchString(name) {
+			term.Writef(env.Err, "flotilla: %s is no setting, and is ignored\n", name)
 		}
 	}
 }
 
-// flagMeant is the flag that a misspelt one may stand for, "" if none is like it.
-func flagMeant(cmd *cobra.Command, typed string) string {
+// suggestFlag is the flag that a misspelt one may stand for, "" if none is like it.
+func suggestFlag(cmd *cobra.Command, typed string) string {
 	names := &cobra.Command{SuggestionsMinimumDistance: 2} // cobra finds commands that are alike, and flags it does not
 	settings(cmd).VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {
@@ -118,16 +138,16 @@ func flagMeant(cmd *cobra.Command, typed string) string {
 	return ""
 }
 
-// wrongFlag says which flag is meant, or how a value is given that looks like one.
-func wrongFlag(cmd *cobra.Command, err error) error {
+// flagError says which flag is meant, or how a value is given that looks like one.
+func flagError(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedShortnames() == "" {
-		if meant := flagMeant(cmd, unknown.GetSpecifiedName()); meant != "" {
-			return usageError{fmt.Errorf("%w: do you mean --%s?", err, meant)}
+		if meant := suggestFlag(cmd, unknown.GetSpecifiedName()); meant != "" {
+			return exit.Usagef("%w: do you mean --%s?", err, meant)
 		}
 	}
 	takesArguments := strings.Contains(cmd.Use, " ")
 	if takesArguments && (strings.HasPrefix(err.Error(), "unknown shorthand flag") || strings.HasPrefix(err.Error(), "unknown flag")) {
 		err = fmt.Errorf("%w: if it is no flag, put -- before it, as in '%s -- %s'", err, cmd.CommandPath(), strings.SplitN(cmd.Use, " ", 2)[1])
 	}
-	return usageError{err}
+	return exit.Usage(err)
 }

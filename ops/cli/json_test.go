@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
@@ -37,7 +38,7 @@ func TestAnswersInJSON(t *testing.T) {
 		url := serveAnswers(t, said)
 		var stdout, stderr bytes.Buffer
 		env := &Env{In: strings.NewReader(""), Out: &stdout, Err: &stderr, LookupEnv: func(name string) (string, bool) {
-			return "key", name == apiKeyVariable
+			return "key", name == target.APIKeyVariable
 		}}
 		if args = append(args, "--api-url", url); d.Cmd == "run" {
 			args = append(args, "-o", "json")
@@ -100,6 +101,8 @@ func (a answers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 type keysOf struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	answers
+	// choose, if set, selects the responses for each operation.
+	choose func(*flotillav1.Operation) answers
 }
 
 // Pipeline answers operations, of which those of procedures are packed.
@@ -111,6 +114,9 @@ func (k keysOf) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav
 		}
 		response := &flotillav1.PipelineResponse{}
 		for _, op := range message.GetOperations() {
+			if k.choose != nil {
+				k.answers = k.choose(op)
+			}
 			result := &flotillav1.OperationResult{Id: op.GetId()}
 			if call := op.GetCall(); call != nil {
 				asked := strings.TrimSuffix(string(call.MessageName()), "Request") + "Response"

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -12,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +19,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -69,7 +70,7 @@ func newMoodyServer(t *testing.T, first mood) *moodyServer {
 			reason = flotillav1.Reason_REASON_PERMISSION_DENIED
 		}
 		if r.URL.Path == flotillav1connect.LeaseServiceKeepAliveProcedure {
-			tell(&s.resumed, "refused")
+			term.Writeln(&s.resumed, "refused")
 		}
 		refusal := connect.NewError(connect.CodePermissionDenied, errors.New(reason.String()))
 		detail, _ := connect.NewErrorDetail(&flotillav1.ErrorInfo{Reason: reason})
@@ -191,18 +192,7 @@ func TestRegisterWaitsForTheServer(t *testing.T) {
 	require.Equal(t, 9, <-r.code)
 
 	s.mood.Store(denies)
-	require.Equal(t, exitNotAllowed, <-s.begin(t, line).code, "a mistake ends it")
-}
-
-// TestASignalEndsTheWaitToRegister, with nothing to remove.
-func TestASignalEndsTheWaitToRegister(t *testing.T) {
-	t.Parallel()
-	client, err := flotilla.New(flotilla.Config{URL: newMoodyServer(t, suspends).url, APIKey: "k"})
-	require.NoError(t, err)
-	defer client.Close()
-	signals := make(chan os.Signal, 1)
-	signals <- syscall.SIGTERM
-	require.NoError(t, (&registerOptions{}).serve(t.Context(), &Env{Err: io.Discard}, client.Namespace("default").Registry, nil, signals))
+	require.Equal(t, exit.NotAllowed, <-s.begin(t, line).code, "a mistake ends it")
 }
 
 // TestKeepAliveOutlastsTheTTL: only the server's word ends it.
@@ -218,7 +208,7 @@ func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 	r.err.await(t, saysGoingOn, 1)
 	require.Empty(t, r.code)
 	s.leaseGone.Store(true)
-	require.Equal(t, exitNotFound, <-r.code)
+	require.Equal(t, exit.NotFound, <-r.code)
 	require.Contains(t, r.err.String(), "does not exist or has expired")
 }
 
@@ -226,7 +216,7 @@ func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 func TestWatchedStatsOutlastARefusal(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
-	require.Equal(t, exitNotAllowed, <-s.begin(t, "queue stats q --watch").code)
+	require.Equal(t, exit.NotAllowed, <-s.begin(t, "queue stats q --watch").code)
 	s.mood.Store(serves)
 	r := s.begin(t, "queue stats q --watch")
 	r.out.await(t, "0 ready", 1)
@@ -242,14 +232,14 @@ func TestWatchedStatsOutlastARefusal(t *testing.T) {
 func TestPatienceEndsWithWhatCanNeverSucceed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var p patience
+		var p api.RetryPolicy
 		unknown := &flotilla.Error{Code: connect.CodeUnauthenticated}
-		require.False(t, p.goesOn(&flotilla.Error{Code: connect.CodeInvalidArgument}))
-		require.True(t, p.goesOn(unknown))
-		<-time.After(unknownMax + time.Second)
-		require.False(t, p.goesOn(unknown))
-		require.True(t, p.goesOn(&flotilla.Error{Code: connect.CodeUnavailable}))
-		require.True(t, p.goesOn(unknown), "it counts anew")
+		require.False(t, p.ShouldRetry(&flotilla.Error{Code: connect.CodeInvalidArgument}))
+		require.True(t, p.ShouldRetry(unknown))
+		<-time.After(api.UnknownTimeout + time.Second)
+		require.False(t, p.ShouldRetry(unknown))
+		require.True(t, p.ShouldRetry(&flotilla.Error{Code: connect.CodeUnavailable}))
+		require.True(t, p.ShouldRetry(unknown), "it counts anew")
 	})
 }
 
@@ -261,6 +251,6 @@ func TestNegativeLimitsAreWrongUsage(t *testing.T) {
 		s.begin(t, "queue set q --messages-max -1"), s.begin(t, "queue set q --deliveries-max -1"),
 	} {
 		r.err.await(t, "cannot be negative: give 1 or more", 1)
-		require.Equal(t, exitUsage, <-r.code)
+		require.Equal(t, exit.BadUsage, <-r.code)
 	}
 }

@@ -2,36 +2,41 @@ package cli
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 )
 
 // TestMomentsAsPeopleTypeThem are read, or refused with how to write them.
 func TestMomentsAsPeopleTypeThem(t *testing.T) {
 	t.Parallel()
-	now := time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
-	local := time.Date(2026, 12, 20, 11, 42, 0, 0, time.Local) //nolint:gosmopolitan // as who types it means it
-	utc := time.Date(2026, 12, 20, 11, 42, 0, 0, time.UTC)
-	for text, want := range map[string]time.Time{
-		"2026-12-20T11:42:00Z":      utc,
-		"2026-12-20t11:42:00z":      utc,
-		"2026-12-20 11:42Z":         utc,
-		"2026-12-20 11:42 UTC":      utc,
-		"2026-12-20 12:42 +01:00":   utc,
-		"2026-12-20T12:42:00+01:00": utc,
-		" 2026-12-20 11:42 ":        local,
-		"2026-12-20T11:42:00":       local,
-		"2h":                        now.Add(-2 * time.Hour),
-		"90m ago":                   now.Add(-90 * time.Minute),
-		"1d":                        now.Add(-24 * time.Hour),
-	} {
-		m := moment{now: func() time.Time { return now }}
-		require.NoError(t, m.Set(text), text)
-		require.True(t, want.Equal(m.Time), "%s: %s", text, m.Time)
-	}
-	for _, text := range []string{"", "soon", "-2h", "20.12.2026", "11:42", "2026-13-01"} {
-		m := moment{now: time.Now}
-		require.ErrorContains(t, m.Set(text), "is no time", text)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		now := time.Now()
+		local := time.Date(2026, 12, 20, 11, 42, 0, 0, time.Local) //nolint:gosmopolitan // as who types it means it
+		utc := time.Date(2026, 12, 20, 11, 42, 0, 0, time.UTC)
+		for text, want := range map[string]time.Time{
+			"2026-12-20T11:42:00Z":      utc,
+			"2026-12-20t11:42:00z":      utc,
+			"2026-12-20 11:42Z":         utc,
+			"2026-12-20 11:42 UTC":      utc,
+			"2026-12-20 12:42 +01:00":   utc,
+			"2026-12-20T12:42:00+01:00": utc,
+			" 2026-12-20 11:42 ":        local,
+			"2026-12-20T11:42:00":       local,
+			"2h":                        now.Add(-2 * time.Hour),
+			"90m ago":                   now.Add(-90 * time.Minute),
+			"1d":                        now.Add(-24 * time.Hour),
+		} {
+			var m cmdline.PastTime
+			require.NoError(t, m.Set(text), text)
+			require.True(t, want.Equal(m.Time), "%s: %s", text, m.Time)
+		}
+		for _, text := range []string{"", "soon", "-2h", "20.12.2026", "11:42", "2026-13-01"} {
+			var m cmdline.PastTime
+			require.ErrorContains(t, m.Set(text), "is no time", text)
+		}
+	})
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 )
 
 func TestNodeReadySaysWhyNotAndWaits(t *testing.T) {
@@ -30,16 +32,16 @@ func TestNodeReadySaysWhyNotAndWaits(t *testing.T) {
 	}
 	refusals.Store(4)
 	code, told := ready(node.URL)
-	require.Equal(t, exitTryAgain, code)
+	require.Equal(t, exit.TryAgain, code)
 	require.Equal(t, "flotilla: the node is not ready: n2: connection refused\n", told)
 	code, told = ready(node.URL, "--wait", "1h")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, exit.OK, code)
 	require.Equal(t, 1, strings.Count(told, "waiting: the node is not ready: n2: connection refused"), told)
 
 	code, _ = ready(node.URL+"/other", "--wait", "1h")
-	require.Equal(t, exitUsage, code, "no wait makes it the operators' port")
+	require.Equal(t, exit.BadUsage, code, "no wait makes it the operators' port")
 	node.Close()
 	code, told = ready(node.URL, "--wait", "1ms")
-	require.Equal(t, exitTryAgain, code)
+	require.Equal(t, exit.TryAgain, code)
 	require.Contains(t, told, "the node does not answer")
 }

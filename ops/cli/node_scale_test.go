@@ -3,17 +3,20 @@ package cli
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
 // numbered is a cluster whose nodes have their names as ids. It notes what is asked of it.
 type numbered struct {
-	adminClient
+	adminv1connect.UnimplementedAdminServiceHandler
 	nodes   []*adminv1.PlacementNode
 	refuses string
 	asked   []string
@@ -71,13 +74,15 @@ func TestScalingStep(t *testing.T) {
 		},
 	} {
 		cluster := &numbered{nodes: test.nodes, refuses: test.refuses}
-		left, err := (&scaling{set: "kv", size: 3, remove: true}).step(t.Context(), cluster)
+		code, _, stderr := runAdmin(t, cluster, "node scale kv 3 --remove --give-up-after -1s") // stops after one step
 		require.Equal(t, test.asked, cluster.asked, name)
 		if test.fails != "" {
-			require.ErrorContains(t, err, test.fails, name)
+			require.Equal(t, exit.Failed, code, name)
+			require.Contains(t, stderr, test.fails, name)
 			continue
 		}
-		require.NoError(t, err, name)
+		require.Equal(t, test.left == "", code == exit.OK, name)
+		left, _, _ := strings.Cut(stderr, "\n")
 		require.Equal(t, test.left, left, name)
 	}
 }

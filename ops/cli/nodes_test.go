@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 )
 
 // TestNodesThatAreAwayAreNotWaitedFor: the next one is asked the same, and the one that answers stays the one to ask.
@@ -22,7 +24,7 @@ func TestNodesThatAreAwayAreNotWaitedFor(t *testing.T) {
 	require.NoError(t, free.Close())
 	answers := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
 	defer answers.Close()
-	base, transport, err := reachAny("http://"+free.Addr().String()+"/, "+answers.URL, http.DefaultTransport)
+	base, transport, err := api.WithFailover("http://"+free.Addr().String()+"/, "+answers.URL, http.DefaultTransport)
 	require.NoError(t, err)
 	client := http.Client{Transport: transport}
 	for _, said := range []string{"once", "again"} {
@@ -37,9 +39,9 @@ func TestNodesThatAreAwayAreNotWaitedFor(t *testing.T) {
 	_, err = client.Post(base+"/echo", "text/plain", strings.NewReader("nobody")) //nolint:bodyclose // there is none
 	require.ErrorContains(t, err, "connection refused")
 
-	_, _, err = reachAny("http://n1:7703,n2:7703", nil)
+	_, _, err = api.WithFailover("http://n1:7703,n2:7703", nil)
 	require.ErrorContains(t, err, `"n2:7703" is no URL`)
-	base, _, err = reachAny("http://n1:7703/", nil)
+	base, _, err = api.WithFailover("http://n1:7703/", nil)
 	require.NoError(t, err)
 	require.Equal(t, "http://n1:7703", base)
 }
@@ -70,7 +72,7 @@ func (s stalled) Read([]byte) (int, error) {
 func TestNodesThatHangAreLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		base, transport, err := reachAny("http://n1,http://n2,http://n3", hanging{})
+		base, transport, err := api.WithFailover("http://n1,http://n2,http://n3", hanging{})
 		require.NoError(t, err)
 		ask := func() (string, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -13,6 +13,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
@@ -29,14 +32,14 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 		w.WriteHeader(http.StatusForbidden)
 	}))
 	defer node.Close()
-	runs, err := datadir.Open(dataDirDefault, datadir.Options{}) // as a node that runs
+	runs, err := datadir.Open(target.DataDirDefault, datadir.Options{}) // as a node that runs
 	require.NoError(t, err)
 	defer func() { require.NoError(t, runs.Close()) }()
 	own := filepath.Join(home, "operator.token")
 	require.NoError(t, os.WriteFile(own, []byte("own"), 0o600))
-	info, err := json.Marshal(tenantInfo{OpsURL: node.URL, OperatorFile: own})
+	info, err := json.Marshal(target.TenantFile{OpsURL: node.URL, OperatorFile: own})
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(dataDirDefault, devFile), info, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(target.DataDirDefault, target.DevFile), info, 0o600))
 
 	lines := map[string]string{
 		"audit": "list", "backup": "create acme backups", "debug": "bundle", "key": "list --tenant acme", "namespace": "list --tenant acme", "node": "list",
@@ -51,7 +54,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	for noun, rest := range lines {
 		for _, credential := range []string{"", "given"} {
 			env := &Env{In: strings.NewReader(""), Out: t.Output(), Err: t.Output(), LookupEnv: func(name string) (string, bool) {
-				return credential, name == operatorTokenVariable && credential != ""
+				return credential, name == api.OperatorTokenVariable && credential != ""
 			}}
 			require.NotZero(t, Main(t.Context(), env, append([]string{noun}, strings.Fields(rest)...)))
 			require.NotEmpty(t, asked, "%s %s asks the node, credential %q", noun, rest, credential)
@@ -75,13 +78,16 @@ func TestCredentialsStayWhereTheirNodeIs(t *testing.T) {
 	t.Setenv("HOME", home)
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(home, "config"))
 	t.Chdir(home)
-	require.NoError(t, writeSettings(contextsFile, contexts{Current: "live", Named: map[string]*namedContext{"live": {APIURLs: []string{"https://kv.example.com"}}}}))
+	require.NoError(t, target.UpdateContexts(func(known *target.Contexts) error {
+		known.Current, known.Named["live"] = "live", &target.Context{APIURLs: []string{"https://kv.example.com"}}
+		return nil
+	}))
 	for _, line := range []string{"tenant list", "node list"} {
 		var told strings.Builder
 		env := &Env{In: strings.NewReader(""), Out: t.Output(), Err: &told, LookupEnv: func(name string) (string, bool) {
-			return "given", name == operatorTokenVariable
+			return "given", name == api.OperatorTokenVariable
 		}}
-		require.Equal(t, exitUsage, Main(t.Context(), env, strings.Fields(line)))
+		require.Equal(t, exit.BadUsage, Main(t.Context(), env, strings.Fields(line)))
 		require.Contains(t, told.String(), "the context live has no operators' port")
 	}
 }

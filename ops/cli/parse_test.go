@@ -8,9 +8,13 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -26,8 +30,8 @@ func run(t *testing.T, line ...string) (code int, out, errOut string) {
 // TestTimesOfTables: a time in a table says its zone, and the same everywhere.
 func TestTimesOfTables(t *testing.T) {
 	t.Parallel()
-	require.Equal(t, "-", timeText(nil))
-	require.Equal(t, "2027-01-15T08:00:00Z", timeText(timestamppb.New(time.Unix(1_800_000_000, 5).Local())))
+	require.Equal(t, "-", output.Timestamp(nil))
+	require.Equal(t, "2027-01-15T08:00:00Z", output.Timestamp(timestamppb.New(time.Unix(1_800_000_000, 5).Local())))
 }
 
 func TestWrongUsageIsToldApart(t *testing.T) {
@@ -71,27 +75,38 @@ func TestAnOlderCopyIsAcceptedOnTheCommandLineAlone(t *testing.T) {
 		return "true", name == "FLOTILLA_ACCEPT_OLDER_COPY"
 	}}
 	// The port is wrong, so that no node starts whatever the rest.
-	require.Equal(t, exitUsage, Main(t.Context(), env, []string{"serve", "--data-dir", t.TempDir(), "--listen-api", "7700"}))
+	require.Equal(t, exit.BadUsage, Main(t.Context(), env, []string{"serve", "--data-dir", t.TempDir(), "--listen-api", "7700"}))
 	require.Contains(t, stderr.String(), "FLOTILLA_ACCEPT_OLDER_COPY: this is for one start")
 }
 
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[connect.Code]int{
-		connect.CodeNotFound: exitNotFound, connect.CodeUnauthenticated: exitNotAllowed,
-		connect.CodePermissionDenied: exitNotAllowed, connect.CodeUnavailable: exitTryAgain,
-		connect.CodeResourceExhausted: exitTryAgain, connect.CodeAborted: exitFailed,
-		connect.CodeInvalidArgument: exitUsage,
+		connect.CodeNotFound: exit.NotFound, connect.CodeUnauthenticated: exit.NotAllowed,
+		connect.CodePermissionDenied: exit.NotAllowed, connect.CodeUnavailable: exit.TryAgain,
+		connect.CodeResourceExhausted: exit.TryAgain, connect.CodeAborted: exit.Failed,
+		connect.CodeInvalidArgument: exit.BadUsage,
 	} {
-		require.Equal(t, want, exitCode(&flotilla.Error{Code: code}), code)
+		require.Equal(t, want, exit.Code(&flotilla.Error{Code: code}), code)
 	}
-	require.Equal(t, exitDone, exitCode(nil))
-	require.Equal(t, exitFailed, exitCode(context.Canceled))
+	require.Equal(t, exit.OK, exit.Code(nil))
+	require.Equal(t, exit.Failed, exit.Code(context.Canceled))
 }
 
 func TestKeysThatATerminalCannotShowAreQuoted(t *testing.T) {
 	t.Parallel()
-	require.Equal(t, "a/b", printable([]byte("a/b")))
-	require.Equal(t, `"a\tb"`, printable([]byte("a\tb")))
-	require.Equal(t, `"\xff"`, printable([]byte{0xff}))
+	require.Equal(t, "a/b", term.Quote([]byte("a/b")))
+	require.Equal(t, `"a\tb"`, term.Quote([]byte("a\tb")))
+	require.Equal(t, `"\xff"`, term.Quote([]byte{0xff}))
+}
+
+func TestListsMayHaveSpaces(t *testing.T) {
+	t.Parallel()
+	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
+	list := flags.StringSlice("list", []string{" default "}, "")
+	other := flags.StringArray("then", nil, "")
+	require.NoError(t, flags.Parse([]string{"--list", "a, b", "--list", " c ", "--then", " as it is "}))
+	require.NoError(t, trimLists(flags))
+	require.Equal(t, []string{"a", "b", "c"}, *list)
+	require.Equal(t, []string{" as it is "}, *other)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -63,13 +64,17 @@ func TestSimulateARecordedCluster(t *testing.T) {
 		recorded.Shards = append(recorded.Shards, s)
 	}
 	var status, out, errOut bytes.Buffer
-	require.NoError(t, printJSON(&status, recorded))
+	require.NoError(t, output.JSON(&status, recorded))
 	env := &Env{In: &status, Out: &out, Err: &errOut, LookupEnv: func(string) (string, bool) { return "", false }}
 	code := Main(t.Context(), env, []string{"placement", "simulate", "--from", "-", "--at", "0:drain=bert", "-o", "json"})
 	require.Zero(t, code, errOut.String())
 	var told struct {
-		Phases []simulatedPhaseJSON
-		End    string
+		Phases []struct {
+			Events        []string
+			ReplicasAdded int      `json:"replicas_added"`
+			RestSeconds   *float64 `json:"rest_after_seconds"`
+		}
+		End string
 	}
 	require.NoError(t, json.Unmarshal(out.Bytes(), &told))
 	require.Len(t, told.Phases, 1)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	placementcmd "github.com/flotillakv/flotilla/ops/cli/internal/cmd/placement"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -18,7 +19,7 @@ func TestPlacementIsDrawn(t *testing.T) {
 	on := func(node, state string) *adminv1.PlacementReplica {
 		return &adminv1.PlacementReplica{NodeId: node, State: state}
 	}
-	drawn := drawPlacement(&adminv1.GetPlacementResponse{
+	drawn := adminOutput(t, "placement status", &adminv1.GetPlacementResponse{
 		Nodes: []*adminv1.PlacementNode{
 			{Id: "1", Name: "n1", Zone: "a", Hosts: true, State: "active", Replicas: 2, Leads: 2},
 			{Id: "2", Name: "n2", Zone: "b", Hosts: true, State: "dead", DeadSince: moment, Replicas: 1},
@@ -63,15 +64,15 @@ func TestCommandsSayWhatTheyWaitFor(t *testing.T) {
 		Waits: []*adminv1.PlacementWait{{Shard: 1, NodeId: "a1", Reason: "n3 has no room"}, {Shard: 2, NodeId: "a2", Reason: "placement is paused"}},
 	}
 	first, second := "the replica of shard 1 on n1 waits: n3 has no room", "the replica of shard 2 on n2 waits: placement is paused"
-	require.Equal(t, []string{first, second}, waitsOn(placement, nil))
-	require.Equal(t, []string{first}, waitsOn(placement, []string{"n1"}))
-	require.Equal(t, []string{second}, waitsOn(placement, []string{"a2"}))
-	require.Equal(t, []string{second}, waitsOn(placement, []string{"2", "n1", "n3"}))
-	require.Empty(t, waitsOn(placement, []string{"n3"}))
+	require.Equal(t, []string{first, second}, placementcmd.WaitsOn(placement, nil))
+	require.Equal(t, []string{first}, placementcmd.WaitsOn(placement, []string{"n1"}))
+	require.Equal(t, []string{second}, placementcmd.WaitsOn(placement, []string{"a2"}))
+	require.Equal(t, []string{second}, placementcmd.WaitsOn(placement, []string{"2", "n1", "n3"}))
+	require.Empty(t, placementcmd.WaitsOn(placement, []string{"n3"}))
 	for shard := range uint64(9) {
 		placement.Waits = append(placement.Waits, &adminv1.PlacementWait{Shard: 10 + shard, Reason: strings.Repeat("x", int(shard))})
 	}
-	require.Len(t, waitsOn(placement, nil), waitsMax+1)
+	require.Len(t, placementcmd.WaitsOn(placement, nil), 6, "five waits and a line about the rest")
 }
 
 // TestLoadIsDrawn shows load as far as it is known: n3 does not say, and n2 lags.
@@ -80,7 +81,7 @@ func TestLoadIsDrawn(t *testing.T) {
 	on := func(node string, behind uint64) *adminv1.PlacementReplica {
 		return &adminv1.PlacementReplica{NodeId: node, State: "voter", Load: &adminv1.ReplicaLoad{Behind: behind}}
 	}
-	drawn := drawPlacement(&adminv1.GetPlacementResponse{
+	drawn := adminOutput(t, "placement status", &adminv1.GetPlacementResponse{
 		Nodes: []*adminv1.PlacementNode{
 			{Id: "1", Name: "n1", Zone: "a", Hosts: true, State: "active", Replicas: 2, Leads: 2, Load: &adminv1.NodeLoad{
 				Processor: 0.347, Memory: 0.12, Disk: 0.004, MemoryBytes: 180 << 20, DataBytes: 1288490189, DiskFreeBytes: 48 << 30,

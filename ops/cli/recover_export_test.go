@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 	"github.com/flotillakv/flotilla/ops/internal/setaside"
 	"github.com/flotillakv/flotilla/ops/node"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -42,29 +42,22 @@ func mustRunLine(t *testing.T, line string) string {
 // startDevNode runs a dev node with one data shard in this process, and makes it the default of commands.
 func startDevNode(t *testing.T, dataDir string) (opsURL string, stop func()) {
 	t.Helper()
-	cfg := node.Config{DataDir: dataDir, Name: "dev", Bootstrap: true, DataShards: 1, Log: slog.New(slog.DiscardHandler)}
-	cfg.ListenAPI, cfg.ListenOps = "127.0.0.1:0", "127.0.0.1:0"
+	system := &node.System{} // leaves the signals and the runtime settings of the test process alone
+	var printed transcript
+	env := &Env{Out: &printed, Err: &printed, Embedded: system, LookupEnv: func(string) (string, bool) { return "", false }}
+	const line = "dev --data-shards 1 --listen-api 127.0.0.1:0 --listen-ops 127.0.0.1:0 --listen-etcd 127.0.0.1:0 --data-dir "
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, ended := make(chan string, 1), make(chan error, 1)
-	go func() {
-		ended <- node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
-			err := devReady(ctx, &Env{Out: io.Discard, Err: io.Discard}, dataDir, n)
-			ready <- n.OpsURL()
-			return err
-		})
-	}()
-	select {
-	case opsURL = <-ready:
-	case err := <-ended:
-		cancel()
-		require.FailNow(t, "the node did not start", "%v", err)
-	}
+	code := make(chan int, 1)
+	go func() { code <- Main(ctx, env, strings.Fields(line+dataDir)) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
-		require.NoError(t, <-ended)
+		require.Zero(t, <-code, "%s", &printed)
 	})
 	t.Cleanup(stop)
-	return opsURL, stop
+	printed.await(t, "flotilla is ready", 1)
+	info, err := target.ReadTenantFile(filepath.Join(dataDir, target.DevFile))
+	require.NoError(t, err)
+	return info.OpsURL, stop
 }
 
 // setShardAside saves the state of a stopped node's shard, as the node does before it replaces a replica.

@@ -1,22 +1,33 @@
-// Package cli is the command line of flotilla, in files named after the noun:
-// <noun> <verb>. The answer goes to stdout and everything else to stderr.
+// Package cli is the flotilla command line. It builds the root command from the packages in internal/cmd, one for
+// each noun. Commands have the form <noun> <verb>. They write results to stdout and everything else to stderr.
+//
+// Commands share these packages in internal: term (streams and prompts), output (tables, JSON and progress), exit
+// (exit codes and error messages), cmdline (arguments and flag types), target (contexts and dev nodes), api
+// (clients) and child (child processes).
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net"
 	"os"
+	"os/signal"
+	"runtime"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/flotillakv/flotilla/ops/buckets"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/config"
 	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/ops/version"
 )
 
 // Env is what a command sees of the world, so that a test can show it another.
@@ -35,34 +46,32 @@ type Env struct {
 
 // System is the process's own environment.
 func System() *Env {
-	return &Env{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ, Terminal: hasScreen(os.Stdout)}
+	return &Env{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ, Terminal: term.IsTerminal(os.Stdout)}
 }
 
-// A dialFunc has the signature of net.Dialer.DialContext.
-type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
-
-// dialer returns the function that connects to nodes, or nil for the real network.
-func (e *Env) dialer() dialFunc {
-	if e.Embedded == nil || e.Embedded.Dial == nil {
-		return nil
+// forCommands converts e to the form that commands use, which does not depend on the server's packages.
+func (e *Env) forCommands() *term.Env {
+	env := &term.Env{In: e.In, Out: e.Out, Err: e.Err, LookupEnv: e.LookupEnv, Terminal: e.Terminal}
+	if e.Embedded != nil && e.Embedded.Dial != nil {
+		env.Dial = func(ctx context.Context, _, address string) (net.Conn, error) {
+			return e.Embedded.Dial(ctx, new(net.Dialer), address)
+		}
 	}
-	return func(ctx context.Context, _, address string) (net.Conn, error) {
-		return e.Embedded.Dial(ctx, new(net.Dialer), address)
-	}
+	return env
 }
 
 // Main runs a command line and returns the exit code: see exitCode.
 func Main(ctx context.Context, env *Env, args []string) int {
 	root := New(env)
 	root.SetArgs(args)
-	err := hinted(root, args, root.ExecuteContext(buckets.WithProgress(ctx, func(line string) { _ = say(env.Err, line) })))
-	if errors.Is(err, errInterrupted) {
-		endInterrupted()
+	err := suggestCommand(root, args, root.ExecuteContext(buckets.WithProgress(ctx, func(line string) { term.Writeln(env.Err, line) })))
+	if errors.Is(err, exit.ErrInterrupted) {
+		raiseInterrupt()
 	}
-	if _, told := errors.AsType[statusError](err); err != nil && !told {
-		complain(env.Err, err)
+	if _, reported := errors.AsType[exit.StatusError](err); err != nil && !reported {
+		exit.Report(env.Err, err)
 	}
-	return exitCode(err)
+	return exit.Code(err)
 }
 
 // New makes the command tree.
@@ -86,31 +95,26 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			if err := config.Fill(settings(cmd), env.LookupEnv); err != nil {
-				return usageError{err}
+				return exit.Usage(err)
 			}
-			warnOfVariables(env, cmd.Root())
-			tellWhere(env, verbOf(cmd), cmd.Flags())
+			warnUnknownVariables(env, cmd.Root())
 			return trimLists(cmd.Flags())
 		},
 	}
 	root.SetIn(env.In)
 	root.SetOut(env.Out)
 	root.SetErr(env.Err)
-	root.SetFlagErrorFunc(wrongFlag)
+	root.SetFlagErrorFunc(flagError)
 	addVersionFlag(env, root)
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.AddCommand(newDemoCommand(env), newDevCommand(env), newServeCommand(env), newKVCommand(env), newLeaseCommand(env), newLockCommand(env), newElectionCommand(env), newQueueCommand(env), newScheduleCommand(env), newServiceCommand(env), newConfigCommand(env), newTemplateCommand(env), newWorkGroupCommand(env), newNamespaceCommand(env), newKeyCommand(env),
-		newTenantCommand(env), newContextCommand(env), newOperatorCommand(env), newOriginCommand(env), newAuditCommand(env), newNodeCommand(env), newShardCommand(env), newPlacementCommand(env), newUpgradeCommand(env), newBackupCommand(env), newEtcdCommand(env), newCertCommand(env), newRecoverCommand(env), newConsoleCommand(env), newVerifyCommand(env), newBenchCommand(env), newDebugCommand(env), newVersionCommand(env), newGuardCommand())
-	addAliases(root)
-	takeLongTimes(root)
+	root.AddCommand(commands(env)...)
+	for _, cmd := range allCommands(root) {
+		addAliases(cmd)
+		checkArgs(cmd)
+		cmdline.ExtendDurations(cmd.Flags())
+	}
 	return root
 }
-
-// annotationChanges marks a command that changes something, though others of its name do not.
-const annotationChanges = "changes"
-
-// verbOf returns the verb that changesNothing judges a command by.
-func verbOf(cmd *cobra.Command) string { return cmp.Or(cmd.Annotations[annotationChanges], cmd.Name()) }
 
 // settings are a command's flags, those of its parents included.
 func settings(cmd *cobra.Command) *pflag.FlagSet {
@@ -136,23 +140,36 @@ func trimLists(flags *pflag.FlagSet) (err error) {
 	return err
 }
 
-// group makes a command that only holds others.
-func group(use, short string, commands ...*cobra.Command) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: use, Short: short, Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, args []string) error { return cmd.Help() },
+// raiseInterrupt ends this process as Ctrl-C does one that does nothing about it. A shell goes
+// by that: after an exit status it would go on with its script.
+func raiseInterrupt() {
+	signal.Reset(syscall.SIGINT)
+	if syscall.Kill(os.Getpid(), syscall.SIGINT) == nil {
+		<-time.After(time.Second) // it takes effect at once, but perhaps on another thread
 	}
-	cmd.AddCommand(commands...)
-	return cmd
 }
 
-// args wraps cobra's checks, so that a wrong number of arguments is a usage
-// error.
-func args(check cobra.PositionalArgs) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		if err := check(cmd, args); err != nil {
-			return usageError{advisedError{err, "Usage: " + cmd.UseLine()}}
-		}
-		return nil
+func newVersionCommand(env *Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print the version",
+		RunE:  func(*cobra.Command, []string) error { return printVersion(env) },
 	}
+}
+
+func printVersion(env *Env) error {
+	return term.Fprintln(env.Out, "flotilla", version.String(), runtime.Version())
+}
+
+// addVersionFlag has --version print what the command does, in place of the help that the root answers with. Cobra's own flag
+// takes a template for that, and in a program that runs templates the linker keeps every exported method.
+func addVersionFlag(env *Env, root *cobra.Command) {
+	wanted, help := root.Flags().BoolP("version", "v", false, "version for flotilla"), root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		if *wanted {
+			_ = printVersion(env) // as with the help, nobody is left to tell
+			return
+		}
+		help(cmd, args)
+	})
 }

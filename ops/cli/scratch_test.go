@@ -8,6 +8,9 @@ import (
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -49,8 +52,8 @@ func TestScratchNamespacesAreNotLeftSilently(t *testing.T) {
 		during     func(s *scratchTenant, prefix string)
 		code, left int
 	}{
-		"the key may not delete": {denies: true, code: exitNotAllowed},
-		"the deletion fails":     {during: func(s *scratchTenant, _ string) { s.denies = true }, code: exitFailed, left: 2},
+		"the key may not delete": {denies: true, code: exit.NotAllowed},
+		"the deletion fails":     {during: func(s *scratchTenant, _ string) { s.denies = true }, code: exit.Failed, left: 2},
 		"one is already deleted": {during: func(s *scratchTenant, prefix string) { delete(s.namespaces, prefix+"-a") }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -60,13 +63,13 @@ func TestScratchNamespacesAreNotLeftSilently(t *testing.T) {
 			client, err := flotilla.New(flotilla.Config{URLs: []string{serveFake(t, handler)}, APIKey: "key"})
 			require.NoError(t, err)
 			defer client.Close()
-			err = withScratch(t.Context(), &Env{Err: io.Discard}, client, "verify", []string{"-a", "-b"}, func(prefix string) error {
+			err = api.WithScratch(t.Context(), &term.Env{Err: io.Discard}, client, "verify", []string{"-a", "-b"}, func(prefix string) error {
 				if tt.during != nil {
 					tt.during(tenant, prefix)
 				}
 				return nil
 			})
-			require.Equal(t, tt.code, exitCode(err))
+			require.Equal(t, tt.code, exit.Code(err))
 			require.Len(t, tenant.namespaces, tt.left)
 		})
 	}

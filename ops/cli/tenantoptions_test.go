@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 )
 
 // TestTenantsAndOperatorsAreToldTheSame: a command about a tenant prints the same for its administrator and for an operator.
@@ -28,7 +31,7 @@ func TestTenantsAndOperatorsAreToldTheSame(t *testing.T) {
 		ask := func(said string, flags ...string) string {
 			var stdout bytes.Buffer
 			env := &Env{In: strings.NewReader(""), Out: &stdout, Err: io.Discard, LookupEnv: func(name string) (string, bool) {
-				return "key", name == apiKeyVariable || name == operatorTokenVariable
+				return "key", name == target.APIKeyVariable || name == api.OperatorTokenVariable
 			}}
 			require.Zero(t, Main(t.Context(), env, append(strings.Fields(line), append(flags, serveAnswers(t, said))...)), line)
 			return stdout.String()
@@ -48,7 +51,7 @@ func TestActsOfOperatorsAnswerInJSON(t *testing.T) {
 	} {
 		var stdout bytes.Buffer
 		env := &Env{In: strings.NewReader(""), Out: &stdout, Err: io.Discard, LookupEnv: func(name string) (string, bool) {
-			return "key", name == operatorTokenVariable
+			return "key", name == api.OperatorTokenVariable
 		}}
 		require.Zero(t, Main(t.Context(), env, append(strings.Fields(line), "--ops-url", serveAnswers(t, ""))), line)
 		require.Equal(t, want, stdout.String(), line)

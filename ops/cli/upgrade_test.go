@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,18 +10,21 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
 // upgradingCluster reports a fixed status, and records the level that it is finalized to.
 type upgradingCluster struct {
-	adminClient
+	adminv1connect.UnimplementedAdminServiceHandler
+	err       error
 	status    *adminv1.UpgradeStatus
 	finalized uint32
 }
 
 func (c *upgradingCluster) GetUpgrade(context.Context, *adminv1.GetUpgradeRequest) (*adminv1.GetUpgradeResponse, error) {
-	return &adminv1.GetUpgradeResponse{Status: c.status}, nil
+	return &adminv1.GetUpgradeResponse{Status: c.status}, c.err
 }
 
 func (c *upgradingCluster) FinalizeUpgrade(_ context.Context, r *adminv1.FinalizeUpgradeRequest) (*adminv1.FinalizeUpgradeResponse, error) {
@@ -40,8 +42,7 @@ func halfUpgraded() *adminv1.UpgradeStatus {
 
 func TestPrintUpgrade(t *testing.T) {
 	t.Parallel()
-	var out strings.Builder
-	require.NoError(t, printUpgrade(&Env{Out: &out}, halfUpgraded()))
+	out := adminOutput(t, "upgrade status", &adminv1.GetUpgradeResponse{Status: halfUpgraded()})
 	require.Equal(t, `Feature level:  4
 Hold:           since 1970-01-01T00:00:00Z by operator:ann (until Friday)
 Upgrade:        to level 5, cannot be finalized until these nodes are upgraded: n2
@@ -50,28 +51,31 @@ Going back:     possible, to a version that supports feature level 4
 NODE  STATE  VERSION  LEVEL
 n1    alive  v2       5
 n2    dead   v1       4
-`, out.String())
+`, out)
 }
 
 func TestFinalizeWarnsAndChecksFirst(t *testing.T) {
 	t.Parallel()
-	var stderr strings.Builder
-	env, cluster := &Env{In: strings.NewReader(""), Err: &stderr}, &upgradingCluster{status: halfUpgraded()}
-	_, err := finalizeUpgrade(t.Context(), env, cluster, true)
-	require.ErrorContains(t, err, "not supported by the version on n2")
+	cluster := &upgradingCluster{status: halfUpgraded()}
+	code, _, stderr := runAdmin(t, cluster, "upgrade finalize --yes")
+	require.Equal(t, exit.Failed, code)
+	require.Contains(t, stderr, "not supported by the version on n2")
 	require.Zero(t, cluster.finalized)
 
 	cluster.status.BlockingNodes = nil
-	done, err := finalizeUpgrade(t.Context(), env, cluster, false)
-	require.NoError(t, err)
-	require.Contains(t, stderr.String(), "cannot be undone")
+	code, done, stderr := runAdmin(t, cluster, "upgrade finalize")
+	require.Zero(t, code, stderr)
+	require.Contains(t, stderr, "cannot be undone")
 	require.Contains(t, done, "feature level 5")
 	require.EqualValues(t, 5, cluster.finalized)
 }
 
 func TestUpgradeExplainsAnOldNode(t *testing.T) {
 	t.Parallel()
-	require.ErrorContains(t, explainOldNode(connect.NewError(connect.CodeUnimplemented, errors.New("404 Not Found"))), "--ops-url")
-	denied := connect.NewError(connect.CodePermissionDenied, errors.New("denied"))
-	require.Same(t, denied, explainOldNode(denied))
+	code, _, stderr := runAdmin(t, adminv1connect.UnimplementedAdminServiceHandler{}, "upgrade status")
+	require.Equal(t, exit.Failed, code)
+	require.Contains(t, stderr, "--ops-url")
+	code, _, stderr = runAdmin(t, &upgradingCluster{err: connect.NewError(connect.CodePermissionDenied, errors.New("denied"))}, "upgrade status")
+	require.Equal(t, exit.NotAllowed, code)
+	require.Equal(t, "flotilla: denied\n", stderr)
 }

@@ -1,0 +1,233 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/textfile"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
+)
+
+// opsURLDefault is the operators' port of a node on this machine, which is asked where no other is known.
+const opsURLDefault = "http://127.0.0.1:7703"
+
+// OpsURLDefaultHelp is which port is asked without --ops-url.
+const OpsURLDefaultHelp = "(default: that of the context in use, or else " + opsURLDefault + ")"
+
+// OpsTimeout is how long the operators' port may take to answer.
+const OpsTimeout = 10 * time.Second
+
+// OpsOptions are the flags of commands that ask a node's operators' port.
+type OpsOptions struct {
+	*target.Selector
+	// URL is the value of --ops-url, or the selected URL after Resolve.
+	URL string
+	// Out prints the command's result.
+	Out *output.Printer
+
+	flags  *pflag.FlagSet
+	caFile string
+}
+
+// BindOps adds -o and the flags that select an operator port to cmd.
+func BindOps(env *term.Env, cmd *cobra.Command) *OpsOptions {
+	f := cmd.Flags()
+	o := &OpsOptions{Selector: target.Bind(env, cmd), Out: output.Bind(env, cmd), flags: f}
+	f.StringVar(&o.URL, "ops-url", "", "base URL of the operators' port of a node; of several, by comma, one that can be reached is asked "+OpsURLDefaultHelp)
+	f.StringVar(&o.caFile, "ca-file", "", "authority in PEM that the port's certificate is of (default: this machine's)")
+	return o
+}
+
+// HTTPClient returns a client for the port that Resolve selected.
+func (o *OpsOptions) HTTPClient() (*HTTPClient, error) {
+	trusted, err := loadCA(o.caFile)
+	return newHTTPClient(trusted, o.Out.Dial), err
+}
+
+// Resolve finds the port of the node that the command means, as it is found for all commands: another's node at the usual
+// port must not be asked in its place, nor be sent a credential. It returns the file with the node's own credential, if
+// that is needed.
+func (o *OpsOptions) Resolve(needed bool) (credentialFile string, err error) {
+	given := o.URL != "" && (config.Typed(o.flags, "ops-url") || !o.Explicit())
+	if given && !needed {
+		return "", nil
+	}
+	to, err := o.Find()
+	unknown := errors.Is(err, target.ErrNone) || err == nil && !needed && to.Stale
+	if err == nil && !unknown && (!given || o.URL == to.OpsURL) {
+		to, err = o.FindRunning()
+	}
+	switch {
+	case unknown:
+		to = target.Target{TenantFile: target.TenantFile{OpsURL: opsURLDefault}}
+	case err != nil:
+		return "", exit.Usage(err)
+	case !given && to.OpsURL == "":
+		return "", exit.Usagef("%s has no operators' port: give --ops-url here, or to 'flotilla context set'", cmp.Or(to.Name, "the node"))
+	}
+	if needed && (to.OperatorFile == "" || given && o.URL != to.OpsURL) {
+		return "", exit.Usage(ErrNoOperator) // a node's credential is sent to that node alone
+	}
+	o.URL, o.caFile = to.OpsURL, cmp.Or(o.caFile, to.CAFile)
+	to.Tenant = "" // it is an operator's act
+	o.Announce(to)
+	if !needed {
+		return "", nil
+	}
+	return to.OperatorFile, nil
+}
+
+// status asks the node how the cluster is.
+func (o *OpsOptions) status(ctx context.Context, status any) error {
+	if _, err := o.Resolve(false); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, OpsTimeout)
+	defer cancel()
+	tls, err := loadCA(o.caFile)
+	if err != nil {
+		return err
+	}
+	base, transport, err := WithFailover(o.URL, &http.Transport{TLSClientConfig: tls, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, DialContext: o.Out.Dial})
+	if err != nil {
+		return err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/status", http.NoBody)
+	if err != nil {
+		return exit.Usagef("--ops-url: %w", err)
+	}
+	client := http.Client{Transport: transport}
+	response, err := client.Do(request)
+	if err != nil {
+		return fmt.Errorf("ask a node: %w: --ops-url takes the operators' port of one that runs, with https and --ca-file if it has a certificate", err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("ask a node: %s answers %s: --ops-url takes the operators' port, with https and --ca-file if it has a certificate", o.URL, response.Status)
+	}
+	const statusBytesMax = 64 << 20
+	if err := json.NewDecoder(io.LimitReader(response.Body, statusBytesMax)).Decode(status); err != nil {
+		return fmt.Errorf("ask a node: %s does not answer as a node does: %w", o.URL, err)
+	}
+	return nil
+}
+
+// AdminOptions are the flags of commands that act as an operator.
+type AdminOptions struct {
+	*OpsOptions
+	tokenFile string
+}
+
+// OperatorTokenVariable is the environment variable that holds the operator credential.
+const OperatorTokenVariable = "FLOTILLA_OPERATOR_TOKEN"
+
+// BindAdmin is BindOps with an additional flag for the operator credential.
+func BindAdmin(env *term.Env, cmd *cobra.Command) *AdminOptions {
+	o := &AdminOptions{OpsOptions: BindOps(env, cmd)}
+	o.bindToken(cmd.Flags())
+	return o
+}
+
+func (o *AdminOptions) bindToken(f *pflag.FlagSet) {
+	f.StringVar(&o.tokenFile, "operator-token-file", "", "file with the operator's credential (default: what "+OperatorTokenVariable+" holds, or that of the context in use)")
+}
+
+// ErrNoOperator says how a command is made an operator's.
+var ErrNoOperator = errors.New("no operator's credential: set " + OperatorTokenVariable + ", or give --operator-token-file; the first one is in operator.token in the data directory of the cluster's first node")
+
+// Connect makes a client of the operators' port. What is not given comes from the
+// context in use.
+func (o *AdminOptions) Connect() (AdminClient, error) {
+	token, err := o.Credential()
+	if err != nil {
+		return nil, err
+	}
+	return NewAdminClient(o.URL, o.caFile, token, o.Out.Dial)
+}
+
+// NewAdminClient makes a client of the operators' ports of a cluster.
+func NewAdminClient(urls, caFile, token string, dial term.DialFunc) (AdminClient, error) {
+	trusted, err := loadCA(caFile)
+	if err != nil {
+		return nil, err
+	}
+	client := newHTTPClient(trusted, dial)
+	url, transport, err := WithFailover(urls, client.http.Transport)
+	if err != nil {
+		return nil, err
+	}
+	client.http.Transport = transport
+	return adminv1connect.NewAdminServiceClient(client, url,
+		connect.WithInterceptors(Bearer(token)),
+		connect.WithAcceptCompression("gzip", nil, nil), // it would cost a node more than all else that a backup does there
+	), nil
+}
+
+// Credential finds the port to call, and returns the credential for it.
+func (o *AdminOptions) Credential() (string, error) {
+	token, file := "", o.tokenFile
+	if o.Explicit() && !config.Typed(o.flags, "operator-token-file") {
+		file = "" // the environment's is of another cluster
+	} else if file == "" {
+		token, _ = o.Out.LookupEnv(OperatorTokenVariable)
+	}
+	ofNode, err := o.Resolve(token == "" && file == "")
+	if err != nil {
+		return "", err
+	}
+	if token == "" {
+		file = cmp.Or(file, ofNode)
+	}
+	if file != "" {
+		text, err := textfile.Read(file)
+		if err != nil {
+			return "", exit.Usagef("read the operator's credential: %w", err)
+		}
+		token = string(text)
+	}
+	return strings.TrimSpace(strings.TrimPrefix(token, "\ufeff")), nil // the mark of a file that a shell has read
+}
+
+// AdminClient is what commands of operators call.
+type AdminClient = adminv1connect.AdminServiceClient
+
+// AllPages gathers a list that comes in pages.
+func AllPages[T any](page func(token string) (things []T, next string, err error)) (all []T, err error) {
+	for token := ""; ; {
+		things, next, err := page(token)
+		if err != nil {
+			return nil, err
+		}
+		if all, token = append(all, things...), next; next == "" {
+			return all, nil
+		}
+	}
+}
+
+// Collect reads a whole list, so that an error does not leave partial output.
+func Collect[T any](list iter.Seq2[T, error]) (all []T, err error) {
+	for item, err := range list {
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, item)
+	}
+	return all, nil
+}

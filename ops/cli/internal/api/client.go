@@ -1,0 +1,144 @@
+package api
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/textfile"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// ClientOptions are the flags of commands that talk to a node.
+type ClientOptions struct {
+	// Namespace is the selected namespace. Config may replace it with the context's default.
+	Namespace string
+
+	env                       *term.Env
+	flags                     *pflag.FlagSet
+	selector                  *target.Selector
+	apiURLs                   []string
+	apiKey, tokenFile, caFile string
+	// onStateChange is that of the client; it may be nil.
+	onStateChange func(flotilla.State)
+}
+
+// BindNamespace is BindClient with an additional --namespace flag.
+func BindNamespace(env *term.Env, cmd *cobra.Command) *ClientOptions {
+	o := BindClient(env, cmd)
+	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "default", "namespace")
+	return o
+}
+
+// BindClient adds the flags that select a node and an API key to cmd.
+func BindClient(env *term.Env, cmd *cobra.Command) *ClientOptions {
+	f := cmd.Flags()
+	o := &ClientOptions{env: env, flags: f, selector: target.Bind(env, cmd)}
+	f.StringSliceVar(&o.apiURLs, "api-url", nil, "base URLs of the API of one or more nodes, by comma (default: those of the context in use)")
+	f.StringVar(&o.caFile, "ca-file", "", "authority in PEM that the API's certificate is of (default: this machine's)")
+	f.StringVar(&o.apiKey, "api-key", "", "API key; better given as "+target.APIKeyVariable+" or in a file, because others on the machine can see a command line")
+	f.StringVar(&o.tokenFile, "api-token-file", "", "file with the API key or a token, in the place of --api-key")
+	return o
+}
+
+// With creates a client, calls do with it and its configuration, and closes it.
+func (o *ClientOptions) With(do func(*flotilla.Client, flotilla.Config) error) error {
+	cfg, err := o.Config()
+	if err != nil {
+		return err
+	}
+	client, err := flotilla.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return do(client, cfg)
+}
+
+// WithNamespace is like With, but passes the selected namespace.
+func (o *ClientOptions) WithNamespace(do func(*flotilla.Namespace) error) error {
+	return o.With(func(client *flotilla.Client, _ flotilla.Config) error { return do(client.Namespace(o.Namespace)) })
+}
+
+// Config is how to reach a node. What is not given comes from the context in use.
+func (o *ClientOptions) Config() (cfg flotilla.Config, err error) {
+	if o.selector.Explicit() { // what the environment says is of another node
+		if !config.Typed(o.flags, "api-url") {
+			o.apiURLs = nil
+		}
+		if !config.Typed(o.flags, "api-key") {
+			o.apiKey = ""
+		}
+		if !config.Typed(o.flags, "api-token-file") {
+			o.tokenFile = ""
+		}
+	}
+	cfg = flotilla.Config{URLs: o.apiURLs, APIKey: strings.TrimSpace(o.apiKey), OnStateChange: o.onStateChange, DialContext: o.env.Dial}
+	if o.tokenFile != "" {
+		text, err := textfile.Read(o.tokenFile)
+		if err != nil {
+			return cfg, exit.Usagef("--api-token-file: %w", err)
+		}
+		if cfg.APIKey = strings.TrimSpace(string(text)); cfg.APIKey == "" {
+			return cfg, exit.Usagef("--api-token-file: %s is empty", o.tokenFile)
+		}
+	}
+	if len(cfg.URLs) == 0 || cfg.APIKey == "" {
+		isOf := func(node target.Target) bool {
+			return !slices.ContainsFunc(cfg.URLs, func(url string) bool { return !slices.Contains(node.URLs(), url) })
+		}
+		to, err := o.selector.Find()
+		if err == nil && isOf(to) {
+			to, err = o.selector.FindRunning()
+		}
+		if err != nil {
+			return cfg, exit.Usage(err)
+		}
+		if len(cfg.URLs) == 0 {
+			o.selector.Announce(to)
+			cfg.URLs, o.caFile = to.URLs(), cmp.Or(o.caFile, to.CAFile)
+			if to.Named && to.APIKey != "" && !config.Typed(o.flags, "api-key") && !config.Typed(o.flags, "api-token-file") {
+				cfg.APIKey = "" // the environment's is of another node
+			}
+		}
+		// A node's key is sent to that node alone.
+		if cfg.APIKey == "" && isOf(to) {
+			cfg.APIKey = to.APIKey
+		}
+		if to.Namespace != "" && !o.flags.Changed("namespace") {
+			o.Namespace = to.Namespace
+		}
+	}
+	if cfg.TLS, err = loadCA(o.caFile); err != nil {
+		return cfg, err
+	}
+	if cfg.APIKey == "" {
+		return cfg, exit.Usagef("no API key: set " + target.APIKeyVariable + ", or give --api-token-file")
+	}
+	return cfg, nil
+}
+
+// loadCA trusts the authority of a file alone; nil is this machine's.
+func loadCA(caFile string) (*tls.Config, error) {
+	if caFile == "" {
+		return nil, nil //nolint:nilnil // the default
+	}
+	authority, err := textfile.Read(caFile)
+	if err != nil {
+		return nil, exit.Usagef("--ca-file: %w", err)
+	}
+	cfg := &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS13}
+	if !cfg.RootCAs.AppendCertsFromPEM(authority) {
+		return nil, exit.Usagef("--ca-file: %s holds no certificate in PEM", caFile)
+	}
+	return cfg, nil
+}

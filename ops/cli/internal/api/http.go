@@ -1,0 +1,156 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+)
+
+// A HTTPClient calls the services of a port, and knows the answer of one that speaks TLS to what is not encrypted.
+type HTTPClient struct{ http http.Client }
+
+// dialTimeout is how long it may take to reach a node: a machine that is off refuses nobody, and another node may be there.
+const dialTimeout = 5 * time.Second
+
+func newHTTPClient(config *tls.Config, dial term.DialFunc) *HTTPClient {
+	if dial == nil {
+		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
+	}
+	return &HTTPClient{http.Client{Transport: &http.Transport{
+		TLSClientConfig: config, Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DialContext: dial,
+	}}}
+}
+
+// Do implements connect.HTTPClient.
+func (c *HTTPClient) Do(req *http.Request) (*http.Response, error) {
+	response, err := c.http.Do(req) //nolint:gosec,nolintlint // the URL is what the user wants; whether gosec sees that depends on the callers
+	if err != nil || response.StatusCode != http.StatusBadRequest || req.URL.Scheme != "http" || response.Header.Get("Content-Type") == "application/json" {
+		return response, err //nolint:wrapcheck // connect tells apart what it is
+	}
+	defer response.Body.Close()
+	const wordsMax = 4 << 10
+	words, _ := io.ReadAll(io.LimitReader(response.Body, wordsMax))
+	if wantsTLS.Match(words) {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("the server at %s speaks https: write https:// in the URL", req.URL.Host))
+	}
+	response.Body = io.NopCloser(bytes.NewReader(words))
+	return response, nil
+}
+
+// wantsTLS is what servers say to who does not encrypt: those in Go, and proxies such as nginx.
+var wantsTLS = regexp.MustCompile(`(?i)HTTP request (was sent )?to (an )?HTTPS (server|port)`)
+
+// Bearer sends a credential with each call.
+type Bearer string
+
+// WrapUnary implements connect.Interceptor.
+func (c Bearer) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+		req.Header().Set("Authorization", "Bearer "+string(c))
+		return next(ctx, req)
+	}
+}
+
+// WrapStreamingClient implements connect.Interceptor; operators have no streams.
+func (Bearer) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
+	return next
+}
+
+// WrapStreamingHandler implements connect.Interceptor, for servers alone.
+func (Bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+	return next
+}
+
+// failoverTransport brings requests to the first of several nodes that can be reached, and stays with that one, unless a request runs out of time there.
+type failoverTransport struct {
+	http.RoundTripper
+	nodes   []*url.URL
+	current atomic.Int64
+}
+
+// SplitURLs splits the value of --ops-url.
+func SplitURLs(urls string) []string {
+	return strings.FieldsFunc(urls, func(r rune) bool { return r == ',' || r == ' ' })
+}
+
+// WithFailover reads base URLs that are separated by commas. Requests go to the first one, and the transport to another one while that is away.
+func WithFailover(urls string, transport http.RoundTripper) (first string, _ http.RoundTripper, err error) {
+	list := SplitURLs(urls)
+	if len(list) <= 1 {
+		return strings.TrimRight(strings.TrimSpace(urls), "/"), transport, nil
+	}
+	any := &failoverTransport{RoundTripper: transport}
+	for _, text := range list {
+		node, err := url.Parse(text)
+		if err != nil || node.Host == "" {
+			return "", nil, exit.Usagef("--ops-url: %q is no URL such as https://n1.example.com:7703", text)
+		}
+		any.nodes = append(any.nodes, node)
+	}
+	return strings.TrimRight(list[0], "/"), any, nil
+}
+
+// RoundTrip implements http.RoundTripper.
+func (a *failoverTransport) RoundTrip(req *http.Request) (response *http.Response, err error) {
+	start := a.current.Load()
+	for tries := range int64(len(a.nodes)) {
+		node := a.nodes[(start+tries)%int64(len(a.nodes))]
+		attempt := req.Clone(req.Context())
+		attempt.URL.Scheme, attempt.URL.Host, attempt.Host = node.Scheme, node.Host, ""
+		if tries > 0 && req.Body != nil && req.Body != http.NoBody {
+			if req.GetBody == nil {
+				return nil, err
+			}
+			if attempt.Body, err = req.GetBody(); err != nil {
+				return nil, err
+			}
+		}
+		response, err = a.RoundTripper.RoundTrip(attempt)
+		if err != nil && timedOut(req.Context()) {
+			a.current.CompareAndSwap(start, start+tries+1)
+			return nil, err
+		}
+		if way, lost := errors.AsType[*net.OpError](err); !lost || way.Op != "dial" { // it may have arrived
+			a.current.CompareAndSwap(start, start+tries)
+			if err == nil {
+				response.Body = &failoverBody{ReadCloser: response.Body, ctx: req.Context(), node: a, current: start + tries}
+			}
+			return response, err
+		}
+	}
+	return nil, err
+}
+
+// timedOut reports whether a request has run out of time: the node may hang, and the next request goes to another one.
+func timedOut(ctx context.Context) bool { return errors.Is(ctx.Err(), context.DeadlineExceeded) }
+
+// failoverBody is an answer of which a part may never come.
+type failoverBody struct {
+	io.ReadCloser
+	ctx     context.Context //nolint:containedctx // that of the request
+	node    *failoverTransport
+	current int64
+}
+
+// Read implements io.Reader.
+func (b *failoverBody) Read(p []byte) (n int, err error) {
+	if n, err = b.ReadCloser.Read(p); err != nil && timedOut(b.ctx) {
+		b.node.current.CompareAndSwap(b.current, b.current+1)
+	}
+	return n, err //nolint:wrapcheck // it is the body's
+}

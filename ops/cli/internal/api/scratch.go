@@ -1,0 +1,97 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/clock"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// scratchTimeout is for how long a cluster is asked to create scratch namespaces, and to delete them.
+const scratchTimeout = 20 * time.Second
+
+// WithScratch creates a namespace for each suffix, calls do with what their names begin with, and deletes them, also if ctx has ended.
+// That beginning is the command's name, the time and a random part, so that no namespace of anybody's has it.
+func WithScratch(ctx context.Context, env *term.Env, client *flotilla.Client, command string, suffixes []string, do func(prefix string) error) error {
+	prefix := fmt.Sprintf("%s-%s-%s", command, time.Now().UTC().Format("20060102-1504"), strings.ToLower(rand.Text()[:10]))
+	var names []string
+	for _, suffix := range suffixes {
+		names = append(names, prefix+suffix)
+	}
+	remove := "flotilla namespace delete " + strings.Join(names, " ")
+	// These namespaces do not exist yet, so the call only shows whether the key may delete them.
+	if err := client.DeleteNamespaces(ctx, names...); errors.Is(err, flotilla.ErrPermissionDenied) {
+		return needsFullAccess(command, err)
+	}
+	// Ctrl-C does not cut off an attempt: the namespaces might be created after they were deleted.
+	uncertain, err := retry(ctx, flotilla.ErrAlreadyExists, func(ctx context.Context) error { return client.CreateNamespaces(ctx, names...) })
+	switch {
+	case err == nil:
+	case errors.Is(err, flotilla.ErrPermissionDenied):
+		return needsFullAccess(command, err)
+	case errors.Is(err, flotilla.ErrQuotaExceeded):
+		return exit.WithHint(err, fmt.Sprintf("flotilla %s needs room for %d more; 'flotilla namespace list' shows any that an earlier run has left: %s-...", command, len(names), command))
+	case uncertain:
+		return exit.WithHint(err, "If its scratch namespaces were created all the same, delete them: "+remove)
+	default:
+		return err
+	}
+	env.Notef("working in %s, deleted at the end", strings.Join(names, ", "))
+	err = do(prefix)
+	if left := deleteScratch(context.WithoutCancel(ctx), client, names); left != nil {
+		env.Notef("the scratch namespaces are left behind: %s\nDelete them with: %s", exit.Describe(left), remove)
+		err = cmp.Or(err, error(exit.StatusError(exit.Failed)))
+	}
+	if ctx.Err() != nil {
+		return exit.ErrInterrupted
+	}
+	return err
+}
+
+func needsFullAccess(command string, err error) error {
+	return exit.WithHint(err, fmt.Sprintf("flotilla %s works in namespaces that it creates and deletes, so it needs a key that may do everything in its tenant.\n"+
+		"To keep it apart from your data, have an operator make a tenant for it: flotilla tenant create checks", command))
+}
+
+// deleteScratch deletes the namespaces that still exist.
+func deleteScratch(ctx context.Context, client *flotilla.Client, names []string) error {
+	for _, name := range names { // one call for all would delete none if one is missing
+		if _, err := retry(ctx, flotilla.ErrNamespaceNotFound, func(ctx context.Context) error { return client.DeleteNamespaces(ctx, name) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// retry makes a call again while nodes are away. The error done says that an earlier attempt has succeeded, whose answer was lost;
+// uncertain is that one may have.
+func retry(ctx context.Context, done error, call func(context.Context) error) (uncertain bool, err error) {
+	trying, cancel := context.WithTimeout(ctx, scratchTimeout)
+	defer cancel()
+	for range clock.Every(trying, 250*time.Millisecond) {
+		attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), scratchTimeout/4)
+		err = call(attempt)
+		cancel()
+		if err == nil || errors.Is(err, done) {
+			return false, nil
+		}
+		uncertain = uncertain || flotilla.OutcomeUnknown(err)
+		if rejected, ok := errors.AsType[*flotilla.Error](err); ok && rejected.RetryAfter > 0 { // the run may have used up the rate
+			continue
+		}
+		if code, _ := exit.APICode(err); code != connect.CodeUnavailable && code != connect.CodeDeadlineExceeded && !flotilla.OutcomeUnknown(err) {
+			break
+		}
+	}
+	return uncertain, err
+}

@@ -1,0 +1,95 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// TenantClient manages a tenant's namespaces and API keys.
+type TenantClient = flotillav1connect.TenantServiceClient
+
+// TenantCommand completes cmd as a command that manages a tenant within CallTimeout. It authenticates with an API key,
+// or as an operator if --tenant is given.
+func TenantCommand(env *term.Env, cmd *cobra.Command, run RunFunc[TenantClient]) *cobra.Command {
+	f, client := cmd.Flags(), BindClient(env, cmd)
+	admin := &AdminOptions{OpsOptions: &OpsOptions{Selector: client.selector, Out: output.Bind(env, cmd), flags: f}}
+	tenant := f.String("tenant", "", "act as an operator, on this tenant")
+	f.StringVar(&admin.URL, "ops-url", "", "base URL of the operators' port of a node, with --tenant "+OpsURLDefaultHelp)
+	admin.bindToken(f)
+	return withClient(cmd, admin.Out, func() (TenantClient, error) {
+		if *tenant != "" {
+			admin.caFile = client.caFile
+			operator, err := admin.Connect()
+			return operatorTenantClient{admin: operator, name: *tenant}, err
+		}
+		cfg, err := client.Config()
+		return NewTenantClient(cfg), err
+	}, withTimeout(run))
+}
+
+// NewTenantClient returns a client for the first node in cfg.
+func NewTenantClient(cfg flotilla.Config) TenantClient {
+	url := strings.TrimRight(cmp.Or(cfg.URLs...), "/")
+	return flotillav1connect.NewTenantServiceClient(newHTTPClient(cfg.TLS, cfg.DialContext), url, connect.WithInterceptors(Bearer(cfg.APIKey)))
+}
+
+// An operatorTenantClient is the administration of a tenant by an operator, as far as there are commands for it.
+type operatorTenantClient struct {
+	flotillav1connect.TenantServiceClient
+	admin AdminClient
+	name  string
+}
+
+func (o operatorTenantClient) CreateNamespaces(ctx context.Context, req *flotillav1.CreateNamespacesRequest) (*flotillav1.CreateNamespacesResponse, error) {
+	response, err := o.admin.CreateNamespaces(ctx, &adminv1.CreateNamespacesRequest{Tenant: o.name, Names: req.GetNames()})
+	return &flotillav1.CreateNamespacesResponse{Namespaces: response.GetNamespaces()}, err
+}
+
+func (o operatorTenantClient) ListNamespaces(ctx context.Context, req *flotillav1.ListNamespacesRequest) (*flotillav1.ListNamespacesResponse, error) {
+	response, err := o.admin.ListNamespaces(ctx, &adminv1.ListNamespacesRequest{Tenant: o.name, PageToken: req.GetPageToken()})
+	return &flotillav1.ListNamespacesResponse{Namespaces: response.GetNamespaces(), NextPageToken: response.GetNextPageToken()}, err
+}
+
+func (o operatorTenantClient) DeleteNamespaces(ctx context.Context, req *flotillav1.DeleteNamespacesRequest) (*flotillav1.DeleteNamespacesResponse, error) {
+	_, err := o.admin.DeleteNamespaces(ctx, &adminv1.DeleteNamespacesRequest{Tenant: o.name, Names: req.GetNames()})
+	return nil, err
+}
+
+func (o operatorTenantClient) CreateAPIKey(ctx context.Context, req *flotillav1.CreateAPIKeyRequest) (*flotillav1.CreateAPIKeyResponse, error) {
+	response, err := o.admin.CreateAPIKey(ctx, &adminv1.CreateAPIKeyRequest{Tenant: o.name, Key: req})
+	return &flotillav1.CreateAPIKeyResponse{ApiKey: response.GetApiKey(), Secret: response.GetSecret(), Aws: response.GetAws()}, err
+}
+
+func (o operatorTenantClient) ListAPIKeys(ctx context.Context, _ *flotillav1.ListAPIKeysRequest) (*flotillav1.ListAPIKeysResponse, error) {
+	response, err := o.admin.ListAPIKeys(ctx, &adminv1.ListAPIKeysRequest{Tenant: o.name})
+	return &flotillav1.ListAPIKeysResponse{ApiKeys: response.GetApiKeys()}, err
+}
+
+func (o operatorTenantClient) RotateAPIKey(ctx context.Context, req *flotillav1.RotateAPIKeyRequest) (*flotillav1.RotateAPIKeyResponse, error) {
+	response, err := o.admin.RotateAPIKey(ctx, &adminv1.RotateAPIKeyRequest{Tenant: o.name, Key: req})
+	return &flotillav1.RotateAPIKeyResponse{ApiKey: response.GetApiKey(), Secret: response.GetSecret(), Aws: response.GetAws(), Replaced: response.GetReplaced()}, err
+}
+
+func (o operatorTenantClient) RevokeAPIKey(ctx context.Context, req *flotillav1.RevokeAPIKeyRequest) (*flotillav1.RevokeAPIKeyResponse, error) {
+	_, err := o.admin.RevokeAPIKey(ctx, &adminv1.RevokeAPIKeyRequest{Tenant: o.name, Id: req.GetId()})
+	return nil, err
+}
+
+// ListNamespaces returns all namespaces of a tenant.
+func ListNamespaces(ctx context.Context, tenant TenantClient) ([]*flotillav1.Namespace, error) {
+	return AllPages(func(token string) ([]*flotillav1.Namespace, string, error) {
+		page, err := tenant.ListNamespaces(ctx, &flotillav1.ListNamespacesRequest{PageToken: token})
+		return page.GetNamespaces(), page.GetNextPageToken(), err
+	})
+}

@@ -1,0 +1,172 @@
+// Package backup implements `flotilla backup`, which creates, restores and prunes backups.
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+)
+
+// NewCommand returns `flotilla backup`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("backup", "Back namespaces up to files, and restore them, as an operator",
+		newCreateCommand(env), newListCommand(env), newVerifyCommand(env), newRestoreCommand(env), newForkCommand(env),
+		newRewindCommand(env), newPruneCommand(env))
+}
+
+// backupJSON is a backup as -o json prints it.
+type backupJSON struct {
+	Path      string      `json:"path"`
+	Tenant    string      `json:"tenant,omitempty"`
+	Namespace string      `json:"namespace,omitempty"`
+	Time      *time.Time  `json:"time,omitempty"`
+	Revision  uint64      `json:"revision,omitempty,string"`
+	Keys      uint64      `json:"keys,omitempty,string"`
+	Base      string      `json:"base,omitempty"`
+	Members   int         `json:"members,omitempty"`
+	Packed    *packedJSON `json:"packed,omitempty"`
+	Missing   []string    `json:"missing,omitempty"`
+	Encrypted bool        `json:"encrypted,omitempty"`
+	Bytes     int         `json:"bytes,omitempty"`
+	Error     string      `json:"error,omitempty"`
+}
+
+// packedJSON is how many records a packed set has: of all there is, or of what has changed since its base.
+type packedJSON struct {
+	Tenants    int `json:"tenants"`
+	Namespaces int `json:"namespaces"`
+}
+
+// packedText says the same.
+func packedText(m *backup.Manifest) string {
+	text := fmt.Sprintf("%d tenants and %d namespaces", m.Packed.Tenants, m.Packed.Namespaces)
+	if m.Base != "" {
+		text += " changed"
+	}
+	return text
+}
+
+func backupToJSON(at location, folder string, m *backup.Manifest, err error) backupJSON {
+	result := backupJSON{Path: at.path(folder)}
+	if m != nil {
+		result.Tenant, result.Namespace, result.Time, result.Revision, result.Keys, result.Bytes = m.Tenant, m.Namespace, &m.Time, m.Revision, m.Keys, m.Bytes()
+		result.Base, result.Members, result.Missing, result.Encrypted = m.Base, len(m.Members), m.Missing, len(m.EncryptedTo) > 0
+		if m.Packed != nil {
+			result.Packed = &packedJSON{m.Packed.Tenants, m.Packed.Namespaces}
+		}
+	}
+	if err != nil {
+		result.Error = err.Error()
+	}
+	return result
+}
+
+// newCarrier carries backups between a cluster and a place.
+func newCarrier(env *term.Env, client api.AdminClient, at location) *backup.Carrier {
+	return &backup.Carrier{
+		Cluster: client, Place: at.Place, Keys: at.keys, Limit: at.rate.Limiter(), Progress: output.NewProgressBar(env).Draw,
+		Trouble: func(err error) { env.Notef("trying to go on: %s", exit.Describe(err)) },
+	}
+}
+
+// NewTransfer is like newCarrier, for copies that use no backup location. A rate of 0 is unlimited.
+func NewTransfer(env *term.Env, client api.AdminClient, rate backup.Rate) *backup.Carrier {
+	return newCarrier(env, client, location{rate: rate})
+}
+
+// locationFlags say how to use a place where backups are kept.
+type locationFlags struct {
+	recipients, identities []string
+	rate                   backup.Rate
+	lockFor                time.Duration
+}
+
+// bindRate is for commands that carry backups to a cluster, or from there.
+func BindRate(f *pflag.FlagSet, rate *backup.Rate) {
+	f.Var(rate, "rate", "how many bytes a second to move at most, such as 20MB/s; they are counted as they are before they are compressed")
+}
+
+// bindWriting is for commands that write backups.
+func (p *locationFlags) bindWriting(f *pflag.FlagSet) {
+	f.StringArrayVar(&p.recipients, "encrypt-to", nil, "encrypt to this public `key` of age, or to those in a file; may be repeated")
+	f.DurationVar(&p.lockFor, "lock-for", 0, "have nobody delete the backup for so long, such as 30d; takes a bucket of S3 with object lock")
+}
+
+// bindReading is for commands that read all of a backup.
+func (p *locationFlags) bindReading(f *pflag.FlagSet) {
+	f.StringArrayVar(&p.identities, "identity", nil, "a `file` with the private key of age that decrypts the backups; may be repeated")
+}
+
+// location is a place, where it is, and how it is used.
+type location struct {
+	backup.Place
+	address backup.Address
+	keys    backup.Keys
+	rate    backup.Rate
+}
+
+// path is the address of a folder of it.
+func (l location) path(folder string) string { return l.address.Folder(folder).String() }
+
+// open opens the place at an address.
+func (p *locationFlags) open(ctx context.Context, text string) (at location, err error) {
+	if at.address, err = backup.ParseAddress(text); err != nil {
+		return at, exit.Usage(err)
+	}
+	return p.openAt(ctx, at.address)
+}
+
+func (p *locationFlags) openAt(ctx context.Context, address backup.Address) (at location, err error) {
+	at.address, at.rate = address, p.rate
+	if at.keys.To, err = backup.ReadRecipients(p.recipients); err != nil {
+		return at, exit.Usage(err)
+	}
+	if at.keys.With, err = backup.ReadIdentities(p.identities); err != nil {
+		return at, exit.Usage(err)
+	}
+	if err := backup.CheckLock(address, p.lockFor); err != nil {
+		return at, exit.Usage(err)
+	}
+	at.Place, err = backup.OpenLockedPlace(ctx, address, p.lockFor)
+	return at, err
+}
+
+// find finds the backups at an address: that of a place, or of one of them.
+func (p *locationFlags) find(ctx context.Context, text string) (at location, list []backup.Found, err error) {
+	address, err := backup.ParseAddress(text)
+	if err != nil {
+		return at, nil, exit.Usage(err)
+	}
+	if place, folder := address.Split(); folder != "" {
+		if at, err = p.openAt(ctx, place); err != nil {
+			return at, nil, err
+		}
+		one, err := backup.Open(ctx, at, folder)
+		if _, unusable := errors.AsType[*backup.StoreError](err); unusable {
+			return at, nil, err
+		}
+		if !errors.Is(err, backup.ErrUnfinished) {
+			return at, []backup.Found{{Folder: folder, Manifest: one, Err: err}}, nil
+		}
+	}
+	if at, err = p.openAt(ctx, address); err != nil {
+		return at, nil, err
+	}
+	list, err = backup.List(ctx, at)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = exit.Usage(err)
+	}
+	return at, list, err
+}

@@ -1,0 +1,105 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"testing"
+
+	"connectrpc.com/connect"
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
+)
+
+// clusterAtLevel only reports its feature level.
+type clusterAtLevel struct {
+	adminv1connect.UnimplementedAdminServiceHandler
+	level uint32
+}
+
+func (c clusterAtLevel) GetUpgrade(context.Context, *adminv1.GetUpgradeRequest) (*adminv1.GetUpgradeResponse, error) {
+	return &adminv1.GetUpgradeResponse{Status: &adminv1.UpgradeStatus{Level: c.level}}, nil
+}
+
+func TestRewindWarnsOnOlderClusters(t *testing.T) {
+	t.Parallel()
+	require.True(t, revivesStaleTokens(t.Context(), adminv1connect.UnimplementedAdminServiceHandler{}), "release 0.2.0")
+	require.True(t, revivesStaleTokens(t.Context(), clusterAtLevel{level: 9}), "a held upgrade")
+	require.False(t, revivesStaleTokens(t.Context(), clusterAtLevel{level: 10}))
+}
+
+// TestListTellsWhatBackupsNeed, and lack.
+func TestListTellsWhatBackupsNeed(t *testing.T) {
+	t.Parallel()
+	require.Empty(t, stateText(backupJSON{}, ""))
+	require.Equal(t, "whole, encrypted, goes on with acme.live.1", stateText(backupJSON{Encrypted: true, Base: "acme.live.1"}, "whole"))
+	require.Equal(t, "lacks acme/live and beta", stateText(backupJSON{Missing: []string{"acme/live", "beta"}}, ""))
+	require.Equal(t, "is damaged", stateText(backupJSON{Error: "is damaged", Encrypted: true}, "whole"))
+}
+
+// TestNewKeysAreShownAtOnce, not when all tenants are there: the command may die before.
+func TestNewKeysAreShownAtOnce(t *testing.T) {
+	t.Parallel()
+	plan := &backup.TenantPlan{Tenant: "boats-of-acme", Set: &backup.Found{Manifest: &backup.Manifest{}}}
+	var out bytes.Buffer
+	list := newRestoredList(&term.Env{Out: &out, Err: io.Discard}, false, true, []*backup.TenantPlan{plan, plan})
+	list.add(backup.RestoredTenant{Tenant: "boats-of-acme", Namespaces: 2, APIKey: "flk_1"})
+	require.Equal(t, "TENANT         NAMESPACES  API KEYS\nboats-of-acme  2           flk_1\n", out.String())
+
+	for n, want := range []string{`[]`, `[{"tenant":"a"}]`, `[{"tenant":"a"},{"tenant":"a"}]`} {
+		out.Reset()
+		list := newRestoredList(&term.Env{Out: &out, Err: io.Discard}, true, true, nil)
+		for range n {
+			list.add(backup.RestoredTenant{Tenant: "a"})
+		}
+		require.NoError(t, list.end())
+		var told []struct {
+			Tenant string `json:"tenant"`
+		}
+		require.NoError(t, json.Unmarshal(out.Bytes(), &told))
+		text, err := json.Marshal(told)
+		require.NoError(t, err)
+		require.Equal(t, want, string(text))
+	}
+}
+
+// halfRestored is a cluster with two tenants, of which one is being restored.
+type halfRestored struct{ backup.Cluster }
+
+func (halfRestored) ListTenants(context.Context, *adminv1.ListTenantsRequest) (*adminv1.ListTenantsResponse, error) {
+	return &adminv1.ListTenantsResponse{Tenants: []*adminv1.Tenant{{Name: "acme"}, {Name: "beta"}}}, nil
+}
+
+func (halfRestored) ExportOperators(context.Context, *adminv1.ExportOperatorsRequest) (*adminv1.ExportOperatorsResponse, error) {
+	return &adminv1.ExportOperatorsResponse{}, nil
+}
+
+func (halfRestored) ExportTenant(_ context.Context, req *adminv1.ExportTenantRequest) (*adminv1.ExportTenantResponse, error) {
+	if req.GetTenant() == "beta" {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("it is being restored"))
+	}
+	return &adminv1.ExportTenantResponse{}, nil
+}
+
+// TestCreateFailsWithWhatIsMissing, and the backup is there nevertheless.
+func TestCreateFailsWithWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	place := backup.Dir(t.TempDir())
+	carrier := &backup.Carrier{Cluster: halfRestored{}, Place: place}
+	err := createSet(t.Context(), &output.Printer{Env: &term.Env{Out: &out, Err: io.Discard}}, carrier, location{Place: place}, nil, true)
+	require.EqualError(t, err, "the backup lacks what could not be backed up: beta")
+	require.Contains(t, out.String(), ": 1 tenants")
+	var listed bytes.Buffer
+	list := newListCommand(&term.Env{Out: &listed, Err: io.Discard})
+	list.SetArgs([]string{string(place)})
+	require.NoError(t, list.ExecuteContext(t.Context()))
+	require.Contains(t, listed.String(), "lacks beta")
+}

@@ -1,0 +1,220 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+)
+
+func newListCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "list PLACE", Short: "List the backups in a directory or a bucket",
+		Example: "  $ flotilla backup list backups",
+	}
+	out, places := output.Bind(env, cmd), &locationFlags{}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		at, list, err := places.find(cmd.Context(), args[0])
+		if err != nil {
+			return err
+		}
+		return printBackups(out, at, list, "")
+	}
+	return cmd
+}
+
+// printBackups prints a list of backups. Those without an error are in the state that is said, if any.
+func printBackups(out *output.Printer, at location, list []backup.Found, state string) error {
+	items := make([]backupJSON, 0, len(list))
+	rows := make([][]string, 0, len(list))
+	for _, b := range list {
+		one := backupToJSON(at, b.Folder, b.Manifest, b.Err)
+		items = append(items, one)
+		path := term.ShellQuote(one.Path) // to be pasted
+		row := []string{path, "", "", "", "", state}
+		if b.Manifest != nil {
+			row = []string{path, b.Time.Format(time.RFC3339), fmt.Sprint(b.Revision), fmt.Sprint(b.Keys), output.Bytes(float64(one.Bytes)), state}
+		}
+		if b.Manifest != nil && b.IsSet() {
+			row[2], row[3] = "", fmt.Sprintf("of %d backups", one.Members)
+			if b.Packed != nil {
+				row[3] = packedText(b.Manifest)
+			}
+		}
+		row[5] = stateText(one, state)
+		rows = append(rows, row)
+	}
+	return out.PrintEither(items, []string{"BACKUP", "TIME", "REVISION", "KEYS", "SIZE", "STATE"}, rows)
+}
+
+// stateText is the state of a backup, and what else there is to know before it is copied or restored.
+func stateText(b backupJSON, state string) string {
+	if b.Error != "" {
+		return b.Error
+	}
+	var words []string
+	if state != "" {
+		words = append(words, state)
+	}
+	if b.Encrypted {
+		words = append(words, "encrypted")
+	}
+	if b.Base != "" {
+		words = append(words, "goes on with "+b.Base)
+	}
+	if len(b.Missing) > 0 {
+		words = append(words, "lacks "+strings.Join(b.Missing, " and "))
+	}
+	return strings.Join(words, ", ")
+}
+
+type verifyOptions struct {
+	out    *output.Printer
+	places locationFlags
+}
+
+func newVerifyCommand(env *term.Env) *cobra.Command {
+	o := &verifyOptions{}
+	cmd := &cobra.Command{
+		Use: "verify PLACE", Short: "Read backups, and say which of them can be restored",
+		Long: "Reads all files of a backup, or of all backups at a place, and compares them with their checksums. No node is needed, and no key:\n" +
+			"with --identity it also tries whether that decrypts them.",
+		Example: "  $ flotilla backup verify backups",
+	}
+	o.out = output.Bind(env, cmd)
+	o.places.bindReading(cmd.Flags())
+	return cmdline.Command(cmd, o.run)
+}
+
+func (o *verifyOptions) run(ctx context.Context, args []string) error {
+	at, list, err := o.places.find(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	list = backup.WithMembers(ctx, at, list)
+	wrong, carrier := 0, newCarrier(o.out.Env, nil, at)
+	for i := range list {
+		b := &list[i]
+		if b.Err == nil {
+			b.Err = carrier.Verify(ctx, b)
+		}
+		if b.Err != nil {
+			wrong++
+		}
+	}
+	if err := printBackups(o.out, at, list, "whole"); err != nil {
+		return err
+	}
+	if wrong > 0 {
+		return fmt.Errorf("%d of %d backups cannot be restored", wrong, len(list))
+	}
+	return nil
+}
+
+type pruneOptions struct {
+	out         *output.Printer
+	places      locationFlags
+	rules       backup.Rules
+	yes, dryRun bool
+}
+
+func newPruneCommand(env *term.Env) *cobra.Command {
+	o := &pruneOptions{}
+	cmd := &cobra.Command{
+		Use: "prune PLACE", Short: "Delete the backups that no rule keeps",
+		Long: `Deletes backups of which no --keep-... says that they are kept. The rules hold for each namespace by itself, and for the backups of
+each whole tenant and of the cluster. What a kept backup is restored with stays too: the ones that it goes on with if it is incremental,
+and those of the namespaces if it is of a tenant. So does a folder that somebody has renamed.
+
+It shows first what becomes of each backup, and asks on a terminal, unless --yes is given. What was cut short is deleted after a day.`,
+		Example: `  $ flotilla backup prune backups --keep-daily 7 --keep-weekly 5 --keep-monthly 12
+  $ flotilla backup prune backups --keep-within 30d --dry-run`,
+	}
+	o.out = output.Bind(env, cmd)
+	f := cmd.Flags()
+	f.UintVar(&o.rules.Last, "keep-last", 0, "keep so many of the newest")
+	f.DurationVar(&o.rules.Within, "keep-within", 0, "keep what is at most so much older than the newest, such as 30d")
+	f.UintVar(&o.rules.Hourly, "keep-hourly", 0, "keep the last one of each of so many hours that have any")
+	f.UintVar(&o.rules.Daily, "keep-daily", 0, "keep the last one of each of so many days")
+	f.UintVar(&o.rules.Weekly, "keep-weekly", 0, "keep the last one of each of so many weeks")
+	f.UintVar(&o.rules.Monthly, "keep-monthly", 0, "keep the last one of each of so many months")
+	f.UintVar(&o.rules.Yearly, "keep-yearly", 0, "keep the last one of each of so many years")
+	f.BoolVar(&o.yes, "yes", false, "delete without asking")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be deleted, and delete nothing")
+	return cmdline.Command(cmd, o.run)
+}
+
+func (o *pruneOptions) run(ctx context.Context, args []string) error {
+	at, err := o.places.open(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	plan, err := backup.PlanPrune(ctx, at, o.rules, time.Now())
+	if errors.Is(err, backup.ErrNoRules) {
+		return exit.Usagef("%w: give one or more, such as --keep-daily 7 --keep-weekly 5", err)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return exit.Usage(err)
+	}
+	if err != nil {
+		return err
+	}
+	if err := printPlan(o.out, at, plan); err != nil {
+		return err
+	}
+	gone, bytes := 0, 0
+	for _, b := range plan {
+		if len(b.Keep) == 0 {
+			gone++
+			if b.Manifest != nil {
+				bytes += b.Bytes()
+			}
+		}
+	}
+	what := fmt.Sprintf("%d of %d backups, with %s", gone, len(plan), output.Bytes(float64(bytes)))
+	if o.dryRun || gone == 0 {
+		o.out.Notef("nothing is deleted; it would be %s", what)
+		return nil
+	}
+	if err := o.out.ConfirmDelete(ctx, o.yes, what); err != nil {
+		return err
+	}
+	if err := backup.Prune(ctx, at, plan, output.NewProgressBar(o.out.Env).Draw); err != nil {
+		return err
+	}
+	o.out.Notef("deleted %s", what)
+	return nil
+}
+
+// printPlan prints what becomes of each backup.
+func printPlan(out *output.Printer, at location, plan []backup.Fate) error {
+	type fate struct {
+		backupJSON
+		Delete bool     `json:"delete"`
+		Keep   []string `json:"keep,omitempty"`
+	}
+	items, rows := make([]fate, 0, len(plan)), make([][]string, 0, len(plan))
+	for _, b := range plan {
+		one := fate{backupToJSON(at, b.Folder, b.Manifest, b.Err), len(b.Keep) == 0, b.Keep}
+		items = append(items, one)
+		row := []string{term.ShellQuote(one.Path), "", "", "delete"}
+		if b.Manifest != nil {
+			row[1], row[2] = b.Time.Format(time.RFC3339), output.Bytes(float64(one.Bytes))
+		}
+		if !one.Delete {
+			row[3] = "keep: " + strings.Join(b.Keep, ", ")
+		}
+		rows = append(rows, row)
+	}
+	return out.PrintEither(items, []string{"BACKUP", "TIME", "SIZE", "PLAN"}, rows)
+}

@@ -1,0 +1,379 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+)
+
+// restoreOptions is what was asked to be restored, and how.
+type restoreOptions struct {
+	env     *term.Env
+	admin   *api.AdminOptions
+	places  locationFlags
+	at      cmdline.PastTime
+	from    string
+	all     bool
+	apiKeys string
+	yes     bool
+}
+
+func newRestoreCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "restore PLACE TENANT/NAMESPACE | PLACE TENANT | PLACE --all",
+		Short: "Make a namespace, a tenant or all tenants from a backup",
+		Long: `Makes a namespace that has all that the backup has. There must be none of its
+name, or an empty one. It is there once all is restored, and nobody sees a part
+of it.
+
+PLACE is the address of a backup, or that of some, of which the newest one is
+restored. Leases have their whole TTL again. Revisions and fencing tokens go on
+above all that were given out since the backup, and watches from before are told
+to start over.
+
+A tenant gets its namespaces, plan, limits and issuers, and its API keys work
+again. There must be none of its name, or one without data. It is let in once
+all of it is restored. With --all, so is each tenant of the cluster that was
+backed up, and operators' credentials work again. If the command ends before,
+run it again: it goes on with what is missing. It takes an owner's credential.`,
+		Example: `  $ flotilla backup restore backups/acme.live.20261220T114231Z acme/live
+  $ flotilla backup restore backups acme
+  $ flotilla backup restore backups --all --api-keys new`,
+	}
+	r := &restoreOptions{env: env, admin: api.BindAdmin(env, cmd), apiKeys: "keep"}
+	cmd.Args = setArgs(&r.all)
+	cmd.Flags().Var(&r.at, "at", "restore the keys as they were at this time, between two backups in PLACE, and the rest from the earlier one")
+	cmd.Flags().StringVar(&r.from, "from", "", "the TENANT/NAMESPACE, or TENANT, to restore, if PLACE has backups of several; default the one to make")
+	cmd.Flags().BoolVar(&r.all, "all", false, "restore all tenants of a cluster")
+	cmd.Flags().StringVar(&r.apiKeys, "api-keys", r.apiKeys, "of tenants: keep has the API keys work again, new makes one for each instead, and restores no operators")
+	cmd.Flags().BoolVar(&r.yes, "yes", false, "replace tenants that have no data without asking")
+	cmd.MarkFlagsMutuallyExclusive("all", "at")
+	cmd.MarkFlagsMutuallyExclusive("all", "from")
+	r.places.bindReading(cmd.Flags())
+	BindRate(cmd.Flags(), &r.places.rate)
+	return cmdline.Command(cmd, r.run)
+}
+
+func (r *restoreOptions) run(ctx context.Context, args []string) error {
+	switch {
+	case r.all:
+		return r.tenants(ctx, args[0], "")
+	case strings.Contains(args[1], "/"):
+		return r.namespace(ctx, args[0], args[1])
+	default:
+		return r.tenants(ctx, args[0], args[1])
+	}
+}
+
+// namespace makes a namespace from a backup at an address.
+func (r *restoreOptions) namespace(ctx context.Context, address, name string) error {
+	tenant, namespace, err := cmdline.ParseNamespace(name)
+	if err != nil {
+		return err
+	}
+	place, list, err := r.places.find(ctx, address)
+	if err != nil {
+		return err
+	}
+	from := cmp.Or(r.from, name)
+	unreadable := slices.DeleteFunc(slices.Clone(list), func(b backup.Found) bool { return b.Err == nil })
+	if list, err = r.fromSets(ctx, place, list, from); err != nil {
+		return err
+	}
+	all := slices.Concat(list, unreadable)
+	point, err := choosePoint(list, address, from, r.at.Time)
+	if err != nil {
+		return err
+	}
+	skipped, err := backup.Skipped(all, point.Before.Tenant, point.Before.Namespace, point, r.at.Time)
+	if err != nil {
+		return err
+	}
+	for _, note := range skipped {
+		r.env.Note("skipped:", note)
+	}
+	client, err := r.admin.Connect()
+	if err != nil {
+		return err
+	}
+	revision, err := newCarrier(r.env, client, place).RestorePoint(ctx, point, tenant, namespace)
+	if err != nil {
+		return err
+	}
+	return r.admin.Out.PrintResult(output.Object{
+		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"time", &point.Time}, // to the nanosecond
+	}, "%s is as %s/%s was at %s, and goes on at revision %d\n",
+		name, point.Before.Tenant, point.Before.Namespace, point.Time.Format(time.RFC3339), revision)
+}
+
+// fromSets has a list name the backups of a namespace that only its sets have: those in packs, or that of its only set.
+func (r *restoreOptions) fromSets(ctx context.Context, place location, list []backup.Found, from string) ([]backup.Found, error) {
+	packed := slices.ContainsFunc(list, func(b backup.Found) bool { return b.Err == nil && b.Packed != nil })
+	if oneSet := len(list) == 1 && list[0].Manifest != nil && list[0].IsSet(); !packed && !oneSet {
+		return list, nil
+	}
+	tenant, namespace, err := cmdline.ParseNamespace(from)
+	if err != nil {
+		return nil, err
+	}
+	if !packed {
+		member, err := backup.Within(ctx, place, &list[0], tenant, namespace)
+		if err != nil {
+			return nil, exit.Usagef("%w: name one that it has with --from", err)
+		}
+		return []backup.Found{*member}, nil
+	}
+	found, err := newCarrier(r.env, nil, place).Unpack(ctx, list, tenant, namespace, r.at.Time)
+	if err != nil {
+		return nil, err
+	}
+	found = append(found, slices.DeleteFunc(list, func(b backup.Found) bool { return b.Err != nil || b.Tenant != tenant || b.Namespace != namespace })...)
+	if len(found) == 0 {
+		return nil, exit.Usagef("there is no backup of %s: name the namespace to restore with --from", from)
+	}
+	return found, nil
+}
+
+// choosePoint is what to restore of the backups at a path: the newest one of a namespace, or its keys at a time.
+func choosePoint(list []backup.Found, path, namespace string, at time.Time) (backup.Point, error) {
+	list = slices.DeleteFunc(list, func(b backup.Found) bool { return b.Err == nil && b.IsSet() })
+	if len(list) == 1 && list[0].Err != nil {
+		return backup.Point{}, list[0].Err
+	}
+	if len(list) == 1 && at.IsZero() {
+		return backup.Point{Before: &list[0], Time: list[0].Time}, nil
+	}
+	of := make(map[string][]backup.Found)
+	for _, b := range list {
+		if b.Err == nil {
+			of[b.Tenant+"/"+b.Namespace] = append(of[b.Tenant+"/"+b.Namespace], b)
+		}
+	}
+	const namesShown = 20
+	names := slices.Sorted(maps.Keys(of))
+	if of[namespace] == nil && len(names) == 1 {
+		namespace = names[0]
+	}
+	if of[namespace] == nil {
+		if more := len(names) - namesShown; more > 0 {
+			names = append(names[:namesShown], fmt.Sprintf("and %d more", more))
+		}
+		return backup.Point{}, exit.Usagef("%s has %d backups, and none of %s: name one, or its namespace with --from: %s",
+			path, len(list), namespace, strings.Join(names, ", "))
+	}
+	if at.IsZero() {
+		newest := slices.MaxFunc(of[namespace], func(a, b backup.Found) int { return a.Time.Compare(b.Time) })
+		return backup.Point{Before: &newest, Time: newest.Time}, nil
+	}
+	point, err := backup.PointAt(of[namespace], at)
+	if err != nil {
+		return point, exit.Usage(err)
+	}
+	return point, nil
+}
+
+// findSet finds a set at an address: the newest one of a tenant in a place, or the one that it names. That of the cluster has the
+// tenant "".
+func (p *locationFlags) findSet(ctx context.Context, env *term.Env, address, tenant string) (at location, set *backup.Found, err error) {
+	if at, err = p.open(ctx, address); err != nil {
+		return at, nil, err
+	}
+	set, err = newCarrier(env, nil, at).NewestSet(ctx, tenant)
+	if several, ok := errors.AsType[*backup.ClustersError](err); ok {
+		paths := make([]string, len(several.Newest))
+		for i, folder := range several.Newest {
+			paths[i] = term.ShellQuote(at.path(folder))
+		}
+		return at, nil, exit.Usagef("%d clusters have backed up to %s: name the backup to restore instead, such as the newest of each: %s",
+			len(paths), address, strings.Join(paths, ", "))
+	}
+	if !errors.Is(err, backup.ErrNoBackup) {
+		return at, set, err
+	}
+	none := exit.Usagef("%s: %w; for a single namespace, write TENANT/NAMESPACE", address, err)
+	at, list, err := p.find(ctx, address)
+	switch {
+	case err != nil:
+		return at, nil, err
+	case len(list) != 1:
+		return at, nil, none
+	case list[0].Err != nil:
+		return at, nil, list[0].Err
+	case !list[0].IsSet() || tenant == "" && list[0].Tenant != "":
+		return at, nil, none
+	case tenant != "" && list[0].Packed != nil:
+		if list, err = newCarrier(env, nil, at).Unpack(ctx, list, tenant, "", time.Time{}); err != nil || len(list) == 0 {
+			return at, nil, cmp.Or(err, none)
+		}
+		return at, &list[0], nil
+	case tenant != "" && list[0].Tenant == "":
+		set, err = backup.Within(ctx, at, &list[0], tenant, "")
+		return at, set, err
+	default:
+		return at, &list[0], nil
+	}
+}
+
+var (
+	// errNotRestored says that somebody has thought better of it.
+	errNotRestored = errors.New("nothing was restored")
+	// errRestoredBefore says that an earlier run has done all.
+	errRestoredBefore = errors.New("all of it was restored from this backup before, and is used since: what is to be as it was then has to be deleted first")
+)
+
+// tenants makes a tenant from its set at an address, or all of a cluster if it is "".
+func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) error {
+	switch {
+	case r.apiKeys != "keep" && r.apiKeys != "new":
+		return exit.Usagef("--api-keys is %q, and takes keep or new", r.apiKeys)
+	case !r.at.IsZero():
+		return exit.Usagef("--at is for a single namespace: write TENANT/NAMESPACE")
+	}
+	newKeys := r.apiKeys == "new"
+	place, set, err := r.places.findSet(ctx, r.env, address, cmp.Or(r.from, tenant))
+	if err != nil {
+		return err
+	}
+	if len(set.Missing) > 0 {
+		r.env.Notef("the backup lacks what could not be backed up then: %s", strings.Join(set.Missing, ", "))
+	}
+	client, err := r.admin.Connect()
+	if err != nil {
+		return err
+	}
+	carrier := newCarrier(r.env, client, place)
+	plans, err := planRestore(ctx, carrier, set, tenant, newKeys)
+	if err != nil {
+		return err
+	}
+	found := len(plans)
+	plans = slices.DeleteFunc(plans, func(plan *backup.TenantPlan) bool { return plan.Done })
+	if found > 0 && len(plans) == 0 {
+		return errRestoredBefore
+	}
+	if done := found - len(plans); done > 0 {
+		term.Writef(r.env.Err, "%d tenants are there since an earlier run, and stay as they are\n", done)
+	}
+	if replaced := printPlans(r.env, plans); replaced > 0 && !r.yes && r.env.Declines(ctx, "Go on? (--yes goes on without asking)", false) {
+		return errNotRestored
+	}
+	if r.all && !newKeys {
+		taken, err := carrier.RestoreOperators(ctx, set)
+		if err != nil {
+			return err
+		}
+		if len(taken) > 0 {
+			r.env.Notef("there are other operators of these names, which stay: %s", strings.Join(taken, ", "))
+		}
+	}
+	restored := newRestoredList(r.env, r.admin.Out.JSON, newKeys, plans)
+	carrier.Progress = restored.bar.Draw
+	err = carrier.RestoreTenants(ctx, plans, restored.add)
+	return errors.Join(restored.end(), err)
+}
+
+func planRestore(ctx context.Context, carrier *backup.Carrier, set *backup.Found, tenant string, newKeys bool) ([]*backup.TenantPlan, error) {
+	if tenant == "" {
+		return carrier.PlanCluster(ctx, set, newKeys)
+	}
+	plan, err := carrier.PlanTenant(ctx, set, tenant, newKeys)
+	return []*backup.TenantPlan{plan}, err
+}
+
+// plansShown is how many tenants are told of before they are restored. Those that replace one all are.
+const plansShown = 20
+
+// printPlans says what will be made, and returns how many tenants are replaced.
+func printPlans(env *term.Env, plans []*backup.TenantPlan) (replaced int) {
+	shown := 0
+	for _, plan := range plans {
+		if plan.Replaces {
+			replaced++
+		} else if shown >= plansShown {
+			continue
+		}
+		shown++
+		text := fmt.Sprintf("restoring %s as of %s, %d namespaces", plan.Tenant, plan.Set.Time.Format(time.RFC3339), plan.Missing())
+		if done := len(plan.Restored); done > 0 {
+			text += fmt.Sprintf("; %d are there since an earlier run", done)
+		}
+		if plan.Replaces {
+			text += ", in place of the tenant of this name, which has no data: its plan, limits and issuers go, its API keys stay"
+		}
+		term.Writeln(env.Err, text)
+	}
+	if more := len(plans) - shown; more > 0 {
+		term.Writef(env.Err, "and %d more tenants\n", more)
+	}
+	return replaced
+}
+
+// restoredList prints tenants as they are let in: if the command dies, there are the new keys of all that are.
+type restoredList struct {
+	env    *term.Env
+	bar    *output.ProgressBar
+	asJSON bool
+	// widest is how long the longest name is.
+	widest, shown int
+	times         map[string]time.Time
+	err           error
+}
+
+func newRestoredList(env *term.Env, asJSON, newKeys bool, plans []*backup.TenantPlan) *restoredList {
+	l := &restoredList{env: env, bar: output.NewProgressBar(env), asJSON: asJSON, widest: len("TENANT"), times: make(map[string]time.Time)}
+	for _, plan := range plans {
+		l.widest, l.times[plan.Tenant] = max(l.widest, len(plan.Tenant)), plan.Set.Time
+	}
+	if newKeys && !asJSON && len(plans) > 0 {
+		term.Writeln(env.Err, "This is the only time that the keys are shown:")
+	}
+	return l
+}
+
+// add prints one.
+func (l *restoredList) add(t backup.RestoredTenant) {
+	l.bar.Detach()
+	l.shown++
+	if l.asJSON {
+		l.write(map[bool]string{true: "[", false: ","}[l.shown == 1])
+		l.err = errors.Join(l.err, output.JSON(l.env.Out, struct {
+			Tenant     string    `json:"tenant"`
+			Namespaces int       `json:"namespaces"`
+			Time       time.Time `json:"time"`
+			APIKey     string    `json:"api_key,omitempty"`
+		}{t.Tenant, t.Namespaces, l.times[t.Tenant], t.APIKey}))
+		return
+	}
+	if l.shown == 1 {
+		l.write(fmt.Sprintf("%-*s  NAMESPACES  API KEYS\n", l.widest, "TENANT"))
+	}
+	l.write(fmt.Sprintf("%-*s  %-10d  %s\n", l.widest, t.Tenant, t.Namespaces, cmp.Or(t.APIKey, "as before")))
+}
+
+// end ends the list.
+func (l *restoredList) end() error {
+	if l.asJSON {
+		l.write(map[bool]string{true: "[]\n", false: "]\n"}[l.shown == 0])
+	}
+	return l.err
+}
+
+func (l *restoredList) write(text string) {
+	_, err := io.WriteString(l.env.Out, text)
+	l.err = errors.Join(l.err, err)
+}

@@ -1,0 +1,175 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
+)
+
+type rewindOptions struct {
+	env    *term.Env
+	places locationFlags
+	rewind backup.Rewind
+	at     cmdline.PastTime
+	admin  *api.AdminOptions
+	yes    *bool
+}
+
+func newRewindCommand(env *term.Env) *cobra.Command {
+	o := &rewindOptions{env: env}
+	cmd := &cobra.Command{
+		Use:   "rewind TENANT/NAMESPACE [PLACE]",
+		Short: "Bring a namespace back to a moment, in place, while it is used",
+		Long: `Brings the keys of a namespace back to a moment of its own history, or of its
+backups at PLACE. Without --at or --revision that is the newest backup.
+
+Its callers stay connected, and see all of it change in one step. Every key
+gets a new revision, and watches are told to start over. What was written since
+the moment is deleted, and so is the history: make a backup first.
+
+The command first prints the moment, the source and what will be lost. On a
+terminal it asks for confirmation, unless --yes is given. If it ends early,
+either nothing or everything has changed: run it again. A repeated --at or
+--revision changes nothing. It needs an owner's credential.`,
+		Example: `  $ flotilla backup rewind acme/live --at 3m
+  $ flotilla backup rewind acme/live backups --at 2h --or-earlier`,
+		PreRunE: cmdline.NamespaceArg(0, &o.rewind.Tenant, &o.rewind.Namespace),
+	}
+	o.admin, o.yes = api.BindAdmin(env, cmd), cmdline.BindYes(cmd)
+	cmd.Flags().Var(&o.at, "at", "have the keys as they were at this time")
+	cmd.Flags().Uint64Var(&o.rewind.Revision, "revision", 0, "have the keys as they were at this revision of its own history")
+	cmd.Flags().BoolVar(&o.rewind.OrEarlier, "or-earlier", false, "take the last backup before --at if no history has that time")
+	cmd.Flags().BoolVar(&o.rewind.Again, "again", false, "rewind even if the last rewind was to the same moment")
+	config.OnCommandLine(cmd.Flags(), "again")
+	cmd.MarkFlagsMutuallyExclusive("at", "revision")
+	o.places.bindReading(cmd.Flags())
+	BindRate(cmd.Flags(), &o.places.rate)
+	return cmdline.Command(cmd, o.run)
+}
+
+func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
+	w, out := o.rewind, o.admin.Out
+	var place location
+	switch w.At, w.Ago = o.at.Time, o.at.Ago; {
+	case len(args) == 2:
+		if place, w.Backups, err = backupsOf(ctx, o.env, &o.places, args[1], &w); err != nil {
+			return err
+		}
+	case w.At.IsZero() && w.Revision == 0:
+		return exit.Usagef("name the moment with --at or --revision, or a place with backups")
+	}
+	client, err := o.admin.Connect()
+	if err != nil {
+		return err
+	}
+	w.Confirm = func(plan backup.Rewound) error {
+		for _, line := range describeRewind(&w, &plan) {
+			term.Writeln(o.env.Err, line)
+		}
+		if revivesStaleTokens(ctx, client) {
+			term.Writeln(o.env.Err, "  warning: until the cluster's upgrade is final, a rewind can make stale fencing tokens, receipts and versions valid again")
+		}
+		return o.env.ConfirmDelete(ctx, *o.yes, "the later changes and the history of "+args[0])
+	}
+	done, err := newCarrier(o.env, client, place).Rewind(ctx, w)
+	if err != nil {
+		return err
+	}
+	if !done.Repeated.IsZero() {
+		return out.PrintResult(output.Object{{"tenant", w.Tenant}, {"namespace", w.Namespace}, {"keys_revision", done.Was}, {"repeated", true}},
+			"%s was already rewound to this moment at %s. Nothing was changed: --again repeats the rewind\n", args[0], done.Repeated.Format(time.RFC3339))
+	}
+	response, source := output.Object{{"tenant", w.Tenant}, {"namespace", w.Namespace}, {"keys_revision", done.Was}, {"revision", done.GoesOn}}, "its own history"
+	if done.Point != nil {
+		response, source = append(response, output.Object{{"time", &done.Point.Time}}...), "its backups, as of "+done.Point.Time.Format(time.RFC3339)
+	}
+	return out.PrintResult(response, "%s has its keys of revision %d from %s, and goes on at revision %d\n", args[0], done.Was, source, done.GoesOn)
+}
+
+// describeRewind names the moment and the source of a rewind, and what will be lost.
+func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
+	when, source, lost := output.Time(w.At), "its own history", "all later changes to keys"
+	if p := plan.Point; p != nil {
+		source = "the backup " + p.Before.Folder
+		if p.After != nil {
+			source += ", with the history in " + p.After.Folder
+		}
+		if w.At.IsZero() || plan.Earlier {
+			when = output.Time(p.Time)
+		}
+		lost += ", all changes to queues, locks, configuration and other data since " + output.Time(p.Before.Time)
+	}
+	switch {
+	case w.Revision != 0:
+		when = fmt.Sprint("revision ", w.Revision)
+	case plan.Was != 0:
+		when += fmt.Sprintf(" (revision %d)", plan.Was)
+	}
+	if plan.GoesOn != 0 {
+		lost += fmt.Sprintf(" (it is at revision %d now)", plan.GoesOn)
+	}
+	lines := []string{fmt.Sprintf("Rewinding %s/%s", w.Tenant, w.Namespace), "  moment:  " + when, "  source:  " + source}
+	if plan.Earlier {
+		lines = append(lines, "  earlier: no history has "+output.Time(w.At)+", so --or-earlier selects the last backup before it")
+	}
+	for _, note := range plan.Skipped {
+		lines = append(lines, "  skipped: "+note)
+	}
+	return append(lines, "  lost:    "+lost+", and the history")
+}
+
+// revivesStaleTokens reports whether the cluster is known to be too old to compare a rewound copy with the live namespace.
+func revivesStaleTokens(ctx context.Context, client api.AdminClient) bool {
+	ctx, cancel := context.WithTimeout(ctx, api.CallTimeout)
+	defer cancel()
+	response, err := client.GetUpgrade(ctx, &adminv1.GetUpgradeRequest{})
+	if err != nil {
+		return connect.CodeOf(err) == connect.CodeUnimplemented
+	}
+	return response.GetStatus().GetLevel() < machine.LevelReconcile
+}
+
+// backupsOf finds the backups at an address of the namespace to rewind.
+func backupsOf(ctx context.Context, env *term.Env, places *locationFlags, address string, w *backup.Rewind) (location, []backup.Found, error) {
+	tenant, namespace := w.Tenant, w.Namespace
+	place, list, err := places.find(ctx, address)
+	if asked, wrong := backup.ParseAddress(address); wrong == nil && len(list) == 1 {
+		_, folder := asked.Split()
+		w.Named = folder == list[0].Folder
+	}
+	switch {
+	case err != nil:
+		return place, nil, err
+	case len(list) == 1 && list[0].Err != nil:
+		return place, nil, list[0].Err
+	case len(list) == 1 && list[0].IsSet() && list[0].Packed == nil:
+		member, err := backup.Within(ctx, place, &list[0], tenant, namespace)
+		if err != nil {
+			return place, nil, exit.Usage(err)
+		}
+		return place, []backup.Found{*member}, nil
+	}
+	packed, err := newCarrier(env, nil, place).Unpack(ctx, list, tenant, namespace, w.At)
+	if err != nil {
+		return place, nil, err
+	}
+	list = slices.DeleteFunc(append(list, packed...), func(b backup.Found) bool { return b.Err == nil && (b.Tenant != tenant || b.Namespace != namespace) })
+	if len(list) == 0 {
+		err = exit.Usagef("%s has no backup of %s/%s", address, tenant, namespace)
+	}
+	return place, list, err
+}

@@ -1,0 +1,308 @@
+package config
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/textfile"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/shards/config/document"
+)
+
+type publishOptions struct {
+	flotilla.PublishOptions
+	env        *term.Env
+	rollout    rolloutFlags
+	expect     uint64
+	schemaFile string
+	noSchema   bool
+	body       []byte
+}
+
+func newPublishCommand(env *term.Env) *cobra.Command {
+	o := &publishOptions{env: env}
+	cmd := &cobra.Command{
+		Use: "publish NAME FILE", Short: "Publish a new version of a document",
+		Long: `Publishes a file as a new version of a document, and prints the version's number. With "-" it is
+read from the input. What it is goes by the end of the file's name, or --type; else it is JSON.
+
+With --replaces-rollout the new version keeps the percentage and the labels of that rollout. --percent
+and --label each change their part, and --promote serves the version to everybody.`,
+		Example: `  $ flotilla config publish limits limits.yaml --comment 'more for the sale'
+  $ flotilla config publish limits limits.yaml --schema limits.schema.json
+  $ flotilla config publish limits limits.yaml --percent 10`,
+		PreRunE: o.parse,
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.ContentType, "type", "", "what it is: json, yaml, toml, or a content type such as text/plain")
+	f.StringVarP(&o.Comment, "comment", "m", "", "why, for those who read the history")
+	f.Uint64Var(&o.expect, "expect", 0, "only if this is the newest version; 0 is a document that does not exist")
+	f.StringVar(&o.schemaFile, "schema", "", "file with a JSON Schema that this version and all later ones must satisfy")
+	f.BoolVar(&o.noSchema, "no-schema", false, "forget the document's schema")
+	bindReplacing(f, &o.PublishOptions)
+	o.rollout.bind(f)
+	cmd.MarkFlagsMutuallyExclusive("schema", "no-schema")
+	cmd.MarkFlagsMutuallyExclusive("promote", "percent")
+	cmd.MarkFlagsMutuallyExclusive("promote", "label")
+	return api.NamespaceCommand(env, cmd, o.run)
+}
+
+func (o *publishOptions) parse(cmd *cobra.Command, args []string) (err error) {
+	if o.body, err = o.env.ReadFile(args[1], "document"); err != nil {
+		return exit.Usage(err)
+	}
+	o.ContentType = cmp.Or(o.ContentType, typeOfFile(args[1]))
+	if cmd.Flags().Changed("expect") {
+		o.Expected = &o.expect
+	}
+	if o.schemaFile != "" {
+		schema, err := textfile.Read(o.schemaFile)
+		if err != nil {
+			return exit.Usagef("--schema: %w", err)
+		}
+		if len(bytes.TrimSpace(schema)) == 0 {
+			return exit.Usagef("--schema: %s is empty: --no-schema forgets the document's schema", o.schemaFile)
+		}
+		o.Schema = new(string(schema))
+	}
+	if o.noSchema {
+		o.Schema = new("")
+	}
+	return nil
+}
+
+func (o *publishOptions) run(ctx context.Context, ns *flotilla.Namespace, args []string) (err error) {
+	if o.Rollout, err = o.rollout.replacing(ctx, ns.Configs, args[0], o.ReplacesRollout); err != nil {
+		return err
+	}
+	if err = (publication{o.env, ns.Configs, args[0], o.PublishOptions}).publish(ctx, o.body); err == nil {
+		warnAbout(o.env, o.ContentType, o.body)
+	}
+	return err
+}
+
+func bindReplacing(f *pflag.FlagSet, publish *flotilla.PublishOptions) {
+	f.Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "the version that is being rolled out; the new one replaces it, for the same callers")
+	f.BoolVar(&publish.Promote, "promote", false, "with --replaces-rollout: serve the new version to everybody, and end the rollout")
+	config.OnCommandLine(f, "promote")
+}
+
+// warnAbout prints the warnings about a document.
+func warnAbout(env *term.Env, contentType string, body []byte) {
+	contentType, _ = document.TypeOf(contentType) // the server rejects an invalid one
+	for _, warning := range document.Warnings(contentType, body) {
+		env.Note("warning:", warning)
+	}
+}
+
+// typeOfFile is the content type that the name of a file says, "" if it says none.
+func typeOfFile(name string) string {
+	switch strings.ToLower(filepath.Ext(name)) {
+	case ".json":
+		return "json"
+	case ".yaml", ".yml":
+		return "yaml"
+	case ".toml":
+		return "toml"
+	case "":
+		return ""
+	default:
+		return "text/plain"
+	}
+}
+
+type rollbackOptions struct {
+	env             *term.Env
+	publish         flotilla.PublishOptions
+	version, expect uint64
+	flags           *pflag.FlagSet
+}
+
+func newRollbackCommand(env *term.Env) *cobra.Command {
+	o := &rollbackOptions{env: env}
+	cmd := &cobra.Command{
+		Use: "rollback NAME [VERSION]", Short: "Publish an earlier version again",
+		Long:    "Publishes an earlier version again, as a new one, and prints its number. By default it is the one\nthat was served before the present one. If that comes of a rollback itself, it is the one before the version that it\nrepeats: a second rollback goes further back, and not to what the first one has replaced.",
+		Example: "  $ flotilla config rollback limits 3 --comment 'too many'",
+		PreRunE: cmdline.Arg(1, &o.version, parseVersion),
+	}
+	cmd.Flags().StringVarP(&o.publish.Comment, "comment", "m", "", "why, for those who read the history")
+	cmd.Flags().Uint64Var(&o.expect, "expect", 0, "only if this is the newest version")
+	config.OnCommandLine(cmd.Flags(), "expect")
+	bindReplacing(cmd.Flags(), &o.publish)
+	o.flags = cmd.Flags()
+	return api.NamespaceCommand(env, cmd, o.run)
+}
+
+func (o *rollbackOptions) run(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	if o.version == 0 {
+		_, info, err := ns.Configs.Get(ctx, args[0], 0)
+		if err != nil {
+			return err
+		}
+		if o.version, err = formerVersion(ctx, ns.Configs, args[0], info); err != nil {
+			return err
+		}
+		o.publish.Expected = &info.Newest
+	}
+	if o.flags.Changed("expect") {
+		o.publish.Expected = &o.expect
+	}
+	return publication{o.env, ns.Configs, args[0], o.publish}.rollback(ctx, o.version)
+}
+
+// formerVersion is the version to go back to. A rollback's is the one before what it repeats: what it has replaced was bad.
+func formerVersion(ctx context.Context, c *flotilla.Configs, name string, info *flotilla.ConfigInfo) (uint64, error) {
+	repeated := info.Current
+history:
+	for v, err := range c.History(ctx, name) { // the newest first
+		switch {
+		case err != nil:
+			return 0, err
+		case v.Version == repeated && v.RollbackTo != 0:
+			repeated = v.RollbackTo
+		case v.Version == info.Current && info.Former != 0:
+			return info.Former, nil
+		case v.Version == info.Current:
+			break history
+		case v.Version < repeated && !v.Aborted:
+			return v.Version, nil
+		}
+	}
+	return 0, errors.New("no other version was served before: name one of `flotilla config history`")
+}
+
+func newEditCommand(env *term.Env) *cobra.Command {
+	e := &configEdit{env: env, opts: &flotilla.PublishOptions{}}
+	cmd := &cobra.Command{
+		Use: "edit NAME", Short: "Edit a document, and publish it",
+		Long: `Opens the document in $VISUAL or $EDITOR, prints what was changed, asks, and publishes it. It is not
+published if somebody else has published a version meanwhile. What is not published stays in a
+file, whose name is printed. A version that is being rolled out is edited with --replaces-rollout: the
+new one reaches the same callers.`,
+		Example: "  $ flotilla config edit limits --comment 'more for the sale'",
+	}
+	f := cmd.Flags()
+	f.StringVarP(&e.opts.Comment, "comment", "m", "", "why, for those who read the history")
+	f.StringVar(&e.opts.ContentType, "type", "", "what a new document is (yaml)")
+	f.Uint64Var(&e.opts.ReplacesRollout, "replaces-rollout", 0, "edit this version, which is being rolled out")
+	f.BoolVarP(&e.yes, "yes", "y", false, "publish without asking")
+	config.OnCommandLine(f, "yes")
+	return api.NamespaceCommand(env, cmd, e.run)
+}
+
+// A configEdit is one call of `flotilla config edit`.
+type configEdit struct {
+	env     *term.Env
+	configs *flotilla.Configs
+	name    string
+	opts    *flotilla.PublishOptions
+	yes     bool
+}
+
+func (e *configEdit) run(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	e.configs, e.name = ns.Configs, args[0]
+	if editorOf(e.env) == "" && !e.env.CanPrompt() {
+		return exit.Usagef("there is no terminal for an editor: publish a file with 'flotilla config publish', or name a program in EDITOR that edits by itself")
+	}
+	present, info, err := e.configs.Get(ctx, e.name, e.opts.ReplacesRollout)
+	if err != nil && !errors.Is(err, flotilla.ErrConfigNotFound) {
+		return err
+	}
+	var before []byte
+	e.opts.Expected = new(uint64(0))
+	if info != nil {
+		e.opts.Expected = &info.Newest
+		if r := info.Rollout; r != nil && r.Version != e.opts.ReplacesRollout {
+			return fmt.Errorf("version %d is being rolled out: end that first with `flotilla config rollout`, or edit that version with --replaces-rollout %d", r.Version, r.Version)
+		}
+	}
+	from := e.name
+	if e.opts.ContentType = cmp.Or(e.opts.ContentType, "yaml"); present != nil {
+		before, e.opts.ContentType = present.Body, present.ContentType
+		from = fmt.Sprintf("%s version %d", e.name, present.Version)
+	}
+	file, err := os.CreateTemp("", "flotilla-config-*"+extensionOf(e.opts.ContentType))
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(before)
+	if err = errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	for {
+		if err := openEditor(ctx, e.env, file.Name()); err != nil {
+			return err
+		}
+		after, err := os.ReadFile(file.Name())
+		if err != nil {
+			return err
+		}
+		if bytes.Equal(before, after) {
+			e.env.Note("nothing was changed")
+			return os.Remove(file.Name())
+		}
+		if err := printDiff(e.env, document.Diff(term.EscapeLine(from), before, term.EscapeLine(e.name), after)); err != nil {
+			return err
+		}
+		warnAbout(e.env, e.opts.ContentType, after)
+		if !e.yes && !e.env.Confirm(ctx, "Publish it?", true) {
+			e.env.Note("nothing was published; the document is in", file.Name())
+			return nil
+		}
+		version, err := e.publish(ctx, after)
+		if err == nil {
+			e.env.Notef("published version %d", version)
+			return os.Remove(file.Name())
+		}
+		if e.env.Note(exit.Describe(err)); !errors.Is(err, flotilla.ErrInvalid) || !e.env.CanPrompt() || !e.env.Confirm(ctx, "Edit it again?", true) {
+			e.env.Note("the document is in", file.Name())
+			return err
+		}
+	}
+}
+
+// publish names the audience of a rollout explicitly, because older servers do not keep it. It reads the audience again, because it may
+// have changed while the editor was open.
+func (e *configEdit) publish(ctx context.Context, body []byte) (uint64, error) {
+	if e.opts.ReplacesRollout != 0 {
+		_, info, err := e.configs.Get(ctx, e.name, 0)
+		if info == nil {
+			return 0, err
+		}
+		e.opts.Rollout = info.Rollout
+	}
+	return e.configs.Publish(ctx, e.name, body, e.opts)
+}
+
+// editorOf is the editor that the person has chosen, "" if none.
+func editorOf(env *term.Env) string {
+	visual, _ := env.LookupEnv("VISUAL")
+	editor, _ := env.LookupEnv("EDITOR")
+	return cmp.Or(visual, editor)
+}
+
+// openEditor returns once the person's editor has ended.
+func openEditor(ctx context.Context, env *term.Env, file string) error {
+	command := exec.CommandContext(ctx, "sh", "-c", cmp.Or(editorOf(env), "vi")+` "$1"`, "sh", file) //nolint:gosec // it is what the user wants
+	command.Stdin, command.Stdout, command.Stderr = env.In, env.Out, env.Err
+	if err := command.Run(); err != nil {
+		return fmt.Errorf("the editor has failed, and nothing was published; the document is in %s: %w", file, err)
+	}
+	return nil
+}

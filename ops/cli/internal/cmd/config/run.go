@@ -1,0 +1,416 @@
+package config
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/child"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/template"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/render"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	// configFileVariable has the path of the document with --as-file.
+	configFileVariable = "CONFIG_FILE"
+	// earlierVersionsMax is how many earlier versions are tried when the one that is served is rejected at the start.
+	earlierVersionsMax = 10
+	// observeAgainAfter is the pause before documents are watched again after the watch has ended.
+	observeAgainAfter = 10 * time.Second
+)
+
+// configRunOptions are those of `flotilla config run`.
+type configRunOptions struct {
+	template.ChangeFlags
+	restart                   restartFlags
+	names, command            []string
+	prefix, check, signalName string
+	signal                    syscall.Signal
+	asFile, once              bool
+	grace                     time.Duration
+}
+
+func newRunCommand(env *term.Env) *cobra.Command {
+	opts := &configRunOptions{}
+	cmd := &cobra.Command{
+		Use: "run NAME... [flags] -- COMMAND [ARG]...", Short: "Run a command with documents as its environment, or as a file",
+		Long: `Runs a command with the fields of documents as variables: the field host of the table db is DB_HOST.
+A later document overrides an earlier one. With --as-file the command gets one document as a file,
+whose path replaces {} in its arguments and is in $` + configFileVariable + `.
+
+After a change the command is started again, or gets --signal. It runs on unchanged over an outage,
+and if a document is deleted or refused. Signals are passed on, and the exit status is the command's.
+
+All instances see a change at the same time. --splay spreads their restarts, and --restart-lock has
+them restart one at a time.`,
+		Example: `  $ flotilla config run shared orders -- ./orders
+  $ flotilla config run orders --restart-lock orders-restart --ready 'curl -fs localhost:8080/ready' -- ./orders
+  $ flotilla config run alerts --as-file --check 'amtool check-config {}' --signal HUP -- alertmanager --config.file={}`,
+		PreRunE: func(cmd *cobra.Command, args []string) error {
+			dash := cmd.ArgsLenAtDash()
+			if dash < 1 || dash == len(args) {
+				return cmdline.UsageError(cmd, errors.New("it takes the names of documents and, after --, the command to run"))
+			}
+			opts.names, opts.command = args[:dash], args[dash:]
+			return exit.Usage(opts.validate())
+		},
+	}
+	f := cmd.Flags()
+	opts.Bind(f)
+	opts.restart.bind(f)
+	f.StringVar(&opts.prefix, "prefix", "", "what the names of the variables begin with, such as APP_")
+	f.BoolVar(&opts.asFile, "as-file", false, "give the document as a file, not as variables")
+	f.StringVar(&opts.check, "check", "", "command for sh that must accept a new version; it gets the variables, or the file as {}")
+	f.StringVar(&opts.signalName, "signal", "", "with --as-file: send this signal after a change, such as HUP, and do not start again")
+	f.BoolVar(&opts.once, "once", false, "ignore later changes")
+	f.DurationVar(&opts.grace, "grace", child.GraceDefault, "how long the command may take to end before a restart, until it is killed")
+	config.OnCommandLine(f, "prefix", "as-file", "check", "signal", "once", "grace")
+	cmd.MarkFlagsMutuallyExclusive("as-file", "prefix")
+	for _, flag := range []string{"signal", "splay", "restart-lock"} {
+		cmd.MarkFlagsMutuallyExclusive("once", flag)
+	}
+	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string, _ *api.OutageLog) error {
+		r := &configRun{configRunOptions: opts, env: env, configs: ns.Configs, served: make(chan servedDocuments, 1)}
+		r.gate = &restartGate{restartFlags: opts.restart, env: env, locks: ns.Locks, timeout: opts.Timeout}
+		return r.run(ctx)
+	})
+}
+
+func (o *configRunOptions) validate() (err error) {
+	switch {
+	case o.asFile && len(o.names) > 1:
+		return errors.New("--as-file takes one document; 'flotilla template' makes one file of several")
+	case o.signalName != "" && !o.asFile:
+		return errors.New("--signal needs --as-file: a program that runs cannot be given new variables")
+	case o.grace < 0:
+		return errors.New("--grace cannot be negative")
+	case o.signalName != "":
+		if o.signal, err = render.ParseSignal(o.signalName); err != nil {
+			return fmt.Errorf("--signal: %w", err)
+		}
+	}
+	if _, err := exec.LookPath(o.command[0]); err != nil {
+		return fmt.Errorf("there is nothing to run: %w", err)
+	}
+	return errors.Join(o.restart.validate(), render.ValidatePrefix(o.prefix), render.ValidateTimes(o.Quiet, o.DelayMax, o.Timeout))
+}
+
+// A configRun is one call of `flotilla config run`.
+type configRun struct {
+	*configRunOptions
+
+	env     *term.Env
+	configs *flotilla.Configs
+	gate    *restartGate
+	// served holds the newest answer of the server.
+	served  chan servedDocuments
+	signals chan os.Signal
+	// dir is the private directory of the file, and path the file; both are empty without --as-file.
+	dir, path string
+	// current is what the program has.
+	current *programConfig
+	program *child.Process
+	// skipped is what was served at the start, and refusal why the program got an earlier version; nil if it did not.
+	skipped   servedDocuments
+	rejection error
+}
+
+// servedDocuments are documents by name, or why they are not watched.
+type servedDocuments struct {
+	documents map[string]*flotilla.ConfigVersion
+	err       error
+}
+
+// A programConfig is documents in the form in which the program gets them.
+type programConfig struct {
+	// versions names them for people.
+	versions  string
+	variables []string
+	content   []byte
+}
+
+func (r *configRun) run(ctx context.Context) error {
+	r.signals = child.CatchSignals(append(child.Signals(), syscall.SIGUSR1, syscall.SIGUSR2)...)
+	defer signal.Stop(r.signals)
+	lasting, stop := context.WithCancel(context.WithoutCancel(ctx)) // signals are looked at here
+	var observing sync.WaitGroup
+	defer observing.Wait()
+	defer stop()
+	observing.Go(func() { r.observe(lasting) })
+	defer func() { _ = os.RemoveAll(r.dir) }() // the exit status is the command's
+	came, err := child.UntilSignal(ctx, r.signals, r.prepareFirst)
+	if came, ok := came.(syscall.Signal); ok {
+		return child.ExitError(syscall.WaitStatus(came))
+	}
+	if err == nil {
+		err = r.start()
+	}
+	if err != nil {
+		return err
+	}
+	if r.once {
+		stop()
+	}
+	return r.supervise(lasting)
+}
+
+// observe keeps the newest answer in served. With --once there is only one.
+func (r *configRun) observe(ctx context.Context) {
+	serve := r.ServeOptions()
+	for {
+		for documents, err := range r.configs.Observe(ctx, slices.Compact(slices.Sorted(slices.Values(r.names))), &serve) {
+			select {
+			case <-r.served:
+			default:
+			}
+			r.served <- servedDocuments{documents, err}
+			if r.once {
+				return
+			}
+		}
+		if !api.Sleep(ctx, observeAgainAfter) {
+			return
+		}
+	}
+}
+
+// prepareFirst waits for the documents. If a single one is rejected, it takes the newest version before it that is not.
+func (r *configRun) prepareFirst(ctx context.Context) (err error) {
+	var first servedDocuments
+	select {
+	case first = <-r.served:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	version := first.documents[r.names[0]]
+	if r.asFile && version != nil {
+		if r.dir, err = os.MkdirTemp("", "flotilla-config-"); err != nil {
+			return err
+		}
+		r.path = filepath.Join(r.dir, "config"+extensionOf(version.ContentType))
+	}
+	var rejected error
+	if r.current, rejected = r.prepare(ctx, first); rejected == nil || version == nil || len(r.names) > 1 {
+		return rejected
+	}
+	tried := 0
+	for info, err := range r.configs.History(ctx, version.Name) {
+		if err != nil || tried == earlierVersionsMax {
+			break
+		}
+		if info.Version >= version.Version || info.Aborted {
+			continue
+		}
+		tried++
+		earlier, _, err := r.configs.Get(ctx, version.Name, info.Version)
+		if r.current, err = r.prepare(ctx, servedDocuments{map[string]*flotilla.ConfigVersion{version.Name: earlier}, err}); err == nil {
+			r.env.Notef("starting with %s: %s", r.current.versions, exit.Describe(rejected))
+			r.skipped, r.rejection = first, rejected
+			return nil
+		}
+	}
+	return rejected
+}
+
+// prepare converts and checks documents, and writes the file. It returns nil if the program has the same already.
+func (r *configRun) prepare(ctx context.Context, served servedDocuments) (next *programConfig, err error) {
+	if served.err != nil {
+		return nil, served.err
+	}
+	var documents []*flotilla.ConfigVersion
+	var versions []string
+	for _, name := range r.names {
+		version := served.documents[name]
+		if version == nil {
+			return nil, exit.NotFoundf("there is no configuration document %q", name)
+		}
+		documents, versions = append(documents, version), append(versions, fmt.Sprintf("version %d of %q", version.Version, name))
+	}
+	next = &programConfig{versions: strings.Join(versions, ", ")}
+	if r.asFile {
+		next.content, next.variables = documents[0].Body, []string{configFileVariable + "=" + r.path}
+	} else if next.variables, err = render.Variables(documents, r.prefix); err != nil {
+		return nil, err
+	}
+	if r.current != nil && slices.Equal(next.variables, r.current.variables) && bytes.Equal(next.content, r.current.content) {
+		return nil, nil //nolint:nilnil // nothing has changed
+	}
+	if err := r.install(ctx, next); err != nil {
+		return nil, fmt.Errorf("%s: %w", next.versions, err)
+	}
+	return next, nil
+}
+
+// install runs the check, and replaces the file if there is one.
+func (r *configRun) install(ctx context.Context, next *programConfig) error {
+	if !r.asFile {
+		if r.check == "" {
+			return nil
+		}
+		return render.Check(ctx, r.check, "", next.variables, r.Timeout)
+	}
+	staged, err := render.Stage(r.path, next.content, 0o600)
+	if err != nil {
+		return err
+	}
+	defer staged.Discard()
+	if r.check != "" {
+		typed := filepath.Join(r.dir, ".next"+filepath.Ext(r.path)) // many programs choose the parser by the extension
+		if err := os.Rename(staged.Path, typed); err != nil {
+			return err
+		}
+		staged.Path = typed
+		if err := render.Check(ctx, r.check, staged.Path, []string{configFileVariable + "=" + staged.Path}, r.Timeout); err != nil {
+			return err
+		}
+	}
+	return staged.Commit()
+}
+
+// start starts the program in the process group of this process, so that a terminal treats both as it treats the program alone.
+func (r *configRun) start() (err error) {
+	args := slices.Clone(r.command)
+	for i := 1; i < len(args) && r.asFile; i++ {
+		args[i] = strings.ReplaceAll(args[i], render.Placeholder, r.path)
+	}
+	if r.program, err = child.Start(r.env, args, r.current.variables, r.grace, false); err != nil {
+		return fmt.Errorf("start the command's guard: %w", err)
+	}
+	if r.asFile {
+		r.program.RemoveIfOrphaned(r.dir)
+	}
+	return nil
+}
+
+// A preparation is the result of prepare.
+type preparation struct {
+	next *programConfig
+	err  error
+}
+
+// supervise passes signals and changes on to the program, and returns how it has ended. Checks run beside it, so
+// that one that hangs holds up no signal.
+func (r *configRun) supervise(ctx context.Context) error {
+	timer := render.NewTimer(r.Quiet, r.DelayMax)
+	checking, stopChecking := context.WithCancel(ctx)
+	var preparing sync.WaitGroup
+	defer r.gate.release(ctx)
+	defer r.endLeftovers()
+	defer r.gate.pause()
+	defer preparing.Wait()
+	defer stopChecking()
+	entered, prepared := make(chan error, 1), make(chan preparation, 1)
+	newest, problem := r.skipped, ""
+	if r.rejection != nil && !r.once { // the check may have failed for a passing reason
+		problem = exit.Describe(r.rejection)
+		timer.Done(true)
+	}
+	// A change waits at the gate; it is being applied; the program is ended for it; it was asked to end for good.
+	var entering, busy, restarting, ending bool
+	for {
+		served, due := r.served, timer.C
+		if busy || ending {
+			served = nil
+		}
+		if entering || busy || ending {
+			due = nil
+		}
+		select {
+		case newest = <-served: // also at the gate, where a rollback may overtake the change
+			timer.Changed()
+		case <-due:
+			entering = true
+			preparing.Go(func() { entered <- r.gate.enter(checking) })
+		case err := <-entered:
+			entering, busy = false, true
+			preparing.Go(func() {
+				p := preparation{err: err}
+				if err == nil {
+					p.next, p.err = r.prepare(checking, newest)
+				}
+				prepared <- p
+			})
+		case p := <-prepared:
+			child.ReapExited() // the orphans of checks come to this process
+			timer.Done(p.err != nil)
+			problem = r.reportProblem(problem, p.err)
+			restarting = p.next != nil && !ending && r.apply(p.next)
+			if busy = restarting; !restarting {
+				r.gate.leave(checking, p.next != nil, r.current.variables)
+			}
+		case s := <-r.signals:
+			// SIGQUIT does not end every program, but during a restart there is none to decide.
+			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT && restarting
+			r.program.Forward(s)
+		case report, ok := <-r.program.Reports:
+			ended, err := r.program.Handle(report, ok)
+			if !ended {
+				continue
+			}
+			if !restarting || ending {
+				return err
+			}
+			r.endLeftovers()
+			if err := r.start(); err != nil {
+				return err
+			}
+			busy, restarting = false, false
+			r.gate.leave(checking, true, r.current.variables)
+		}
+	}
+}
+
+// reportProblem says why the documents are not applied, unless that is the problem from before, and returns it.
+func (r *configRun) reportProblem(before string, err error) string {
+	if err == nil {
+		return ""
+	}
+	if exit.Describe(err) != before {
+		r.env.Notef("the command keeps %s: %s", r.current.versions, exit.Describe(err))
+	}
+	return exit.Describe(err)
+}
+
+// apply signals the program, or has it ended for a restart.
+func (r *configRun) apply(next *programConfig) (restarts bool) {
+	r.current = next
+	if r.signal != 0 {
+		r.env.Notef("signaling the command for %s", next.versions)
+		r.program.Signal(r.signal)
+		return false
+	}
+	r.env.Notef("restarting the command for %s", next.versions)
+	r.program.Stop()
+	return true
+}
+
+// endLeftovers waits for the guard, and ends what the program has left behind. No check may be running.
+func (r *configRun) endLeftovers() {
+	if r.program == nil {
+		return
+	}
+	r.program.Close()
+	r.program = nil
+	if child.ReapExited() {
+		child.KillDescendants(r.grace)
+		child.ReapExited()
+	}
+}

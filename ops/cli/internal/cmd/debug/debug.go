@@ -1,0 +1,172 @@
+// Package debug implements `flotilla debug`, which collects debug bundles.
+package debug
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/bundle"
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
+)
+
+// NewCommand returns `flotilla debug`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("debug", "Collect what it takes to find out what is wrong", newBundleCommand(env))
+}
+
+type bundleOptions struct {
+	*api.AdminOptions
+	profile, timeout time.Duration
+}
+
+func newBundleCommand(env *term.Env) *cobra.Command {
+	o := &bundleOptions{}
+	cmd := &cobra.Command{
+		Use:   "bundle [FILE]",
+		Short: "Collect what a support case needs into one archive, without secrets",
+		Long: `Writes a .tar.gz with the version, settings, status, metrics, last log lines,
+profiles and certificate dates of every node, and the placement of the cluster.
+Its README.txt says what looks wrong, and what could not be collected.
+
+With an operator's credential one node asks all others, also without a quorum.
+Without one it gets everything of a node on this machine, and status and metrics
+of the others in --ops-url. --data-dir lists the files of a node that does not start.
+
+It holds no credentials, private keys, or keys and values of tenants. It does hold
+names of tenants, namespaces and queues, and addresses.`,
+		Example: `  $ flotilla debug bundle
+  $ flotilla debug bundle case.tar.gz --ops-url https://n1:7703,https://n2:7703
+  $ flotilla debug bundle --data-dir /var/lib/flotilla
+  $ flotilla debug bundle - > case.tar.gz`,
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, env, strings.Join(args, "")) },
+	}
+	f := cmd.Flags()
+	o.AdminOptions = api.BindAdmin(env, cmd)
+	f.Lookup("data-dir").Usage = "list the files of this data directory; only a dev node or --ops-url is asked beside"
+	f.Lookup("ops-url").Usage = "base URLs of the operators' ports of nodes, by comma " + api.OpsURLDefaultHelp
+	f.DurationVar(&o.profile, "cpu-profile", 5*time.Second, "for how long nodes profile their use of the processors, 20s at most; 0 is not at all")
+	f.DurationVar(&o.timeout, "timeout", 2*time.Minute, "after how long to write what there is")
+	config.OnCommandLine(f, "cpu-profile", "timeout")
+	return cmd
+}
+
+func (o *bundleOptions) run(cmd *cobra.Command, env *term.Env, path string) error {
+	if o.profile < 0 || o.profile > node.ProfileSecondsMax*time.Second || o.timeout <= 0 {
+		return exit.Usagef("--cpu-profile takes 0 to %ds, and --timeout more than 0", node.ProfileSecondsMax)
+	}
+	b, dir := bundle.New(), o.DataDir
+	if info, err := os.Stat(dir); dir != "" && (err != nil || !info.IsDir()) {
+		return exit.Usagef("--data-dir: %s is not a directory", dir)
+	}
+	source, err := o.source(cmd, env, b)
+	if err != nil {
+		return err
+	}
+	path = cmp.Or(path, b.Name()+".tar.gz")
+	var file *os.File
+	if path != "-" {
+		file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	} else if env.Terminal || o.Out.JSON {
+		err = errors.New("with - the archive goes to stdout: redirect that to a file, and leave out -o json")
+	}
+	if err != nil {
+		return exit.Usage(err)
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), o.timeout)
+	defer cancel()
+	if dir != "" {
+		b.AddDirectory(ctx, dir)
+	}
+	if len(source.URLs) > 0 {
+		env.Notef("asking %s", strings.Join(source.URLs, ", "))
+		b.Collect(ctx, source)
+	}
+	wrong, missing := b.Notes()
+	if file != nil {
+		err = errors.Join(b.Write(file), file.Close())
+	} else {
+		err = b.Write(env.Out)
+	}
+	switch {
+	case cmd.Context().Err() != nil:
+		err = exit.ErrInterrupted
+	case err == nil && b.Empty():
+		err = connect.NewError(connect.CodeUnavailable, exit.WithHint(
+			errors.New(strings.Join(wrong, "; ")), "Nothing was collected. Of a node that does not run: flotilla debug bundle --data-dir DIR",
+		))
+	}
+	if err != nil && file != nil {
+		err = errors.Join(err, os.Remove(path))
+	}
+	if err != nil {
+		return err
+	}
+	if o.Out.JSON {
+		return output.JSON(env.Out, output.Object{{"file", path}, {"wrong?", wrong}, {"missing?", missing}})
+	}
+	for _, line := range wrong {
+		term.Writeln(env.Err, "looks wrong:", line)
+	}
+	for _, line := range missing {
+		term.Writeln(env.Err, "missing:", line)
+	}
+	if file == nil {
+		return nil
+	}
+	return env.Println(path)
+}
+
+// source is the ports to ask; none if a data directory is all that is known.
+func (o *bundleOptions) source(cmd *cobra.Command, env *term.Env, b *bundle.Bundle) (s bundle.Source, err error) {
+	if o.DataDir != "" && (!target.DevNodeRuns(o.DataDir) || !target.IsPrivateFile(filepath.Join(o.DataDir, target.DevFile))) {
+		o.DataDir, cmd.Flags().Lookup("data-dir").Changed = "", false // it names no node to ask
+		if o.URL == "" && o.Context == "" {
+			b.Lacks("what nodes tell: none was asked, as there is no --ops-url")
+			return s, nil
+		}
+	}
+	token, err := o.Credential()
+	if errors.Is(err, api.ErrNoOperator) {
+		b.Lacks("placement and its history: %v", err)
+		_, err = o.Resolve(false)
+	}
+	if err != nil {
+		return s, err
+	}
+	client, err := o.HTTPClient()
+	if err != nil {
+		return s, err
+	}
+	var mu sync.Mutex
+	s = bundle.Source{HTTP: client, ProfileSeconds: uint32((o.profile + time.Second - 1) / time.Second), Progress: func(step string) {
+		mu.Lock()
+		defer mu.Unlock()
+		env.Note(step)
+	}}
+	for _, url := range api.SplitURLs(o.URL) {
+		s.URLs = append(s.URLs, strings.TrimRight(url, "/"))
+	}
+	if token != "" {
+		s.Admin = func(url string) api.AdminClient {
+			return adminv1connect.NewAdminServiceClient(client, url, connect.WithInterceptors(api.Bearer(token)), connect.WithReadMaxBytes(node.InspectedBytesMax))
+		}
+	}
+	return s, nil
+}

@@ -1,0 +1,112 @@
+// Package demo implements `flotilla demo`, which runs the demo on a temporary cluster.
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/grpclog"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/child"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/serve"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/demo"
+	"github.com/flotillakv/flotilla/ops/node"
+)
+
+// NewCommand returns `flotilla demo`.
+func NewCommand(env *term.Env, embedded *node.System) *cobra.Command {
+	return &cobra.Command{
+		Use:   "demo",
+		Short: "Watch a cluster of three nodes at work, and lose one of them",
+		Long: `Starts three nodes in this process, prints links to their console, and draws
+six scenes as they happen: configuration, registration and discovery, election,
+scheduling, a queue and a lock. While the queue is worked it kills the node that
+leads, and counts what was lost or done twice.
+
+On a terminal Enter goes on, and the cluster stays up at the end until you press
+it once more. Without a terminal the demo goes on by itself.
+
+It uses free ports and a temporary directory, reads no settings or contexts, and
+leaves nothing behind. For a node that keeps its data, see 'flotilla dev'.`,
+		Example: `  $ flotilla demo
+  $ flotilla demo </dev/null   # plays without waiting for Enter`,
+		// No setting applies to the demo, so there is none to read or to warn of.
+		PersistentPreRunE: func(*cobra.Command, []string) error { return nil },
+		RunE:              func(cmd *cobra.Command, _ []string) error { return runDemo(cmd.Context(), env, embedded) },
+	}
+}
+
+// runDemo turns every way to end the demo into a return, so that its directory is removed.
+func runDemo(ctx context.Context, env *term.Env, embedded *node.System) error {
+	signal.Ignore(syscall.SIGPIPE)
+	caught := child.CatchSignals(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // a second one must not cut the removal short
+	defer signal.Stop(caught)
+	// The end of ctx does not say which signal it was.
+	playing, stop := context.WithCancel(ctx)
+	defer stop()
+	signaled := make(chan os.Signal, 1)
+	go func() {
+		defer close(signaled)
+		select {
+		case s := <-caught:
+			signaled <- s
+			stop()
+		case <-playing.Done():
+		}
+	}()
+
+	dir, err := os.MkdirTemp("", "flotilla-demo-")
+	if err != nil {
+		return fmt.Errorf("the demo needs a temporary directory, which TMPDIR can name: %w", err)
+	}
+	err = playDemo(playing, env, embedded, dir)
+	if left := os.RemoveAll(dir); left != nil {
+		return errors.Join(err, fmt.Errorf("remove the demo's directory: %w", left))
+	}
+	stop()
+	by := <-signaled
+	if by == nil && len(caught) > 0 {
+		by = <-caught
+	}
+	switch number, isSignal := by.(syscall.Signal); {
+	case number == syscall.SIGINT:
+		return exit.ErrInterrupted
+	case isSignal:
+		return exit.StatusError(128 + int(number))
+	case errors.Is(err, syscall.EPIPE):
+		return exit.StatusError(128 + int(syscall.SIGPIPE))
+	case err == nil:
+		env.Note("the demo has stopped its nodes and removed their data")
+	}
+	return err
+}
+
+// playDemo plays the demo on nodes that keep their data in dir.
+func playDemo(ctx context.Context, env *term.Env, embedded *node.System, dir string) error {
+	// Neither the screen nor the user's collector of traces is to get anything from these nodes.
+	log.SetOutput(io.Discard)
+	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
+	if err := os.Setenv("OTEL_SDK_DISABLED", "true"); err != nil {
+		return err
+	}
+	cfg := demo.Config{Node: node.Config{DataDir: dir, DataShards: serve.DevShards, Log: slog.New(slog.DiscardHandler)}, Out: env.Out}
+	defer serve.TuneRuntime(env, embedded, &cfg.Node, demo.Nodes)()
+	if kind, _ := env.LookupEnv("TERM"); env.Terminal && kind != "dumb" {
+		noColor, _ := env.LookupEnv("NO_COLOR")
+		cfg.Size, cfg.Color = func() (int, int) { return term.Size(env.Out, demo.Columns, demo.Rows) }, noColor == ""
+	}
+	if env.Terminal && env.CanPrompt() {
+		cfg.Keys = env.In
+	}
+	return demo.Run(ctx, cfg)
+}

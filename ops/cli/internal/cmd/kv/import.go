@@ -1,0 +1,221 @@
+package kv
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+func newExportCommand(env *term.Env) *cobra.Command {
+	var prefix string
+	cmd := &cobra.Command{
+		Use: "export", Short: "Print keys with their values as lines of JSON, as of one revision",
+		Long: `Prints a line of JSON for each key, all as of one revision. A key that goes with a lease has "lease", the lease's id:
+kv import has it stay.`,
+		Example: "  $ flotilla kv export > keys.jsonl\n  $ flotilla kv import keys.jsonl --namespace staging",
+	}
+	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin with this")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		count := output.NewCounter(env, "keys")
+		for found, err := range ns.KV.Range(ctx, flotilla.KeyRange{Prefix: prefix}, nil) {
+			if err != nil {
+				return err
+			}
+			line := keyJSON(found)
+			if utf8.Valid(found.Value) { // it is there also if it is empty
+				line = append(slices.DeleteFunc(line, func(m output.Member) bool { return m.Name == "value?" }), output.Member{"value", found.Value})
+			}
+			if err := output.JSON(env.Out, line); err != nil {
+				return err
+			}
+			count.Add(1)
+		}
+		return nil
+	})
+}
+
+func newImportCommand(env *term.Env) *cobra.Command {
+	return api.NamespaceCommand(env, &cobra.Command{
+		Use: "import FILE", Short: "Write the keys of lines of JSON",
+		Long: `Writes each key of a file that kv export has printed; "-" is the input. A line has "key" and
+"value", or "key_base64" and "value_base64" for bytes that are no text; the rest of it is not used, and keys that
+had a lease stay. If it fails in the middle it can be run again.`,
+		Example: "  $ flotilla kv import keys.jsonl\n  $ echo '{\"key\": \"a\", \"value\": \"1\"}' | flotilla kv import -",
+	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		in := env.In
+		if args[0] != "-" {
+			file, err := os.Open(args[0])
+			if err != nil {
+				return exit.Usage(err)
+			}
+			defer file.Close()
+			in = file
+		}
+		written, err := importKeys(ctx, env, ns.KV, in)
+		if err != nil {
+			return fmt.Errorf("%w (%d keys are written)", err, written)
+		}
+		return env.Printf("%d keys are written\n", written)
+	})
+}
+
+const (
+	// importConcurrency is how many keys are on their way at the same time.
+	importConcurrency = 256
+	// lineBytesMax is the longest line of an import: more than the largest value takes.
+	lineBytesMax = 32 << 20
+)
+
+// importKeys writes keys in the order of their lines: of one that comes twice the last value stays.
+func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reader) (written int, err error) {
+	if err := checkLines(in); err != nil {
+		return 0, err
+	}
+	count, leased := output.NewCounter(env, "keys"), 0
+	batch := make(map[string][]byte)
+	write := func() error {
+		group, ctx := errgroup.WithContext(ctx)
+		for key, value := range batch { //tidy:order they are different keys
+			group.Go(func() error {
+				_, err := kv.Put(ctx, key, value, nil)
+				return err
+			})
+		}
+		if err := group.Wait(); err != nil {
+			return err
+		}
+		written += len(batch)
+		count.Add(len(batch))
+		clear(batch)
+		return nil
+	}
+	err = eachLine(in, func(line *importedKey) error {
+		key := line.key()
+		if _, twice := batch[key]; twice || len(batch) == importConcurrency {
+			if err := write(); err != nil {
+				return err
+			}
+		}
+		if batch[key] = line.value(); line.leased() {
+			leased++
+		}
+		return nil
+	})
+	if err == nil || exit.IsUsage(err) { // what comes before the line is written
+		err = errors.Join(write(), err)
+	}
+	if err == nil && leased > 0 {
+		env.Notef("%d of these keys had a lease, with which they would have gone: now they stay", leased)
+	}
+	return written, err
+}
+
+// checkLines looks through a file first, so that a line that is refused leaves none of it written. What can be read
+// only once is checked as it comes.
+func checkLines(in io.Reader) error {
+	file, ok := in.(*os.File)
+	if !ok {
+		return nil
+	}
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+		return err
+	}
+	begin, err := file.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return err
+	}
+	if err := eachLine(file, func(*importedKey) error { return nil }); err != nil {
+		return err
+	}
+	_, err = file.Seek(begin, io.SeekStart)
+	return err
+}
+
+// eachLine calls do with the keys of an import, until it fails.
+func eachLine(in io.Reader, do func(*importedKey) error) error {
+	lines := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(transform.Nop)))
+	lines.Buffer(nil, lineBytesMax)
+	for number := 1; lines.Scan(); number++ {
+		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
+			continue
+		}
+		line, err := parseLine(lines.Bytes())
+		if err != nil {
+			return exit.Usagef("line %d: %w", number, err)
+		}
+		if err := do(line); err != nil {
+			return err
+		}
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return exit.Usagef("a line is longer than %d MiB: it takes a key a line", lineBytesMax>>20)
+	}
+	return lines.Err()
+}
+
+// importedKey is what import reads of a key that export has printed.
+type importedKey struct {
+	Key         *string `json:"key"`
+	KeyBase64   []byte  `json:"key_base64"`
+	Value       *string `json:"value"`
+	ValueBase64 []byte  `json:"value_base64"`
+	// Lease is its id, which other programs write as a number.
+	Lease any `json:"lease"`
+}
+
+func parseLine(text []byte) (*importedKey, error) {
+	if !utf8.Valid(text) { // the decoder would put other characters there
+		return nil, errors.New("is not in UTF-8: save the file as UTF-8, or give bytes as \"value_base64\"")
+	}
+	line := &importedKey{}
+	err := json.Unmarshal(text, line)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("is no line of JSON as kv export prints them: %w", err)
+	case line.Key != nil && line.KeyBase64 != nil:
+		return nil, errors.New(`has both "key" and "key_base64": give one`)
+	case line.key() == "":
+		return nil, errors.New(`has no "key"`)
+	case line.Value != nil && line.ValueBase64 != nil:
+		return nil, errors.New(`has both "value" and "value_base64": give one`)
+	case line.Value == nil && line.ValueBase64 == nil:
+		return nil, errors.New(`has no "value"`)
+	}
+	return line, nil
+}
+
+func (k *importedKey) key() string {
+	if k.Key != nil {
+		return *k.Key
+	}
+	return string(k.KeyBase64)
+}
+
+func (k *importedKey) value() []byte {
+	if k.Value != nil {
+		return []byte(*k.Value)
+	}
+	return k.ValueBase64
+}
+
+func (k *importedKey) leased() bool {
+	return k.Lease != nil && k.Lease != "" && k.Lease != "0" && k.Lease != 0.0
+}

@@ -1,0 +1,221 @@
+// Package lease implements `flotilla lease`, which manages leases.
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tenancy/timespan"
+)
+
+// NewCommand returns `flotilla lease`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("lease", "Begin, keep alive and end leases",
+		newGrantCommand(env), newKeepAliveCommand(env), newRevokeCommand(env),
+		newGetCommand(env), newListCommand(env))
+}
+
+// leaseID reads the id of a lease as commands print it.
+func leaseID(text string) (int64, error) {
+	id, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || id <= 0 {
+		return 0, exit.Usagef("%q is not the id of a lease: it is a number greater than 0", text)
+	}
+	return id, nil
+}
+
+func newGrantCommand(env *term.Env) *cobra.Command {
+	var grant flotilla.GrantOptions
+	var ttl time.Duration
+	cmd := &cobra.Command{
+		Use:   "grant TTL",
+		Short: "Begin a lease, and print its id",
+		Long: `Begins a lease that ends after TTL unless it is kept alive. Keys are attached
+to it with kv put --lease, and are deleted when it ends. TTL is a duration such
+as 30s or 1h, in whole seconds; a plain number is seconds.`,
+		Example: `  $ flotilla lease grant 30s
+  $ flotilla kv put workers/7 10.0.0.7:80 --lease "$(flotilla lease grant 30s)"`,
+		PreRunE: func(_ *cobra.Command, args []string) (err error) {
+			if ttl, err = timespan.Parse(args[0]); err != nil { // plain seconds are as etcdctl takes them
+				return exit.Usagef("the TTL: %w", err)
+			}
+			return nil
+		},
+	}
+	out := output.Bind(env, cmd)
+	cmd.Flags().Int64Var(&grant.ID, "id", 0, "id of the lease; 0 lets the server choose")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		granted, err := ns.Leases.Grant(ctx, ttl, &grant)
+		if err != nil {
+			return err
+		}
+		return out.PrintResult(output.Object{{"id", granted.ID}, {"ttl", granted.TTL}}, "%d\n", granted.ID)
+	})
+}
+
+type keepAliveOptions struct {
+	env  *term.Env
+	ids  []int64
+	once bool
+}
+
+func newKeepAliveCommand(env *term.Env) *cobra.Command {
+	o := &keepAliveOptions{env: env}
+	cmd := &cobra.Command{
+		Use:   "keep-alive ID...",
+		Short: "Keep leases alive until interrupted",
+		Long: `Keeps leases alive until it is interrupted, or until the server says that one of them has
+ended. It goes on over an outage of any length, because leases stand still while no server runs.`,
+		Example: `  $ flotilla lease keep-alive 5577006791947779410
+  $ flotilla lease keep-alive --once 5577006791947779410`,
+		PreRunE: func(_ *cobra.Command, args []string) error {
+			for _, arg := range args {
+				id, err := leaseID(arg)
+				if err != nil {
+					return err
+				}
+				o.ids = append(o.ids, id)
+			}
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&o.once, "once", false, "renew them once, and return")
+	return api.WatchCommand(env, cmd, o.run)
+}
+
+func (o *keepAliveOptions) run(ctx context.Context, ns *flotilla.Namespace, _ []string, outages *api.OutageLog) error {
+	if o.once {
+		outages.Stop()
+	}
+	keeping, cancel := context.WithCancel(ctx)
+	defer cancel()
+	lost := make(chan error, len(o.ids))
+	for _, id := range o.ids {
+		lease, err := ns.Leases.Resume(ctx, id)
+		if err != nil {
+			return err
+		}
+		term.Writef(o.env.Out, "lease %d lasts %s from now on\n", id, lease.TTL())
+		go func() { lost <- keepAlive(keeping, ns.Leases, lease) }()
+	}
+	if o.once {
+		return nil
+	}
+	if err := <-lost; ctx.Err() == nil {
+		return err
+	}
+	return nil // it was interrupted
+}
+
+// keepAlive returns when the server says that a lease has ended. The SDK gives a lease up once it could not be renewed for
+// its TTL, as an owner must; but the server may still have it.
+func keepAlive(ctx context.Context, leases *flotilla.Leases, lease *flotilla.Lease) (err error) {
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-lease.Lost():
+			lease, err = resumeLease(ctx, leases, lease)
+		}
+	}
+	return err
+}
+
+// resumePauseFirst and resumePauseMax bound the pauses between attempts to resume a lease.
+const resumePauseFirst, resumePauseMax = 100 * time.Millisecond, 10 * time.Second
+
+// resumeLease holds a lost lease again, over any outage and refusal that may pass.
+func resumeLease(ctx context.Context, leases *flotilla.Leases, lost *flotilla.Lease) (*flotilla.Lease, error) {
+	var policy api.RetryPolicy
+	longest := min(lost.TTL()/3, resumePauseMax) // so that it is renewed in time once the server is back
+	for pause := resumePauseFirst; ; pause = min(2*pause, longest) {
+		lease, err := leases.Resume(ctx, lost.ID())
+		if err == nil || errors.Is(err, flotilla.ErrLeaseNotFound) || !policy.ShouldRetry(err) {
+			return lease, err
+		}
+		if !api.Sleep(ctx, pause) {
+			return nil, err
+		}
+	}
+}
+
+func newRevokeCommand(env *term.Env) *cobra.Command {
+	var id int64
+	cmd := &cobra.Command{
+		Use:     "revoke ID",
+		Short:   "End a lease and delete its keys",
+		Example: "  $ flotilla lease revoke 5577006791947779410",
+		PreRunE: cmdline.Arg(0, &id, leaseID),
+	}
+	yes := cmdline.BindYes(cmd)
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		if err := env.ConfirmDelete(ctx, *yes, fmt.Sprintf("the lease %d with all its keys, locks and registrations", id)); err != nil {
+			return err
+		}
+		result, err := ns.Leases.Revoke(ctx, id)
+		if err != nil {
+			return err
+		}
+		return env.Printf("deleted %d, revision %d\n", result.Deleted, result.Revision)
+	})
+}
+
+func newGetCommand(env *term.Env) *cobra.Command {
+	var id int64
+	var get flotilla.GetLeaseOptions
+	cmd := &cobra.Command{
+		Use:     "get ID",
+		Short:   "Tell how long a lease lasts, and its keys",
+		Example: "  $ flotilla lease get 5577006791947779410 --keys",
+		PreRunE: cmdline.Arg(0, &id, leaseID),
+	}
+	out := output.Bind(env, cmd)
+	cmd.Flags().BoolVar(&get.Keys, "keys", false, "list the keys that are attached to it")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		info, err := ns.Leases.Get(ctx, id, &get)
+		if err != nil {
+			return err
+		}
+		if out.JSON {
+			return out.PrintJSON(output.Object{{"id", info.ID}, {"granted_ttl", info.GrantedTTL}, {"remaining_ttl", info.RemainingTTL}, {"keys?", info.Keys}})
+		}
+		if err := env.Printf("lease %d lasts another %s of %s\n", info.ID, info.RemainingTTL, info.GrantedTTL); err != nil {
+			return err
+		}
+		for _, key := range info.Keys {
+			if err := env.Println(term.Quote(key)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func newListCommand(env *term.Env) *cobra.Command {
+	return api.NamespaceCommand(env, &cobra.Command{
+		Use:   "list",
+		Short: "List the ids of the leases",
+		Long:  "Lists the ids of the leases, one a line.",
+	}, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		for id, err := range ns.Leases.List(ctx) {
+			if err != nil {
+				return err
+			}
+			if err := env.Println(id); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,333 @@
+// Package lock implements `flotilla lock`, which runs commands under a lock and inspects locks.
+package lock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/child"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// NewCommand returns `flotilla lock`.
+func NewCommand(env *term.Env) *cobra.Command {
+	opts := &HoldOptions{}
+	var how flotilla.AcquireOptions
+	cmd := &cobra.Command{
+		Use:   "lock NAME [flags] -- COMMAND [ARG]...",
+		Short: "Run a command under a lock, and see who holds locks",
+		Long: `Waits for a lock, and runs a command while it is held. The command finds its fencing
+token in FLOTILLA_FENCING_TOKEN. When it ends, or the lock is lost, all that it has
+started is ended before others can have the lock, also if this process was stopped or
+killed. Only what takes a session of its own (setsid), as daemons do, or runs as another
+user goes on.
+
+Its exit status is that of the command; 5 if the lock could not be had in time, or was
+lost. A lock whose name is that of a subcommand stands behind the dashes:
+
+  $ flotilla lock -- get ./command`,
+		Example: `  $ flotilla lock reports -- ./make-report
+  $ flotilla lock reports --wait 0 -- ./make-report   # not if somebody else makes it
+  $ flotilla lock reports --wait 0 --at-least 1m -- ./make-report   # once, by whichever machine is first
+  $ flotilla lock disk --permits 3 -- ./backup        # three at a time`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return cmd.Help()
+			}
+			if err := opts.Parse(cmd, args); err != nil {
+				return err
+			}
+			if how.AtLeast > opts.TTL && !cmd.Flags().Changed("ttl") { // others are kept out by the lease, once this process has ended
+				opts.TTL = how.AtLeast.Truncate(time.Second) + time.Second
+			}
+			return runLock(cmd.Context(), env, opts, how)
+		},
+	}
+	opts.Bind(env, cmd)
+	cmd.Flags().BoolVar(&how.Shared, "shared", false, "share the lock with others that do")
+	cmd.Flags().IntVar(&how.Permits, "permits", 0, "let so many hold the lock at a time; all must say the same (default: one)")
+	cmd.Flags().DurationVar(&how.AtLeast, "at-least", 0, "keep others out for so long, however soon the command ends")
+	cmd.MarkFlagsMutuallyExclusive("shared", "permits")
+	cmd.AddCommand(newGetCommand(env), newListCommand(env), newForceReleaseCommand(env))
+	for _, sub := range cmd.Commands() {
+		sub.Args = func(cmd *cobra.Command, args []string) error {
+			if cmd.ArgsLenAtDash() == 0 && (len(args) != 1 || !strings.HasPrefix(args[0], "-")) { // a lock's name may begin with a dash, and no command does
+				return exit.Usagef("to run a command under the lock %q, name it behind the dashes: flotilla lock -- %s COMMAND", cmd.Name(), cmd.Name())
+			}
+			return cmdline.ArgsFromUse(cmd.Use)(cmd, args)
+		}
+	}
+	return cmd
+}
+
+// printClaims prints the holders of a lock and the callers in line for it.
+func printClaims(env *term.Env, l *flotilla.LockInfo) error {
+	var rows [][]string
+	for i, c := range slices.Concat(l.Holders, l.Waiters) {
+		state := "holds"
+		if i >= len(l.Holders) {
+			state = "waits"
+		}
+		if c.Shared {
+			state += ", shared"
+		}
+		rows = append(rows, []string{state, output.Int(c.Token), output.Int(c.Lease), output.Time(c.Since)})
+	}
+	return output.Table(env.Out, []string{"STATE", "TOKEN", "LEASE", "SINCE"}, rows)
+}
+
+// lockKind says in a word or two what a lock is.
+func lockKind(l *flotilla.LockInfo) string {
+	switch {
+	case l.Election:
+		return "election"
+	case l.Permits > 0:
+		return fmt.Sprintf("counted, %d", l.Permits)
+	case l.Holders[0].Shared:
+		return "shared"
+	default:
+		return "exclusive"
+	}
+}
+
+func lockJSON(l *flotilla.LockInfo) output.Object {
+	claims := func(list []flotilla.LockClaim) []output.Object {
+		shown := make([]output.Object, len(list))
+		for i, c := range list {
+			shown[i] = output.Object{{"token", c.Token}, {"lease", c.Lease}, {"shared", c.Shared}, {"since", c.Since}}
+		}
+		return shown
+	}
+	return output.Object{
+		{"name", l.Name},
+		{"kind", lockKind(l)},
+		{"holder_count", l.HolderCount},
+		{"waiter_count", l.WaiterCount},
+		{"holders", claims(l.Holders)},
+		{"waiters", claims(l.Waiters)},
+	}
+}
+
+func newGetCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "get NAME",
+		Short:   "Tell who holds a lock, and who waits for it",
+		Long:    "Tells who holds a lock and the first 100 of those who wait for it, in their order:\nwith which fencing token, on which lease, and since when. It prints nobody if the lock is free.",
+		Example: "  $ flotilla lock get reports",
+	}
+	out := output.Bind(env, cmd)
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		held, err := ns.Locks.Get(ctx, args[0])
+		switch {
+		case err != nil:
+			return err
+		case !out.JSON:
+			return printClaims(env, cmp.Or(held, &flotilla.LockInfo{}))
+		case held == nil:
+			return nil
+		}
+		return out.PrintJSON(lockJSON(held))
+	})
+}
+
+func newListCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List the locks that are held",
+		Example: "  $ flotilla lock list --prefix jobs/",
+	}
+	out, prefix := output.Bind(env, cmd), cmdline.BindPrefix(cmd, "locks")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		all, err := api.Collect(ns.Locks.List(ctx, *prefix))
+		if err != nil {
+			return err
+		}
+		header := []string{"NAME", "KIND", "HOLDERS", "WAITERS", "TOKEN", "LEASE", "SINCE"}
+		return output.List(out, output.Each(all), header, func(l *flotilla.LockInfo) (any, []string) {
+			first := l.Holders[0]
+			return lockJSON(l), []string{
+				term.Quote(l.Name), lockKind(l), output.Int(l.HolderCount), output.Int(l.WaiterCount), output.Int(first.Token), output.Int(first.Lease), output.Time(first.Since),
+			}
+		})
+	})
+}
+
+func newForceReleaseCommand(env *term.Env) *cobra.Command {
+	var token uint64
+	cmd := &cobra.Command{
+		Use:   "force-release NAME",
+		Short: "Take a lock from all who hold it",
+		Long: `Takes a lock from all who hold it, so that those who wait have it next. The
+holders are not asked. They hear of it at once, and 'flotilla lock' ends its command; but
+the next holder does not wait for that. Writes that carry the lock's fence are refused
+from then on. It takes the permission admin.`,
+		Example: "  $ flotilla lock force-release reports",
+	}
+	cmd.Flags().Uint64Var(&token, "token", 0, "take it from the holder with this fencing token alone, or put this one out of the line")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		released, err := ns.Locks.ForceRelease(ctx, args[0], &flotilla.ForceReleaseOptions{Token: token})
+		if err != nil {
+			return err
+		}
+		if len(released) == 0 {
+			err = env.Println("nobody held it")
+		}
+		for _, c := range released {
+			err = env.Printf("put out the token %d, on the lease %d\n", c.Token, c.Lease)
+		}
+		return err
+	})
+}
+
+// HoldOptions are those of commands that run another one while they hold something.
+type HoldOptions struct {
+	client *api.ClientOptions
+	TTL    time.Duration
+	wait   time.Duration
+	// limited says that wait holds.
+	limited bool
+	Name    string
+	Command []string
+}
+
+// Bind adds the flags to cmd.
+func (o *HoldOptions) Bind(env *term.Env, cmd *cobra.Command) {
+	o.client = api.BindNamespace(env, cmd)
+	f := cmd.Flags()
+	f.DurationVar(&o.TTL, "ttl", 15*time.Second, "after how long without a sign of this process others may go on")
+	f.DurationVar(&o.wait, "wait", 0, "how long to wait at most; 0 is not at all (default: for as long as it takes)")
+}
+
+// Parse takes "NAME -- COMMAND [ARG]..." apart, or "-- NAME COMMAND [ARG]...".
+func (o *HoldOptions) Parse(cmd *cobra.Command, args []string) error {
+	dash := cmd.ArgsLenAtDash()
+	if dash < 0 || dash > 1 || len(args) < 2 {
+		return cmdline.UsageError(cmd, errors.New("it takes a name and, behind --, the command to run"))
+	}
+	o.Name, o.Command = args[0], args[1:]
+	if o.limited = cmd.Flags().Changed("wait"); o.wait < 0 {
+		return exit.Usagef("--wait cannot be negative")
+	}
+	if o.TTL < time.Second {
+		return exit.Usagef("--ttl must be 1s at least")
+	}
+	return nil
+}
+
+// Notice is how long before others can go on the command is told to end.
+func (o *HoldOptions) Notice() time.Duration { return o.TTL / 3 }
+
+// NoWait says that it is not waited for.
+func (o *HoldOptions) NoWait() bool { return o.limited && o.wait == 0 }
+
+// reportWaitingAfter is how long nothing is said of waiting.
+const reportWaitingAfter = time.Second
+
+// Run takes something, and runs the command while it is held. A signal ends the wait for it, or
+// is for the command.
+func (o *HoldOptions) Run(ctx context.Context, env *term.Env, signals <-chan os.Signal, what string, acquire func(context.Context, *flotilla.Namespace) (child.Claim, error), release func(context.Context) error) error {
+	return o.client.WithNamespace(func(ns *flotilla.Namespace) error { return o.hold(ctx, env, ns, signals, what, acquire, release) })
+}
+
+func (o *HoldOptions) hold(ctx context.Context, env *term.Env, ns *flotilla.Namespace, signals <-chan os.Signal, what string, acquire func(context.Context, *flotilla.Namespace) (child.Claim, error), release func(context.Context) error) error {
+	var held child.Claim
+	came, err := child.UntilSignal(ctx, signals, func(ctx context.Context) (err error) {
+		if o.wait > 0 {
+			limited, cancel := context.WithTimeout(ctx, o.wait)
+			defer cancel()
+			ctx = limited
+		}
+		timer := time.AfterFunc(reportWaitingAfter, func() { o.reportWaiting(ctx, env, ns, what) })
+		defer timer.Stop()
+		held, err = acquire(ctx, ns)
+		if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) && exit.Code(err) == exit.Failed {
+			return fmt.Errorf("%w: %w", exit.ErrNotRun, err) // --wait expired before the first response
+		}
+		return err
+	})
+	if came != nil && err == nil {
+		o.release(ctx, env, what, release)
+		err = fmt.Errorf("%w: %v", exit.ErrNotRun, came)
+	}
+	switch {
+	case came == syscall.SIGINT:
+		return exit.ErrInterrupted
+	case errors.Is(err, flotilla.ErrLeaseNotFound): // an administrator has put it out of the line
+		return fmt.Errorf("%w: %w", exit.ErrNotRun, err)
+	case err != nil:
+		return err
+	}
+	command := &child.HeldCommand{
+		Args: o.Command, Grace: o.Notice() * 4 / 5, RenewEvery: o.TTL / 20,
+		Variables: []string{"FLOTILLA_FENCING_TOKEN=" + output.Int(held.Token())},
+	}
+	err = command.Run(env, held, signals)
+	if errors.Is(err, exit.ErrLost) {
+		o.release(ctx, &term.Env{Err: io.Discard}, what, release) // the user knows already that the lock was lost
+		return err
+	}
+	o.release(ctx, env, what, release)
+	select {
+	case s := <-signals: // the command has ended, so the signal is for us
+		if s == syscall.SIGINT {
+			return exit.ErrInterrupted
+		}
+	default:
+	}
+	return err
+}
+
+// reportWaiting says that it takes time, and if it is so that the server is away.
+func (o *HoldOptions) reportWaiting(ctx context.Context, env *term.Env, ns *flotilla.Namespace, what string) {
+	env.Notef("waiting for %s", what)
+	if o.NoWait() {
+		return
+	}
+	asking, cancel := context.WithTimeout(ctx, reportWaitingAfter)
+	defer cancel()
+	if _, err := ns.Locks.Get(asking, o.Name); err != nil && ctx.Err() == nil {
+		env.Notef("trying until it can be had: %s", exit.Describe(err))
+	}
+}
+
+func (o *HoldOptions) release(ctx context.Context, env *term.Env, what string, do func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.Notice())
+	defer cancel()
+	if err := do(ctx); err != nil {
+		env.Notef("%s is free only after %v: %s", what, o.TTL, exit.Describe(err))
+	}
+}
+
+// runLock runs a command under a lock.
+func runLock(ctx context.Context, env *term.Env, opts *HoldOptions, how flotilla.AcquireOptions) error {
+	how.TTL, how.Notice = opts.TTL, opts.Notice()
+	var lock *flotilla.Lock
+	signals := child.CatchSignals(child.Signals()...)
+	defer signal.Stop(signals)
+	return opts.Run(ctx, env, signals, fmt.Sprintf("the lock %s", term.Quote(opts.Name)),
+		func(ctx context.Context, ns *flotilla.Namespace) (_ child.Claim, err error) {
+			if opts.NoWait() {
+				lock, err = ns.Locks.TryAcquire(ctx, opts.Name, &how)
+			} else {
+				lock, err = ns.Locks.Acquire(ctx, opts.Name, &how)
+			}
+			return lock, err
+		}, func(ctx context.Context) error { return lock.Release(ctx) })
+}

@@ -1,0 +1,116 @@
+// Package operator implements `flotilla operator`, which manages operator credentials.
+package operator
+
+import (
+	"context"
+	"crypto/rand"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/console"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/datadir"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/tenancy/auth"
+)
+
+// NewCommand returns `flotilla operator`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("operator", "Create, list and delete the credentials of operators",
+		newCreateCommand(env), newListCommand(env), newDeleteCommand(env), newRecoverCommand(env), console.NewOperatorCommand(env))
+}
+
+func newCreateCommand(env *term.Env) *cobra.Command {
+	var role, description string
+	var expires time.Duration
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create an operator's credential, and print it once",
+		Long: `Creates the credential of an operator. A viewer sees tenants, limits, usage and
+the audit log; an operator also creates, limits, suspends and resumes tenants, and
+manages their API keys; an owner also deletes tenants, removes nodes and manages
+operators.`,
+		Example: "  $ flotilla operator create eve --role viewer --expires 720h",
+	}
+	f := cmd.Flags()
+	f.StringVar(&role, "role", "viewer", "viewer, operator or owner")
+	f.StringVar(&description, "description", "", "what it is for")
+	f.DurationVar(&expires, "expires", 0, "after how long it ends; 0 is never")
+	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+		number, ok := adminv1.OperatorRole_value["OPERATOR_ROLE_"+strings.ToUpper(role)]
+		if !ok || number == 0 {
+			return exit.Usagef("--role is %q, and takes viewer, operator or owner", role)
+		}
+		expire, err := cmdline.Expiry(expires)
+		if err != nil {
+			return err
+		}
+		operator := &adminv1.Operator{Name: args[0], Role: adminv1.OperatorRole(number), Description: description, ExpireTime: expire}
+		made, err := client.CreateOperator(ctx, &adminv1.CreateOperatorRequest{Operator: operator})
+		if err != nil {
+			return err
+		}
+		return out.PrintSecret(made, made.GetSecret())
+	})
+}
+
+func newListCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{Use: "list", Short: "List the operators"}
+	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
+		response, err := client.ListOperators(ctx, &adminv1.ListOperatorsRequest{})
+		if err != nil {
+			return err
+		}
+		header := []string{"NAME", "ROLE", "CREATED", "ENDS", "DESCRIPTION"}
+		return output.Rows(out, response.GetOperators(), header, func(o *adminv1.Operator) []string {
+			return []string{
+				o.GetName(), strings.ToLower(strings.TrimPrefix(o.GetRole().String(), "OPERATOR_ROLE_")),
+				output.Timestamp(o.GetCreateTime()), output.Timestamp(o.GetExpireTime()), term.Quote(o.GetDescription()),
+			}
+		})
+	})
+}
+
+func newDeleteCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{Use: "delete NAME", Short: "End an operator's credential within two seconds"}
+	return api.AdminAction(env, cmd, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+		_, err := client.DeleteOperator(ctx, &adminv1.DeleteOperatorRequest{Name: args[0]})
+		return args[0] + " is deleted", err
+	})
+}
+
+func newRecoverCommand(env *term.Env) *cobra.Command {
+	var dataDir string
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Get a new owner credential through a node's data directory",
+		Long: `Prints a new owner credential, for when all others are lost. It needs no credential:
+run it on the machine of a node, as a user who can write to the data directory.
+
+A running node activates the credential within a few seconds, and a stopped node when
+it starts. The cluster must have a quorum. Other credentials stay valid, and the audit
+log records the new one.`,
+		Example: "  $ sudo flotilla operator recover --data-dir /var/lib/flotilla",
+		RunE: func(*cobra.Command, []string) error {
+			key, secret, err := auth.GenerateOperatorKey("recovered-"+strings.ToLower(rand.Text()[:8]), rand.Reader)
+			if err != nil {
+				return err
+			}
+			hash := key.Hash()
+			if err := datadir.RequestOwner(dataDir, datadir.NewOwner{Name: key.Name(), SecretHash: hash[:]}); err != nil {
+				return err
+			}
+			term.Writeln(env.Err, "The node activates this credential within a few seconds, or when it starts. It is shown only once:")
+			return env.Println(secret)
+		},
+	}
+	cmd.Flags().StringVar(&dataDir, "data-dir", target.DataDirDefault, "directory of the node's data")
+	return cmd
+}

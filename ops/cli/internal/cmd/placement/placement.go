@@ -1,0 +1,271 @@
+// Package placement implements `flotilla placement`, which inspects and controls the placement of replicas.
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+)
+
+// NewCommand returns `flotilla placement`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("placement", "Watch and steer where shards are and who leads them",
+		newStatusCommand(env), newExplainCommand(env), newPlanCommand(env), newApplyCommand(env), newSimulateCommand(env), newHistoryCommand(env),
+		newOperationsCommand(env), newPauseCommand(env), newResumeCommand(env),
+		newDrainCommand(env), newUndrainCommand(env),
+		newMoveCommand(env), newReplicasCommand(env), newLeaderCommand(env), newSnapshotCommand(env),
+		newMoveNamespaceCommand(env), newCancelMoveCommand(env))
+}
+
+func newPauseCommand(env *term.Env) *cobra.Command {
+	return api.AdminAction(env, &cobra.Command{
+		Use:   "pause [REASON]",
+		Short: "Have placement move nothing until it is resumed",
+		Long: `Has placement add, move and remove no replicas until it is resumed, such as while
+nodes are worked on. It still notes which nodes are dead, and has others lead where a
+leader cannot.`,
+		Example: "  $ flotilla placement pause 'new switches until 6 pm'",
+	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+		_, err := client.PausePlacement(ctx, &adminv1.PausePlacementRequest{Reason: strings.Join(args, " ")})
+		return "placement is paused", err
+	})
+}
+
+func newResumeCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{Use: "resume", Short: "Let placement work again", Example: "  $ flotilla placement resume"}
+	return api.AdminAction(env, cmd, func(ctx context.Context, client api.AdminClient, _ []string) (string, error) {
+		_, err := client.ResumePlacement(ctx, &adminv1.ResumePlacementRequest{})
+		return "placement works", err
+	})
+}
+
+func newDrainCommand(env *term.Env) *cobra.Command {
+	request := &adminv1.DrainNodeRequest{}
+	cmd := &cobra.Command{
+		Use:   "drain NODE",
+		Short: "Have all replicas of a node go to others",
+		Long: `Has the other nodes take over all replicas of a node, and keeps it empty until
+"placement undrain". It goes on if this command ends, and while nodes fail. Refused if the
+others could not take them, or would leave a zone empty.`,
+		Example: "  $ flotilla placement drain n3 --wait\n  $ flotilla node remove n3   # once it is stopped",
+	}
+	cmd.Flags().BoolVar(&request.FewerZones, "fewer-zones", false, "go on if the replicas will be in fewer zones")
+	return OperationCommand(env, cmd, &Operation{
+		Question: func(args []string) string { return "Move all replicas of " + args[0] + " to other nodes?" },
+		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+			request.Node = args[0]
+			_, err := client.DrainNode(ctx, request)
+			return args[0] + " is drained", err
+		},
+		Remaining: func(placement *adminv1.GetPlacementResponse, args []string) (left, all int) {
+			for _, n := range placement.GetNodes() {
+				if n.GetName() == args[0] || n.GetId() == args[0] {
+					left, all = int(n.GetReplicas()), int(max(n.GetDrain().GetReplicas(), n.GetReplicas()))
+				}
+			}
+			return left, all
+		},
+	})
+}
+
+func newUndrainCommand(env *term.Env) *cobra.Command {
+	return api.AdminAction(env, &cobra.Command{
+		Use: "undrain NODE", Short: "Let a node have replicas again",
+		Example: "  $ flotilla placement undrain n3",
+	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+		_, err := client.UndrainNode(ctx, &adminv1.UndrainNodeRequest{Node: args[0]})
+		return args[0] + " can have replicas", err
+	})
+}
+
+func newMoveCommand(env *term.Env) *cobra.Command {
+	var id uint64
+	return OperationCommand(env, &cobra.Command{
+		Use:   "move-replica SHARD FROM TO",
+		Short: "Have a replica of a shard go to another node",
+		Long: `Has a node get a replica of a shard, and another one give its up. It is given up after an
+hour. Placement may move it on later, to share replicas out evenly.`,
+		Example: "  $ flotilla placement move-replica 7 n1 n4 --wait",
+		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
+	}, &Operation{
+		Question: func(args []string) string {
+			return fmt.Sprintf("Move shard %s from %s to %s?", args[0], args[1], args[2])
+		},
+		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+			_, err := client.MoveReplica(ctx, &adminv1.MoveReplicaRequest{Shard: id, From: args[1], To: args[2]})
+			return fmt.Sprintf("shard %s moves from %s to %s", args[0], args[1], args[2]), err
+		},
+		Remaining: func(placement *adminv1.GetPlacementResponse, args []string) (left, all int) {
+			if FindShard(placement, args[0]).GetMove() != nil {
+				return 1, 1
+			}
+			return 0, 1
+		},
+	})
+}
+
+func newReplicasCommand(env *term.Env) *cobra.Command {
+	var id uint64
+	return OperationCommand(env, &cobra.Command{
+		Use:     "replicas SHARD N",
+		Short:   "Set how many replicas a shard has",
+		Long:    "Sets how many replicas a shard has: an odd number, or 0 for as many as the cluster's others.",
+		Example: "  $ flotilla placement replicas 7 5 --wait",
+		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
+	}, &Operation{
+		Question: func(args []string) string { return fmt.Sprintf("Have %s replicas of shard %s?", args[1], args[0]) },
+		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+			n, err := strconv.ParseUint(args[1], 10, 16)
+			if err != nil {
+				return "", exit.Usagef("%q is no number of replicas", args[1])
+			}
+			_, err = client.SetShardReplicas(ctx, &adminv1.SetShardReplicasRequest{Shard: id, Replicas: uint32(n)})
+			return fmt.Sprintf("shard %s gets its replicas", args[0]), err
+		},
+		Remaining: func(placement *adminv1.GetPlacementResponse, args []string) (left, all int) {
+			s := FindShard(placement, args[0])
+			voters := 0
+			for _, r := range s.GetReplicas() {
+				if r.GetState() == "voter" {
+					voters++
+				}
+			}
+			wanted := int(s.GetWanted())
+			return max(wanted-voters, len(s.GetReplicas())-wanted), max(wanted, len(s.GetReplicas()))
+		},
+	})
+}
+
+func newLeaderCommand(env *term.Env) *cobra.Command {
+	var id uint64
+	return OperationCommand(env, &cobra.Command{
+		Use:     "transfer-leader SHARD NODE",
+		Short:   "Have a node lead a shard",
+		Long:    "Has a node lead a shard that it has a voting replica of. Refused if placement, which shares leaders out evenly, would undo it: pause it first.",
+		Example: "  $ flotilla placement transfer-leader 7 n2 --wait",
+		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
+	}, &Operation{
+		Question: func(args []string) string { return fmt.Sprintf("Have %s lead shard %s?", args[1], args[0]) },
+		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+			_, err := client.TransferLeader(ctx, &adminv1.TransferLeaderRequest{Shard: id, Node: args[1]})
+			return fmt.Sprintf("%s is to lead shard %s", args[1], args[0]), err
+		},
+		Remaining: func(placement *adminv1.GetPlacementResponse, args []string) (left, all int) {
+			if leads := FindShard(placement, args[0]).GetLeaderNodeId(); leads == args[1] || nameOf(placement, leads) == args[1] {
+				return 0, 1
+			}
+			return 1, 1
+		},
+	})
+}
+
+func newApplyCommand(env *term.Env) *cobra.Command {
+	return OperationCommand(env, &cobra.Command{
+		Use:   "apply",
+		Short: "Have placement that is paused do what there is to do",
+		Long: `Has placement that is paused do what "placement plan" shows, and be paused again then. So a
+cluster changes only when an operator wants it to.`,
+		Example: "  $ flotilla placement pause 'by hand alone'\n  $ flotilla placement plan\n  $ flotilla placement apply --wait",
+	}, &Operation{
+		Question: func([]string) string { return "Do all that `flotilla placement plan` shows?" },
+		Start: func(ctx context.Context, client api.AdminClient, _ []string) (string, error) {
+			_, err := client.ApplyPlacement(ctx, &adminv1.ApplyPlacementRequest{})
+			return "placement does what there is to do", err
+		},
+		Remaining: func(placement *adminv1.GetPlacementResponse, _ []string) (left, all int) {
+			if placement.GetPause().GetLifted() {
+				return 1, 1
+			}
+			return 0, 1
+		},
+	})
+}
+
+func newMoveNamespaceCommand(env *term.Env) *cobra.Command {
+	req := &adminv1.MoveNamespaceRequest{}
+	return OperationCommand(env, &cobra.Command{
+		Use:   "move-namespace TENANT/NAMESPACE SHARD",
+		Short: "Have a namespace go to another shard while it is used",
+		Long: `Has a namespace go to another shard with all that it has: revisions, history, leases, locks, queues
+and schedules. It is copied while it is used; its callers wait for an instant at the end, and notice nothing else.
+It goes on if this command ends, and while nodes fail. It is given up after an hour.`,
+		Example: "  $ flotilla placement move-namespace acme/live 7 --wait",
+		PreRunE: cmdline.Both(cmdline.NamespaceArg(0, &req.Tenant, &req.Namespace), cmdline.Arg(1, &req.Shard, cmdline.ParseShard)),
+	}, &Operation{
+		Question: func(args []string) string { return fmt.Sprintf("Move %s to shard %s?", args[0], args[1]) },
+		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+			_, err := client.MoveNamespace(ctx, req)
+			return fmt.Sprintf("%s moves to shard %s", args[0], args[1]), err
+		},
+		Remaining: func(placement *adminv1.GetPlacementResponse, args []string) (left, all int) {
+			for _, m := range placement.GetMoves() {
+				if m.GetTenant()+"/"+m.GetNamespace() == args[0] {
+					all = int(max(m.GetKeys(), 1))
+					return max(all-int(m.GetKeysDone()), 1), all
+				}
+			}
+			return 0, 1
+		},
+		Verify: func(ctx context.Context, client api.AdminClient, args []string) error {
+			placement, err := client.GetPlacement(ctx, &adminv1.GetPlacementRequest{Tenant: req.GetTenant(), Namespace: req.GetNamespace()})
+			if err == nil && FindShard(placement, args[1]) == nil {
+				err = errors.New("the namespace has stayed where it was: `flotilla placement history` tells why")
+			}
+			return err
+		},
+	})
+}
+
+func newCancelMoveCommand(env *term.Env) *cobra.Command {
+	req := &adminv1.CancelNamespaceMoveRequest{}
+	return api.AdminAction(env, &cobra.Command{
+		Use: "cancel-move TENANT/NAMESPACE", Short: "Have a namespace stay that is on its way to another shard",
+		Example: "  $ flotilla placement cancel-move acme/live",
+		PreRunE: cmdline.NamespaceArg(0, &req.Tenant, &req.Namespace),
+	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+		_, err := client.CancelNamespaceMove(ctx, req)
+		return args[0] + " stays where it is", err
+	})
+}
+
+func newSnapshotCommand(env *term.Env) *cobra.Command {
+	var id uint64
+	return api.AdminCommand(env, &cobra.Command{
+		Use:   "snapshot SHARD",
+		Short: "Have the replicas of a shard shorten their logs now",
+		Long: `Has all replicas of a shard write their state to disk and shorten their logs, such as before a
+node is stopped, so that it starts sooner. They do it by themselves when their logs have grown. Shows for
+each node up to which log entry the state is on disk, and how many entries the log has given up.`,
+		Example: "  $ flotilla placement snapshot 7",
+		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
+	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+		response, err := client.SnapshotShard(ctx, &adminv1.SnapshotShardRequest{Shard: id})
+		if err != nil {
+			return err
+		}
+		var failed error
+		var rows [][]string
+		for _, r := range response.GetReplicas() {
+			result := "done"
+			if r.GetError() != "" {
+				result, failed = r.GetError(), errors.New("not all replicas have done it: try again")
+			}
+			rows = append(rows, []string{
+				r.GetNode(), output.Int(r.GetDurableIndex()), output.Int(r.GetDropped()),
+				result,
+			})
+		}
+		return errors.Join(out.PrintEither(response, []string{"NODE", "DURABLE", "DROPPED", "RESULT"}, rows), failed)
+	})
+}

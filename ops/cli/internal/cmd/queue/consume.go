@@ -1,0 +1,171 @@
+package queue
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/child"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// deadStatusMax is the highest exit status that shells leave to a command.
+const deadStatusMax = 125
+
+func newConsumeCommand(env *term.Env) *cobra.Command {
+	consume := flotilla.ConsumeOptions{}
+	var deadStatus int
+	cmd := &cobra.Command{
+		Use:   "consume QUEUE [flags] -- COMMAND [ARG]...",
+		Short: "Run a command for each message",
+		Long: `Runs a command for each message of a queue, which finds the message on its input, and its
+number, group, deliveries and attributes, as JSON, in FLOTILLA_MESSAGE_ID, FLOTILLA_MESSAGE_GROUP,
+FLOTILLA_MESSAGE_DELIVERIES and FLOTILLA_MESSAGE_ATTRIBUTES. A schedule's message has its name and
+due time in FLOTILLA_MESSAGE_SCHEDULE and FLOTILLA_MESSAGE_DUE, and one with a trace has TRACEPARENT.
+Variables cannot have a NUL: it is U+FFFD there.
+
+A message is acknowledged if the command ends with the status 0, and comes again after a
+while if it does not. This goes on until it is ended, and then lets the commands that run
+come to their end; if it is killed, they are ended. A message whose command failed while this
+was ended goes back as if nobody had tried.
+
+With --dead-letter-status a command can say "never again": if it ends with that status, the
+message is a dead letter at once.`,
+		Example: `  $ flotilla queue consume mails -- ./send-mail
+  $ flotilla queue consume mails --dead-letter-status 65 -- ./send-mail
+  $ flotilla queue consume images --concurrency 4 -- convert - -resize 50% out.png`,
+		Args: cobra.MinimumNArgs(2),
+		PreRunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.ArgsLenAtDash() != 1 {
+				return exit.Usagef("name the queue, and the command behind two dashes: flotilla queue consume QUEUE -- COMMAND")
+			}
+			if _, err := exec.LookPath(args[1]); err != nil {
+				return exit.Usagef("there is nothing to run: %w", err)
+			}
+			if deadStatus < 0 || deadStatus > deadStatusMax {
+				return exit.Usagef("--dead-letter-status must be 1 to %d, or 0 for none: higher ones mean that the command could not start, or had a signal", deadStatusMax)
+			}
+			return nil
+		},
+	}
+	f := cmd.Flags()
+	f.IntVar(&consume.Concurrency, "concurrency", 1, "how many commands run at the same time")
+	f.DurationVar(&consume.Visibility, "visibility", 0, "after how long others have the messages if this machine is gone; it is extended while the command runs (30s)")
+	f.IntVar(&deadStatus, "dead-letter-status", 0, "the exit status, 1 to 125, that makes the message a dead letter at once (none)")
+	consume.OnError = func(m *flotilla.Message, err error) { env.Notef("message %d: %v", m.ID, err) }
+	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
+		command := &messageCommand{env: env, args: args[1:], ending: ctx, grace: child.GraceDefault, deadStatus: exit.StatusError(deadStatus)}
+		if consume.Visibility > 0 { // it has ended before others have the message
+			command.grace = min(command.grace, consume.Visibility/3)
+		}
+		return ns.Queue(args[0]).Consume(ctx, command.run, &consume)
+	})
+}
+
+// forEnvironment is a text that anybody may have chosen as a command's environment can have it: with a NUL in
+// it no command would start. The character in its place keeps it from being taken for another text.
+func forEnvironment(text string) string { return strings.ReplaceAll(text, "\x00", "\uFFFD") }
+
+// A messageCommand is what `queue consume` runs for each message.
+type messageCommand struct {
+	env  *term.Env
+	args []string
+	// ending ends when no more messages are received, as this process is to end.
+	ending context.Context //nolint:containedctx // it is that of all messages
+	grace  time.Duration
+	// deadStatus is the exit status that makes a dead letter of the message; 0 is none.
+	deadStatus exit.StatusError
+}
+
+// run runs the command for a message, and ends it when ctx ends.
+func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
+	env := &term.Env{In: bytes.NewReader(m.Body), Out: c.env.Out, Err: c.env.Err}
+	// Ctrl-C ends the consumer, and not what it has begun: so that has a process group of its own.
+	command, err := child.Start(env, c.args, messageVariables(m), c.grace, true)
+	if err != nil {
+		return err
+	}
+	defer command.Close()
+	for done := ctx.Done(); ; {
+		select {
+		case <-done:
+			done = nil
+			command.Stop()
+		case report, ok := <-command.Reports:
+			if ended, err := command.Handle(report, ok); ended {
+				return c.settle(ctx, m, err)
+			}
+		}
+	}
+}
+
+// interruptedWithin is how long after the end of a command by a signal the same signal may reach this process.
+const interruptedWithin = time.Second
+
+// settle gives a message back at once that a deployment has interrupted, and does not count the delivery. What ends this
+// process ends the command, too, perhaps a moment before: systemd signals all processes of a service.
+func (c *messageCommand) settle(ctx context.Context, m *flotilla.Message, failed error) error {
+	if failed == nil || ctx.Err() != nil {
+		return failed
+	}
+	if status, ok := errors.AsType[exit.StatusError](failed); errors.Is(failed, exit.ErrInterrupted) || ok && slices.ContainsFunc(child.Signals(), func(s os.Signal) bool {
+		s1, ok := s.(syscall.Signal)
+		return ok && int(status) == 128+int(s1)
+	}) {
+		timer := time.NewTimer(interruptedWithin)
+		defer timer.Stop()
+		select {
+		case <-c.ending.Done():
+		case <-timer.C:
+		}
+	}
+	if c.ending.Err() == nil {
+		if errors.Is(failed, c.deadStatus) {
+			return flotilla.Permanent(fmt.Errorf("%w, which --dead-letter-status says is final", failed))
+		}
+		return failed
+	}
+	if err := m.Return(ctx); err != nil {
+		return errors.Join(failed, err)
+	}
+	return nil
+}
+
+// messageVariables are what a command finds in its environment about a message. The context of a trace is there as
+// OpenTelemetry has it, and the run of a schedule by its name and due time.
+func messageVariables(m *flotilla.Message) []string {
+	attributes := []byte("{}")
+	if len(m.Attributes) > 0 {
+		attributes, _ = json.Marshal(m.Attributes) // texts can be encoded
+	}
+	variables := []string{
+		"FLOTILLA_MESSAGE_ID=" + output.Int(m.ID), "FLOTILLA_MESSAGE_GROUP=" + forEnvironment(m.Group),
+		"FLOTILLA_MESSAGE_DELIVERIES=" + output.Int(m.Deliveries), "FLOTILLA_MESSAGE_ATTRIBUTES=" + string(attributes),
+	}
+	for _, a := range []struct{ attribute, variable string }{
+		{"flotilla-schedule", "FLOTILLA_MESSAGE_SCHEDULE"},
+		{"flotilla-due", "FLOTILLA_MESSAGE_DUE"},
+		{"traceparent", "TRACEPARENT"},
+		{"tracestate", "TRACESTATE"},
+		{"baggage", "BAGGAGE"},
+	} {
+		if value, ok := m.Attributes[a.attribute]; ok {
+			variables = append(variables, a.variable+"="+forEnvironment(value))
+		}
+	}
+	return variables
+}

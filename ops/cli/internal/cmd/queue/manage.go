@@ -1,0 +1,267 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/guptarohit/asciigraph"
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/clock"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+func newListCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List queues, and what is in them",
+		Example: "  $ flotilla queue list --prefix mails/",
+	}
+	out, prefix := output.Bind(env, cmd), cmdline.BindPrefix(cmd, "queues")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
+		all, err := api.Collect(ns.Queues(ctx, *prefix))
+		if err != nil {
+			return err
+		}
+		return printQueues(out, all...)
+	})
+}
+
+func queueJSON(q *flotilla.QueueInfo) output.Object {
+	s := q.Settings
+	return output.Object{
+		{"name", q.Name},
+		{"ready", q.Ready},
+		{"in_flight", q.InFlight},
+		{"delayed", q.Delayed},
+		{"dead", q.Dead},
+		{"stopped", q.Stopped},
+		{"at_limit?", q.AtLimit},
+		{"oldest_age?", ageOf(q)},
+		{"sent", q.Sent},
+		{"delivered", q.Delivered},
+		{"acked", q.Acked},
+		{"returned", q.Returned},
+		{"dead_lettered", q.DeadLettered},
+		{"expired", q.Expired},
+		{"canceled", q.Canceled},
+		{"settings", output.Object{
+			{"visibility?", s.Visibility},
+			{"deliveries_max?", s.DeliveriesMax},
+			{"dead_letter_queue?", s.DeadLetterQueue},
+			{"retention?", s.Retention},
+			{"delay?", s.Delay},
+			{"messages_max?", s.MessagesMax},
+			{"dedup_window?", s.DedupWindow},
+			{"fifo?", s.FIFO},
+			{"stops?", s.Stops},
+			{"in_flight_max?", s.InFlightMax},
+			{"deliveries_per_second?", s.DeliveriesPerSecond},
+			{"group_in_flight_max?", s.GroupInFlightMax},
+			{"group_deliveries_per_second?", s.GroupDeliveriesPerSecond},
+		}},
+	}
+}
+
+// ageOf is how long the oldest message waits; "" if none does.
+func ageOf(q *flotilla.QueueInfo) string {
+	if q.OldestAt.IsZero() {
+		return ""
+	}
+	return max(0, time.Since(q.OldestAt)).Round(time.Second).String()
+}
+
+func printQueues(out *output.Printer, queues ...*flotilla.QueueInfo) error {
+	header := []string{"NAME", "READY", "IN FLIGHT", "DELAYED", "DEAD", "OLDEST"}
+	return output.List(out, output.Each(queues), header, func(q *flotilla.QueueInfo) (any, []string) {
+		return queueJSON(q), []string{
+			term.Quote(q.Name), output.Int(q.Ready), output.Int(q.InFlight), output.Int(q.Delayed), output.Int(q.Dead), ageOf(q),
+		}
+	})
+}
+
+func newPurgeCommand(env *term.Env) *cobra.Command {
+	return api.DeleteCommand(env, &cobra.Command{
+		Use:     "purge QUEUE",
+		Short:   "Remove all messages of a queue, and keep its settings",
+		Long:    "Removes all messages of a queue, and keeps its settings. On a terminal it asks first, unless --yes is given.",
+		Example: "  $ flotilla queue purge mails",
+	}, "all messages of the queue %q", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		count, err := ns.Queue(args[0]).Purge(ctx)
+		if err == nil {
+			err = env.Printf("%d removed\n", count)
+		}
+		return err
+	})
+}
+
+func newDeleteCommand(env *term.Env) *cobra.Command {
+	return api.DeleteCommand(env, &cobra.Command{
+		Use:     "delete QUEUE",
+		Short:   "Remove a queue with its messages and settings",
+		Long:    "Removes a queue with its messages and settings. On a terminal it asks first, unless --yes is given.",
+		Example: "  $ flotilla queue delete mails",
+	}, "the queue %q with all its messages", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		return ns.Queue(args[0]).Delete(ctx)
+	})
+}
+
+func newRedriveCommand(env *term.Env) *cobra.Command {
+	var to string
+	var number uint64
+	cmd := &cobra.Command{
+		Use:     "redrive QUEUE",
+		Short:   "Send a queue's dead letters back to where they come from",
+		Example: "  $ flotilla queue redrive mails/dead\n  $ flotilla queue redrive mails/dead --message 17",
+	}
+	cmd.Flags().Uint64Var(&number, "message", 0, "send only the message of this number")
+	cmd.Flags().StringVar(&to, "to", "", "send them all to this queue")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		if cmd.Flags().Changed("message") {
+			if err := ns.Queue(args[0]).RedriveMessage(ctx, number, to); err != nil {
+				return err
+			}
+			return env.Println("1 sent back")
+		}
+		moved, err := ns.Queue(args[0]).Redrive(ctx, to)
+		if err == nil || moved > 0 {
+			term.Writef(env.Out, "%d sent back\n", moved)
+		}
+		return err
+	})
+}
+
+func newResumeCommand(env *term.Env) *cobra.Command {
+	var skip bool
+	cmd := &cobra.Command{
+		Use:     "resume QUEUE GROUP",
+		Short:   "Have a group go on that has stopped at a message",
+		Example: "  $ flotilla queue resume orders customer-7 --skip",
+	}
+	cmd.Flags().BoolVar(&skip, "skip", false, "go on without the message, which becomes a dead letter")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		resumed, err := ns.Queue(args[0]).Resume(ctx, args[1], skip)
+		if err == nil && !resumed {
+			err = env.Println("the group had not stopped")
+		}
+		return err
+	})
+}
+
+func newStatsCommand(env *term.Env) *cobra.Command {
+	var watch bool
+	cmd := &cobra.Command{
+		Use:   "stats QUEUE",
+		Short: "Tell what is in a queue, and how fast it moves",
+		Long: `Tells what is in a queue. With --watch it draws each second how many messages wait, and how
+many are sent and acknowledged; where there is no terminal it prints a line each second.`,
+		Example: "  $ flotilla queue stats mails --watch",
+	}
+	out := output.Bind(env, cmd)
+	cmd.Flags().BoolVar(&watch, "watch", false, "go on until it is ended")
+	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, outages *api.OutageLog) error {
+		q := ns.Queue(args[0])
+		if watch {
+			return watchQueue(ctx, out, q, outages)
+		}
+		outages.Stop()
+		info, err := q.Info(ctx)
+		if err != nil {
+			return err
+		}
+		return printQueues(out, info)
+	})
+}
+
+// statsEvery is how often a queue is looked at that is watched.
+const statsEvery = time.Second
+
+func watchQueue(ctx context.Context, out *output.Printer, q *flotilla.Queue, outages *api.OutageLog) error {
+	var shown queuePlot
+	var policy *api.RetryPolicy // nil until the queue was shown once
+	for range clock.Every(ctx, statsEvery) {
+		asked := time.Now()
+		info, err := q.Info(ctx)
+		if err == nil {
+			policy = &api.RetryPolicy{}
+			outages.End()
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil // the person who ended it knows
+		case err != nil && policy != nil && policy.ShouldRetry(err):
+			outages.Begin(asked, err)
+			continue
+		case err != nil:
+			return err
+		case out.JSON:
+			err = out.PrintJSON(queueJSON(info))
+		case out.Terminal:
+			err = shown.add(info, time.Now()).draw(out.Out)
+		default:
+			sent, acked := shown.add(info, time.Now()).rates()
+			err = out.Printf("%d ready, %d in flight, %d delayed, %d dead; %.0f sent/s, %.0f acknowledged/s\n",
+				info.Ready, info.InFlight, info.Delayed, info.Dead, sent, acked)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A queuePlot is a queue over the last minute.
+type queuePlot struct {
+	last               *flotilla.QueueInfo
+	at                 time.Time
+	ready, sent, acked []float64
+}
+
+func (p *queuePlot) add(info *flotilla.QueueInfo, now time.Time) *queuePlot {
+	rate := func(now, before uint64, during time.Duration) float64 {
+		if now < before { // the queue was forgotten meanwhile, and counts anew
+			before = 0
+		}
+		return float64(now-before) / during.Seconds()
+	}
+	p.ready = append(p.ready, float64(info.Ready))
+	if p.last != nil {
+		p.sent = append(p.sent, rate(info.Sent, p.last.Sent, now.Sub(p.at)))
+		p.acked = append(p.acked, rate(info.Acked, p.last.Acked, now.Sub(p.at)))
+	}
+	for _, series := range []*[]float64{&p.ready, &p.sent, &p.acked} {
+		*series = (*series)[max(0, len(*series)-output.PlotSeconds):]
+	}
+	p.last, p.at = info, now
+	return p
+}
+
+// rates are those of the last second.
+func (p *queuePlot) rates() (sent, acked float64) {
+	if len(p.sent) == 0 {
+		return 0, 0
+	}
+	return p.sent[len(p.sent)-1], p.acked[len(p.acked)-1]
+}
+
+// draw draws it in the place of what a terminal shows.
+func (p *queuePlot) draw(out io.Writer) error {
+	sent, acked := p.rates()
+	text := fmt.Sprintf("\x1b[H\x1b[2J%s: %d ready, %d in flight, %d delayed, %d dead\n\n%s\n", term.Quote(p.last.Name),
+		p.last.Ready, p.last.InFlight, p.last.Delayed, p.last.Dead,
+		asciigraph.Plot(p.ready, asciigraph.Height(8), asciigraph.LowerBound(0), asciigraph.Precision(0), asciigraph.Caption("messages that wait")))
+	if len(p.sent) > 0 {
+		text += "\n" + asciigraph.PlotMany([][]float64{p.sent, p.acked},
+			asciigraph.Height(8), asciigraph.LowerBound(0), asciigraph.Precision(0),
+			asciigraph.SeriesColors(asciigraph.Blue, asciigraph.Green), asciigraph.SeriesLegends("sent", "acknowledged"),
+			asciigraph.Caption(fmt.Sprintf("a second, now %.0f sent and %.0f acknowledged", sent, acked))) + "\n"
+	}
+	_, err := io.WriteString(out, text)
+	return err
+}

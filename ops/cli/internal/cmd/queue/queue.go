@@ -1,0 +1,251 @@
+// Package queue implements `flotilla queue`, which sends and receives messages and manages queues.
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// NewCommand returns `flotilla queue`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("queue", "Send and receive messages, and look after queues",
+		newSendCommand(env), newReceiveCommand(env), newConsumeCommand(env), newAckCommand(env), newNackCommand(env),
+		newPeekCommand(env), newGetCommand(env), newCancelCommand(env), newRescheduleCommand(env), newListCommand(env), newStatsCommand(env), newSetCommand(env),
+		newPurgeCommand(env), newDeleteCommand(env), newRedriveCommand(env), newResumeCommand(env))
+}
+
+func newReceiveCommand(env *term.Env) *cobra.Command {
+	var receive flotilla.ReceiveOptions
+	var wait time.Duration
+	var ack bool
+	cmd := &cobra.Command{
+		Use:   "receive QUEUE",
+		Short: "Receive messages",
+		Long: `Receives messages that wait. Others do not get them for 30 s, or what --visibility says:
+acknowledge them until then with the receipt that is printed (flotilla queue ack), or
+right away with --ack.`,
+		Example: `  $ flotilla queue receive mails --wait 1m
+  $ flotilla queue receive mails --max 100 --ack -o json`,
+	}
+	out := output.Bind(env, cmd)
+	f := cmd.Flags()
+	f.IntVar(&receive.Max, "max", 1, "how many at most, up to 100")
+	f.DurationVar(&wait, "wait", 0, "how long to wait for the first one")
+	f.DurationVar(&receive.Visibility, "visibility", 0, "how long to keep them from others; 0 is what the queue says")
+	f.Int64Var(&receive.Lease, "lease", 0, "a lease with which they come back; 0 is none")
+	config.OnCommandLine(f, "wait", "lease")
+	f.BoolVar(&ack, "ack", false, "acknowledge them once they are printed")
+	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, outages *api.OutageLog) error {
+		if wait <= 0 {
+			outages.Stop()
+		}
+		messages, err := receiveWithin(ctx, ns.Queue(args[0]), &receive, wait)
+		if err != nil {
+			return err
+		}
+		if err := printMessages(out, messages); err != nil || !ack {
+			return err
+		}
+		for _, m := range messages { // once they are printed
+			err = errors.Join(err, m.Ack(ctx))
+		}
+		return err
+	})
+}
+
+func receiveWithin(ctx context.Context, q *flotilla.Queue, receive *flotilla.ReceiveOptions, wait time.Duration) ([]*flotilla.Message, error) {
+	if wait <= 0 {
+		return q.TryReceive(ctx, receive)
+	}
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	messages, err := q.Receive(waiting, receive)
+	if err != nil && waiting.Err() != nil && ctx.Err() == nil {
+		return nil, nil // there was none
+	}
+	return messages, err
+}
+
+func printMessages(out *output.Printer, messages []*flotilla.Message) error {
+	header := []string{"ID", "RECEIPT", "DELIVERIES", "SENT", "BODY"}
+	dead := slices.ContainsFunc(messages, func(m *flotilla.Message) bool { return m.DeadFrom != "" })
+	if dead {
+		header = append(header, "FROM", "DELIVERED", "REASON")
+	}
+	return output.List(out, output.Each(messages), header, func(m *flotilla.Message) (any, []string) {
+		line := []string{output.Int(m.ID), cmp.Or(m.Receipt, "-"), output.Int(m.Deliveries), output.Time(m.SentAt), term.Quote(m.Body)}
+		if dead {
+			line = append(line, cmp.Or(m.DeadFrom, "-"), output.Int(m.DeadDeliveries), term.Quote(m.Reason))
+		}
+		return messageJSON(m), line
+	})
+}
+
+func messageJSON(m *flotilla.Message) output.Object {
+	return output.Object{
+		{"id", m.ID},
+		{"body?", m.Body},
+		{"attributes?", m.Attributes},
+		{"priority?", m.Priority},
+		{"group?", m.Group},
+		{"deliveries", m.Deliveries},
+		{"sent_at", m.SentAt},
+		{"dead_from?", m.DeadFrom},
+		{"dead_deliveries?", m.DeadDeliveries},
+		{"reason?", m.Reason},
+		{"receipt?", m.Receipt},
+	}
+}
+
+func newAckCommand(env *term.Env) *cobra.Command {
+	return api.NamespaceCommand(env, &cobra.Command{
+		Use:     "ack QUEUE RECEIPT...",
+		Short:   "Acknowledge messages that were dealt with",
+		Example: "  $ flotilla queue ack mails 1f-0-k3v9x2",
+	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		return forEach(args[1:], func(receipt string) error { return ns.Queue(args[0]).Received(receipt).Ack(ctx) })
+	})
+}
+
+func newNackCommand(env *term.Env) *cobra.Command {
+	var nack flotilla.NackOptions
+	cmd := &cobra.Command{
+		Use:   "nack QUEUE RECEIPT...",
+		Short: "Give messages back that were not dealt with",
+		Example: `  $ flotilla queue nack mails 1f-0-k3v9x2 --delay 5m
+  $ flotilla queue nack mails 1f-0-k3v9x2 --dead-letter --reason 'there is no such address'`,
+	}
+	f := cmd.Flags()
+	f.DurationVar(&nack.Delay, "delay", 0, "when others may receive them")
+	config.OnCommandLine(f, "delay")
+	f.StringVar(&nack.Reason, "reason", "", "why, for who looks at them later")
+	f.BoolVar(&nack.DeadLetter, "dead-letter", false, "never deliver them again: they go to the dead letters at once")
+	cmd.MarkFlagsMutuallyExclusive("delay", "dead-letter")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		return forEach(args[1:], func(receipt string) error { return ns.Queue(args[0]).Received(receipt).NackWith(ctx, &nack) })
+	})
+}
+
+// forEach calls do for every argument, even after a failure, and joins the errors.
+func forEach(args []string, do func(string) error) (err error) {
+	for _, arg := range args {
+		if failed := do(arg); failed != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", arg, failed))
+		}
+	}
+	return err
+}
+
+func newPeekCommand(env *term.Env) *cobra.Command {
+	var limit int
+	cmd := &cobra.Command{
+		Use:     "peek QUEUE",
+		Short:   "Look at messages that wait, without receiving them",
+		Example: "  $ flotilla queue peek mails",
+	}
+	out := output.Bind(env, cmd)
+	cmd.Flags().IntVar(&limit, "limit", 10, "how many at most, up to 100")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		messages, err := ns.Queue(args[0]).Peek(ctx, limit)
+		if err != nil {
+			return err
+		}
+		return printMessages(out, messages)
+	})
+}
+
+func newGetCommand(env *term.Env) *cobra.Command {
+	var id uint64
+	cmd := &cobra.Command{
+		Use:     "get QUEUE NUMBER",
+		Short:   "Look at one message by its number",
+		Long:    "Tells what a message waits for, by the number that sending it has printed. The queue is searched for it.",
+		Example: "  $ flotilla queue get mails 17",
+		PreRunE: cmdline.Arg(1, &id, messageNumber),
+	}
+	out := output.Bind(env, cmd)
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		m, err := ns.Queue(args[0]).Message(ctx, id)
+		if err != nil {
+			return err
+		}
+		due := "-"
+		if !m.DueAt.IsZero() {
+			due = output.Time(m.DueAt)
+		}
+		header := []string{"ID", "STATE", "DUE", "DELIVERIES", "SENT", "BODY"}
+		return output.List(out, output.Each([]*flotilla.MessageInfo{m}), header, func(m *flotilla.MessageInfo) (any, []string) {
+			return append(messageJSON(&m.Message), output.Object{{"state", m.State.String()}, {"due_at?", m.DueAt}}...),
+				[]string{output.Int(m.ID), m.State.String(), due, output.Int(m.Deliveries), output.Time(m.SentAt), term.Quote(m.Body)}
+		})
+	})
+}
+
+// messageNumber reads the number of a message.
+func messageNumber(text string) (uint64, error) {
+	id, err := strconv.ParseUint(text, 10, 64)
+	if err != nil || id == 0 {
+		return 0, exit.Usagef("%q is not the number of a message, which sending it has printed", text)
+	}
+	return id, nil
+}
+
+func newCancelCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "cancel QUEUE NUMBER...",
+		Short:   "Remove single messages that nobody has received",
+		Example: "  $ flotilla queue cancel mails 17",
+	}
+	yes := cmdline.BindYes(cmd)
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		if err := env.ConfirmDelete(ctx, *yes, fmt.Sprintf("message %s of the queue %q", strings.Join(args[1:], ", "), args[0])); err != nil {
+			return err
+		}
+		return forEach(args[1:], func(text string) error {
+			id, err := messageNumber(text)
+			if err != nil {
+				return err
+			}
+			return ns.Queue(args[0]).Cancel(ctx, id)
+		})
+	})
+}
+
+func newRescheduleCommand(env *term.Env) *cobra.Command {
+	var opts flotilla.RescheduleOptions
+	var at string
+	cmd := &cobra.Command{
+		Use:   "reschedule QUEUE NUMBER",
+		Short: "Have one message received now, or at another time",
+		Example: `  $ flotilla queue reschedule mails 17
+  $ flotilla queue reschedule mails 17 --delay 1h`,
+	}
+	f := cmd.Flags()
+	f.DurationVar(&opts.Delay, "delay", 0, "nobody receives it before this time has passed from now on")
+	config.OnCommandLine(f, "delay")
+	f.StringVar(&at, "at", "", "nobody receives it before this moment, such as 2030-01-31T08:00:00Z")
+	cmd.MarkFlagsMutuallyExclusive("delay", "at")
+	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		id, err := messageNumber(args[1])
+		if err = cmp.Or(err, cmdline.ParseTime("at", at, &opts.At)); err != nil {
+			return err
+		}
+		return ns.Queue(args[0]).Reschedule(ctx, id, &opts)
+	})
+}

@@ -1,0 +1,160 @@
+package queue
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+type sendOptions struct {
+	out       *output.Printer
+	send      flotilla.SendOptions
+	at, until string
+	lines     bool
+}
+
+func newSendCommand(env *term.Env) *cobra.Command {
+	o := &sendOptions{}
+	cmd := &cobra.Command{
+		Use:   "send QUEUE [BODY]",
+		Short: "Send a message",
+		Long: `Sends a message, and prints its number. Without BODY, or with "-", it is read from the
+input; with --lines each line of the input is a message.`,
+		Example: `  $ flotilla queue send mails '{"to":"ada@example.com"}'
+  $ flotilla queue send reports monthly --delay 1h
+  $ flotilla queue send reindex shop-7 --unique-key shop-7 --unique-until begun
+  $ cut -f 1 jobs.tsv | flotilla queue send jobs --lines`,
+	}
+	o.out = output.Bind(env, cmd)
+	f := cmd.Flags()
+	f.DurationVar(&o.send.Delay, "delay", 0, "nobody receives it before this time has passed")
+	f.StringVar(&o.at, "at", "", "nobody receives it before this moment, such as 2030-01-31T08:00:00Z")
+	f.IntVar(&o.send.Priority, "priority", 0, "0 to 9: it comes before those with a lower one")
+	f.StringVar(&o.send.Group, "group", "", "what it belongs to: groups take turns")
+	f.StringVar(&o.send.DedupID, "dedup-id", "", "messages with the same one are one")
+	f.StringVar(&o.send.UniqueKey, "unique-key", "", "the queue has one message with this key at a time, until what --unique-until says")
+	f.StringVar(&o.until, "unique-until", "", "begun: until somebody receives it; done: until it is acknowledged or a dead letter")
+	f.Int64Var(&o.send.AfterLease, "after-lease", 0, "nobody receives it before this lease has ended")
+	f.StringToStringVar(&o.send.Attributes, "attribute", nil, "facts about it, as name=value")
+	cmdline.BindFence(f, &o.send.Fence)
+	f.BoolVar(&o.lines, "lines", false, "send each line of the input as a message")
+	cmd.MarkFlagsMutuallyExclusive("delay", "at", "after-lease")
+	cmd.MarkFlagsMutuallyExclusive("lines", "dedup-id")
+	cmd.MarkFlagsMutuallyExclusive("lines", "unique-key")
+	cmd.MarkFlagsMutuallyExclusive("lines", "fence")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		switch o.until {
+		case "":
+		case "begun":
+			o.send.UniqueUntil = flotilla.UntilBegun
+		case "done":
+			o.send.UniqueUntil = flotilla.UntilDone
+		default:
+			return exit.Usagef("--unique-until is %q, and takes begun or done", o.until)
+		}
+		return cmdline.ParseTime("at", o.at, &o.send.At)
+	}
+	return api.NamespaceCommand(env, cmd, o.run)
+}
+
+func (o *sendOptions) run(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	q := ns.Queue(args[0])
+	if o.lines {
+		return sendLines(ctx, o.out.Env, q, &o.send)
+	}
+	body, err := o.out.ArgOrInput(args, 1, "message")
+	if err != nil {
+		return err
+	}
+	sent, err := q.Send(ctx, body, &o.send)
+	if err != nil {
+		return err
+	}
+	return printSent(o.out, sent)
+}
+
+func printSent(out *output.Printer, sent *flotilla.SendResult) error {
+	shown, text := map[string]any{"id": output.Int(sent.ID), "duplicate": sent.Duplicate}, output.Int(sent.ID)
+	if sent.Receipt != "" {
+		shown["receipt"], text = sent.Receipt, text+" "+sent.Receipt
+	}
+	return out.PrintResult(shown, "%s\n", text)
+}
+
+// What goes with one request at most, of the lines of an input.
+const (
+	batchLinesMax = 1000
+	batchBytesMax = 256 << 10
+)
+
+// unsentLines tells what is left to send after an error. Of lines that go together each one has its own answer.
+func unsentLines(before, count int, results []*flotilla.SendResult) string {
+	if len(results) != count {
+		return fmt.Sprintf("lines %d to %d", before+1, before+count)
+	}
+	var refused []int
+	for i, result := range results {
+		if result == nil {
+			refused = append(refused, before+i+1)
+		}
+	}
+	if first := refused[0]; before+count-first+1 == len(refused) {
+		return fmt.Sprintf("nothing is sent from line %d on", first)
+	}
+	return fmt.Sprintf("lines %s are refused, and nothing is sent behind line %d", output.Ranges(refused), before+count)
+}
+
+// firstRejection is the first one of several, which are mostly the same.
+func firstRejection(err error) error {
+	if first, ok := errors.AsType[*flotilla.Error](err); ok {
+		return first
+	}
+	return err
+}
+
+// sendLines sends each line of the input, in their order, and tells how many there were.
+func sendLines(ctx context.Context, env *term.Env, q *flotilla.Queue, send *flotilla.SendOptions) error {
+	sent, bytes := 0, 0
+	var together []flotilla.NewMessage
+	flush := func() error {
+		if len(together) == 0 {
+			return nil
+		}
+		results, err := q.SendAll(ctx, together...)
+		if err != nil {
+			return fmt.Errorf("%s: %w", unsentLines(sent, len(together), results), firstRejection(err))
+		}
+		sent += len(together)
+		together, bytes = together[:0], 0
+		return nil
+	}
+	lines := bufio.NewScanner(env.In)
+	lines.Buffer(nil, 1<<20)
+	for lines.Scan() {
+		body := strings.TrimSuffix(lines.Text(), "\r")
+		if sent+len(together) == 0 {
+			body = strings.TrimPrefix(body, "\ufeff") // editors write it before the first line
+		}
+		if bytes+len(body) > batchBytesMax || len(together) == batchLinesMax {
+			if err := flush(); err != nil {
+				return err
+			}
+		}
+		together, bytes = append(together, flotilla.NewMessage{Body: []byte(body), SendOptions: *send}), bytes+len(body)
+	}
+	if err := errors.Join(lines.Err(), flush()); err != nil {
+		return fmt.Errorf("send the lines of the input: %w", err)
+	}
+	return env.Printf("%d sent\n", sent)
+}

@@ -1,0 +1,278 @@
+// Package recovery implements `flotilla recover`, which recovers a cluster from quorum loss.
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/recovery"
+	"github.com/flotillakv/flotilla/shards"
+)
+
+// recoverOptions are the flags of recover.
+type recoverOptions struct {
+	dataDir     string
+	with        []string
+	after       string
+	export      string
+	deleteAside string
+	lost        []string
+	empty       []uint
+	dryRun, yes bool
+	out         *output.Printer
+}
+
+// NewCommand returns `flotilla recover`.
+func NewCommand(env *term.Env) *cobra.Command {
+	opts := &recoverOptions{}
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Make a cluster anew from what is left of it, after most disks were lost for good",
+		Long: `Makes the data directory of a stopped node the first one of a new cluster, with all
+that it has: tenants, keys, leases, queues. It is for when so many disks are lost
+that the rest refuses writes, and will never be back. docs/operate/troubleshooting.md
+leads through it.
+
+What the lost nodes acknowledged without this one is lost. If several nodes are
+left, have --dry-run -o json tell what each has, and give the reports of the
+others to the first one by --with: each shard goes on from the copy that has most.
+Then run it on the others with --after and the file that the first one has written.
+
+All other nodes are given up, and kept out until they are started with empty data
+directories. If interrupted, it continues when you run it again.
+
+It also recovers a node whose Raft log is damaged, if no quorum of other nodes is left
+to replace its replicas. The node keeps its stored state and the log up to the damage.
+
+Revisions and fencing tokens jump forward, based on the node's clock, so none repeats.
+Existing watches fail with REVISION_COMPACTED. Forks to a time before the recovery are
+rejected. Leases and locks whose release was lost are valid until they expire.
+
+With --export, the command recovers nothing and leaves the data directory unchanged.
+It exports the replicas that the node has set aside because they hold committed writes
+that their shard lost. Each namespace becomes a backup, which 'flotilla backup restore'
+restores next to the live namespace. The node can keep running. Afterwards, delete
+the replica with --delete-set-aside.`,
+		Example: `  $ flotilla recover --data-dir /var/lib/flotilla --dry-run
+  $ flotilla recover --data-dir /var/lib/flotilla
+  $ flotilla recover --data-dir /var/lib/flotilla --with n4.json,n5.json   # on n1, and then on n4 and n5
+  $ flotilla recover --data-dir /var/lib/flotilla --after recovered.json
+  $ flotilla recover --data-dir /var/lib/flotilla --export exported`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("export") { // even if it is empty, which must not start a recovery
+				return runRecoverExport(cmd.Context(), opts.out, opts.dataDir, opts.export)
+			}
+			if cmd.Flags().Changed("delete-set-aside") {
+				return runDeleteSetAside(cmd.Context(), env, opts)
+			}
+			mentionSetAside(env, opts.dataDir)
+			return runRecover(cmd.Context(), env, opts)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&opts.dataDir, "data-dir", "flotilla-data", "directory of the node's data")
+	f.StringSliceVar(&opts.with, "with", nil, "files, by comma, with what --dry-run -o json has told on the other nodes that are left")
+	f.StringVar(&opts.after, "after", "", "file "+recovery.ReportFile+" from the data directory of the node that was recovered first")
+	f.StringSliceVar(&opts.lost, "lost", nil, "names of nodes, by comma, that are lost for good although something answers at their address")
+	f.UintSliceVar(&opts.empty, "empty", nil, "numbers of shards, by comma, that begin anew with nothing in them if no copy is left")
+	f.BoolVar(&opts.dryRun, "dry-run", false, "show what the node has and what would be lost; it only repairs a damaged Raft log or moves it aside")
+	f.BoolVar(&opts.yes, "yes", false, "go on without asking")
+	f.StringVar(&opts.export, "export", "", "export the set-aside replicas as backups to this `location`, a directory or a bucket, instead of recovering")
+	f.StringVar(&opts.deleteAside, "delete-set-aside", "", "permanently delete the set-aside replica with this file `name`, instead of recovering")
+	config.OnCommandLine(f, "with", "after", "lost", "empty", "yes", "export", "delete-set-aside")
+	for _, other := range []string{"with", "after", "lost", "empty", "dry-run"} {
+		cmd.MarkFlagsMutuallyExclusive("export", "delete-set-aside", other)
+	}
+	cmd.MarkFlagsMutuallyExclusive("with", "after")
+	opts.out = output.Bind(env, cmd)
+	return cmd
+}
+
+var errNotRecovered = errors.New("nothing was changed: --yes goes on without asking")
+
+func runRecover(ctx context.Context, env *term.Env, opts *recoverOptions) (err error) {
+	cfg := recovery.Config{DataDir: opts.dataDir, Lost: opts.lost, Empty: opts.empty, Dial: env.Dial, Log: slog.New(slog.NewTextHandler(env.Err, &slog.HandlerOptions{Level: slog.LevelError}))}
+	for _, file := range opts.with {
+		report, err := readReport(file)
+		if err != nil {
+			return exit.Usagef("--with: %w", err)
+		}
+		cfg.With = append(cfg.With, report)
+	}
+	if opts.after != "" {
+		if cfg.After, err = readReport(opts.after); err != nil {
+			return exit.Usagef("--after: %w", err)
+		}
+	}
+	cfg.Progress = output.NewProgressBar(env).Draw
+	r, err := recovery.Open(ctx, cfg)
+	if held, ok := errors.AsType[*datadir.LockedError](err); ok {
+		return fmt.Errorf("process %d runs on the data directory %s: if its shards have no quorum and the others are lost for good, stop it and run this again", held.PID, held.Path)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	report := r.Report()
+	if !opts.out.JSON {
+		if err := printRecovery(env.Out, report, opts.dryRun); err != nil {
+			return err
+		}
+	}
+	switch {
+	case opts.dryRun:
+	case len(report.Obstacles) == 0 && !opts.yes && (!env.CanPrompt() || !env.Confirm(ctx, "Give up what is lost, and go on?", false)):
+		err = errNotRecovered
+	default:
+		err = r.Run()
+	}
+	if opts.out.JSON {
+		return errors.Join(err, output.JSON(env.Out, report))
+	}
+	if err != nil || opts.dryRun {
+		return err
+	}
+	return printRecovered(env.Out, report, cfg.After != nil)
+}
+
+// readReport reads what the command has told on another node.
+func readReport(file string) (*recovery.Report, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	report := &recovery.Report{}
+	if err := json.Unmarshal(text, report); err != nil || report.NodeID == "" {
+		return nil, fmt.Errorf("%s is not what 'flotilla recover -o json' prints", file)
+	}
+	return report, nil
+}
+
+// printRecovery tells people what is there, and what would be lost. Obstacles are told if there is to be
+// no error that does.
+func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
+	names := map[string]string{r.NodeID: r.Node}
+	var lost []string
+	chosen := false // there was something to choose
+	for _, other := range r.Others {
+		names[other.NodeID] = other.Name
+		if !other.Left {
+			lost = append(lost, other.Name)
+		}
+	}
+	for _, s := range r.Shards {
+		chosen = chosen || s.Empty || s.Kept != "" && s.Kept != r.NodeID
+	}
+	header := []string{"SHARD", "LAST TERM", "LAST INDEX", "COMMITTED", "LAST WRITE", "OTHER VOTERS"}
+	if chosen {
+		header = append(header, "GOES ON FROM")
+	}
+	rows := make([][]string, 0, len(r.Shards))
+	for _, s := range r.Shards {
+		row := []string{shardName(s.Shard), "-", "-", "-", "-", cmp.Or(strings.Join(s.OtherVoters, ","), "-")}
+		if s.Replica != 0 {
+			row[1], row[2], row[3] = output.Int(s.LastTerm), output.Int(s.LastIndex), output.Int(s.CommittedIndex)
+		}
+		if s.LastWrite != nil {
+			row[4] = s.LastWrite.Format(time.RFC3339)
+		}
+		from := cmp.Or(names[s.Kept], s.Kept)
+		if s.Empty {
+			from = "nothing"
+		}
+		if chosen {
+			row = append(row, from)
+		}
+		rows = append(rows, row)
+	}
+	term.Writef(w, "What node %s has, in %s:\n\n", r.Node, r.DataDir)
+	if err := output.Table(w, header, rows); err != nil {
+		return err
+	}
+	printDamaged(w, r)
+	switch {
+	case len(r.Obstacles) > 0 && !obstacles:
+		return nil
+	case len(r.Obstacles) > 0:
+		return term.Fprintf(w, "\nIt would be refused: %s.\n", strings.Join(r.Obstacles, "; "))
+	case r.Begun:
+		fmt.Fprint(w, "\nA recovery of this directory was begun, and is gone on with.\n")
+	default:
+	}
+	fmt.Fprint(w, "\nRevisions and fencing tokens will jump forward, and existing watches will fail\nwith REVISION_COMPACTED. Forks to a time before the recovery will be rejected.\n")
+	if len(lost) == 0 {
+		return nil
+	}
+	err := term.Fprintf(w, `
+All up to the last entries is kept. What %[1]s acknowledged after
+them without this node is lost, and so are these nodes: with their old data they
+are not let in again. If they still run somewhere, stop them for good. If the disks
+of enough of them can be saved, do not go on: start them, and nothing is lost.
+`, strings.Join(lost, ", "))
+	return err
+}
+
+// printDamaged says which shards may have lost writes on this node.
+func printDamaged(w io.Writer, r *recovery.Report) {
+	var damaged []string
+	for _, s := range r.Shards {
+		if s.RowsDiffer {
+			term.Writef(w, "\nThe rows of shard %d differed from those of other replicas, so this replica may be corrupt.\n", s.Shard)
+		}
+		if s.Damaged {
+			damaged = append(damaged, output.Int(s.Shard))
+		}
+	}
+	if len(damaged) > 0 {
+		term.Writef(w, `
+The Raft log of these shards is damaged or missing: %s.
+The table shows what is left. Later writes are lost unless another node has them,
+even if they were acknowledged. They may include revocations of API keys.
+`, strings.Join(damaged, ", "))
+	}
+}
+
+func shardName(id uint64) string {
+	if id == uint64(shards.SystemShard) {
+		return output.Int(id) + " (system)"
+	}
+	return output.Int(id)
+}
+
+// printRecovered tells what to do next.
+func printRecovered(w io.Writer, r *recovery.Report, followed bool) error {
+	term.Writef(w, "\nNode %s is of cluster %s now. Start it as always, and new nodes with empty\ndata directories and --join.\n", r.Node, r.Recovered)
+	needed := make(map[string]bool)
+	for _, s := range r.Shards {
+		needed[s.Kept] = true
+	}
+	var next []string
+	for _, other := range r.Others {
+		if needed[other.NodeID] {
+			next = append(next, other.Name)
+		}
+	}
+	if followed || len(next) == 0 {
+		return nil
+	}
+	slices.Sort(next)
+	return term.Fprintf(w, "\nShards go on from %s, too: copy %s there, and run\n\n  flotilla recover --data-dir DIR --after %s\n",
+		strings.Join(next, ", "), filepath.Join(r.DataDir, recovery.ReportFile), recovery.ReportFile)
+}

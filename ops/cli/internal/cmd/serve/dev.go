@@ -1,0 +1,372 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/gateway/etcd"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// devTenant is the tenant of dev nodes.
+const devTenant tenancy.TenantID = "dev"
+
+const (
+	// headerFile has the header by which curl is let in: others on the machine can see
+	// its command line, and not this file.
+	headerFile = "auth.header"
+	// DevShards is how many shards hold namespaces on dev nodes.
+	DevShards     = 4
+	devClusterMax = 9
+	// listenEtcdFlag is also asked whether it was set.
+	listenEtcdFlag = "listen-etcd"
+	dataShardsFlag = "data-shards"
+)
+
+// devOptions are the flags of dev.
+type devOptions struct {
+	nodeOptions
+	config node.Config
+	nodes  int
+	// others are where the second node listens, and those after it.
+	others []node.Addresses
+}
+
+// NewDevCommand returns `flotilla dev`. See NewCommand for embedded.
+func NewDevCommand(env *term.Env, embedded *node.System) *cobra.Command {
+	opts := &devOptions{nodeOptions: nodeOptions{embedded: embedded}}
+	cmd := &cobra.Command{
+		Use:   "dev",
+		Short: "Run a node, or a small cluster, on this machine, with a tenant to try it",
+		Long: `Runs a durable node on this machine with a tenant "dev", a namespace
+"default" and an API key, and prints how to use it. A second start with the
+same data directory keeps the data. With --nodes 3 it runs three nodes, each
+with its own directory and ports, which replicate everything. --listen-api,
+--listen-ops, --listen-etcd and --listen-sqs take an address for each of them, by
+comma; those that have none take free ports.
+
+Every flag can also be set in the environment (FLOTILLA_LISTEN_API for
+--listen-api) or in the YAML file that --config names (listen_api).`,
+		Example: `  $ flotilla dev
+  $ flotilla dev --data-dir /tmp/flotilla --listen-api 127.0.0.1:0
+  $ flotilla dev --data-dir /tmp/three --nodes 3
+  $ flotilla dev --data-dir /tmp/two --nodes 2 --listen-api 127.0.0.1:7700,127.0.0.1:7710`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			opts.config.EtcdPortOptional = !cmd.Flags().Changed(listenEtcdFlag)
+			opts.apply(&opts.config)
+			opts.config.Name = "dev"
+			if err := errors.Join(opts.checkNodes(), opts.divideAddresses()); err != nil {
+				return exit.Usage(err)
+			}
+			return withLogging(env, &opts.nodeOptions, &opts.config, func(env *term.Env) error { return runDev(cmd.Context(), env, opts) })
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&opts.config.DataDir, "data-dir", target.DataDirDefault, "directory of the nodes' data")
+	f.IntVar(&opts.nodes, "nodes", 1, "how many nodes to run; fixed by the first start")
+	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "shards that hold namespaces: more than there are adds some, fewer is refused (default 4 in a new directory, else those there are)")
+	bindAddresses(f, &opts.config.Addresses)
+	bindEtcdTLS(f, &opts.config.TLS)
+	opts.config.AllowOrigins = []string{"tenants"} // else 'flotilla origin set' does nothing here
+	opts.bind(f, &opts.config, slog.LevelWarn)
+	return cmd
+}
+
+// checkNodes refuses another number of nodes than the directory has, and chooses
+// how many shards a new one has.
+func (o *devOptions) checkNodes() error {
+	if o.nodes < 1 || o.nodes > devClusterMax {
+		return fmt.Errorf("--nodes is %d, and takes 1 to %d", o.nodes, devClusterMax)
+	}
+	entries, err := os.ReadDir(o.config.DataDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("--data-dir: %w", err)
+	}
+	found := 0
+	for _, e := range entries {
+		if _, ok, _ := datadir.Recorded(filepath.Join(o.config.DataDir, e.Name())); ok && strings.HasPrefix(e.Name(), "n") {
+			found++
+		}
+	}
+	if _, ok, _ := datadir.Recorded(o.config.DataDir); ok {
+		found = 1
+	}
+	if found == 0 && o.config.DataShards == 0 {
+		o.config.DataShards = DevShards
+	}
+	if found != 0 && found != o.nodes {
+		return fmt.Errorf("--nodes is %d, but the first start of %s made %d: say --nodes %d, or use another directory", o.nodes, o.config.DataDir, found, found)
+	}
+	return nil
+}
+
+// divideAddresses gives each node its own of the addresses that are separated by commas.
+func (o *devOptions) divideAddresses() error {
+	if o.nodes > 1 && o.nodes <= devClusterMax {
+		o.others = make([]node.Addresses, o.nodes-1)
+	}
+	for _, port := range []struct {
+		flag string
+		of   func(*node.Addresses) *string
+	}{
+		{"listen-api", func(a *node.Addresses) *string { return &a.ListenAPI }},
+		{"listen-ops", func(a *node.Addresses) *string { return &a.ListenOps }},
+		{listenEtcdFlag, func(a *node.Addresses) *string { return &a.ListenEtcd }},
+		{"listen-sqs", func(a *node.Addresses) *string { return &a.ListenSQS }},
+	} {
+		if port.flag == "listen-sqs" && o.config.ListenSQS == "" {
+			continue
+		}
+		given := strings.Split(*port.of(&o.config.Addresses), ",")
+		if len(given) > len(o.others)+1 {
+			return fmt.Errorf("--%s has %d addresses, and --nodes is %d", port.flag, len(given), o.nodes)
+		}
+		*port.of(&o.config.Addresses) = strings.TrimSpace(given[0])
+		for i := range o.others {
+			if *port.of(&o.others[i]) = "127.0.0.1:0"; i+1 < len(given) {
+				*port.of(&o.others[i]) = strings.TrimSpace(given[i+1])
+			}
+		}
+	}
+	errs := []error{o.config.WithDefaults().Validate()}
+	for _, addresses := range o.others {
+		other := o.config
+		other.Addresses = addresses
+		if err := other.WithDefaults().Validate(); err != nil && errs[0] == nil {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func runDev(ctx context.Context, env *term.Env, opts *devOptions) error {
+	cfg := opts.config
+	defer TuneRuntime(env, opts.embedded, &cfg, opts.nodes)()
+	cfg.Etcd.Anonymous = &etcd.Anonymous{Tenant: devTenant, Namespace: tenancy.DefaultNamespace}
+	cfg.Etcd.Reflection = true
+	cfg.Bootstrap = true
+	var err error
+	if opts.nodes > 1 {
+		err = runDevCluster(ctx, env, cfg, opts.others)
+	} else {
+		err = node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error { return devReady(ctx, env, cfg.DataDir, n) })
+	}
+	if err == nil {
+		term.Writeln(env.Err, "flotilla stopped; the data is kept")
+	}
+	return err
+}
+
+// devReady makes the tenant, and tells how to use it.
+func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node.Node) error {
+	file := filepath.Join(dataDir, target.DevFile)
+	info, err := prepareTenant(ctx, nodes[0], devTenant, file)
+	if err != nil {
+		return fmt.Errorf("prepare the dev tenant: %w", err)
+	}
+	if info.OperatorFile, err = filepath.Abs(nodes[0].OperatorFile()); err != nil {
+		return err
+	}
+	if len(nodes) > 1 {
+		for _, n := range nodes {
+			info.APIURLs, info.EtcdURLs = append(info.APIURLs, n.APIURL()), append(info.EtcdURLs, n.EtcdURL())
+		}
+	}
+	for _, n := range nodes {
+		if n.SQSURL() != "" {
+			info.SQSURLs = append(info.SQSURLs, n.SQSURL())
+		}
+	}
+	if err := target.WriteTenantFile(file, info); err != nil {
+		return err
+	}
+	header, err := filepath.Abs(filepath.Join(dataDir, headerFile))
+	if err != nil {
+		return err
+	}
+	if err := target.WriteSecret(header, []byte("Authorization: Bearer "+info.APIKey+"\n")); err != nil {
+		return err
+	}
+	if err := target.SaveDevNode(file); err != nil {
+		env.Notef("other commands will not find this node by themselves: %s", err)
+	}
+	return printDev(env, info, dataDir, header)
+}
+
+func printDev(env *term.Env, info target.TenantFile, dataDir, header string) error {
+	key := info.APIKey
+	if !env.Terminal { // others may read logs
+		key = "$(cut -d ' ' -f 3 " + term.ShellQuote(header) + ")"
+	}
+	apis, etcds := info.APIURL, info.EtcdURL
+	if len(info.APIURLs) > 0 {
+		apis, etcds = strings.Join(info.APIURLs, ","), strings.Join(info.EtcdURLs, ",")
+	}
+	var sqs string // a part of the format
+	if len(info.SQSURLs) > 0 {
+		sqs = "  SQS        %[11]s   ('key create --aws' gives a pair)\n"
+	}
+	var trust string // likewise
+	if strings.HasPrefix(info.EtcdURL, "https://") {
+		trust = " --cacert=CA-FILE"
+	}
+	err := env.Printf(`flotilla is ready
+
+  API        %[8]s
+  console    %[1]s/console/
+  etcd v3    %[7]s
+`+sqs+`  operators  %[2]s   (/console/ /readyz /status /metrics /debug/pprof)
+  tenant     %[3]s, namespace %[4]s
+  data       %[6]s
+
+In another terminal:
+
+  export FLOTILLA_API_URL=%[1]s
+  export FLOTILLA_API_KEY=%[5]s
+  curl -H @%[9]s -X PUT --data-binary hello $FLOTILLA_API_URL/v1/kv/greeting
+  curl -H @%[9]s $FLOTILLA_API_URL/v1/kv/greeting
+  %[10]s kv get greeting
+  etcdctl --endpoints=%[7]s`+trust+` get greeting
+
+Ctrl-C stops it.
+`, info.APIURL, info.OpsURL, info.Tenant, info.Namespace, key, dataDir, etcds, apis, term.ShellQuote(header), term.ProgramName(os.Args[0]), strings.Join(info.SQSURLs, ","))
+	return err
+}
+
+// runDevCluster runs several nodes in this process, as others would run them in
+// one process each. The first one listens where the configuration says.
+func runDevCluster(ctx context.Context, env *term.Env, cfg node.Config, others []node.Addresses) error {
+	count := len(others) + 1
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	cfg.Log = slog.New(untilStop{cfg.Log.Handler(), ctx.Done()})
+	configs, err := devConfigs(ctx, cfg, others)
+	if err != nil {
+		return err
+	}
+	nodes := make([]*node.Node, count)
+	errs := make([]error, count)
+	var starting, running sync.WaitGroup
+	starting.Add(count)
+	for i := range configs {
+		running.Go(func() {
+			started := sync.OnceFunc(starting.Done)
+			defer started()
+			errs[i] = node.Run(ctx, configs[i], func(ctx context.Context, n *node.Node) error {
+				nodes[i] = n
+				started()
+				return nil
+			})
+			if errs[i] != nil {
+				stop() // one that fails ends them all
+			}
+		})
+	}
+	starting.Wait()
+	var ready error
+	if ctx.Err() == nil {
+		ready = devReady(ctx, env, cfg.DataDir, nodes...)
+	}
+	if ready != nil {
+		stop()
+	}
+	running.Wait()
+	return errors.Join(errors.Join(errs...), ready)
+}
+
+// untilStop lets errors alone through once the nodes stop: they do so together, and
+// each would warn that it does not reach the others any more.
+type untilStop struct {
+	slog.Handler
+
+	stops <-chan struct{}
+}
+
+// Enabled implements slog.Handler.
+func (h untilStop) Enabled(ctx context.Context, level slog.Level) bool {
+	select {
+	case <-h.stops:
+		return level >= slog.LevelError
+	default:
+		return h.Handler.Enabled(ctx, level)
+	}
+}
+
+// WithAttrs implements slog.Handler.
+func (h untilStop) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return untilStop{h.Handler.WithAttrs(attrs), h.stops}
+}
+
+// WithGroup implements slog.Handler.
+func (h untilStop) WithGroup(name string) slog.Handler {
+	return untilStop{h.Handler.WithGroup(name), h.stops}
+}
+
+// devConfigs are the configurations of the nodes. All know of each other's peer
+// ports, which may be other ones than at an earlier start.
+func devConfigs(ctx context.Context, cfg node.Config, others []node.Addresses) ([]node.Config, error) {
+	count := len(others) + 1
+	ports, err := freePorts(ctx, 2*count)
+	if err != nil {
+		return nil, err
+	}
+	configs := make([]node.Config, count)
+	for i := range configs {
+		c := cfg
+		c.Name = fmt.Sprintf("n%d", i+1)
+		c.DataDir = filepath.Join(cfg.DataDir, c.Name)
+		c.ListenPeer, c.ListenRaft = ports[2*i], ports[2*i+1]
+		if i > 0 {
+			c.Bootstrap = false
+			c.ListenAPI, c.ListenOps, c.ListenEtcd, c.AdvertiseEtcd = others[i-1].ListenAPI, others[i-1].ListenOps, others[i-1].ListenEtcd, ""
+			c.ListenSQS = others[i-1].ListenSQS
+			c.Join = []string{ports[0]}
+		}
+		configs[i] = c
+	}
+	return configs, nil
+}
+
+// Ports are chosen below those that systems give to connections: until a node listens on its
+// own, another one's connection could take it.
+const (
+	devPortsFrom = 10_000
+	devPortsTo   = 20_000
+	// devPortsTried bounds how many ports are tried that are taken.
+	devPortsTried = 1000
+)
+
+// freePorts finds loopback addresses that nobody listens on.
+func freePorts(ctx context.Context, count int) ([]string, error) {
+	var addresses []string
+	var lc net.ListenConfig
+	for taken := 0; len(addresses) < count; {
+		port := devPortsFrom + rand.N(devPortsTo-devPortsFrom) //nolint:gosec // chance, not secrecy
+		listener, err := lc.Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
+		if err != nil {
+			if taken++; taken == devPortsTried {
+				return nil, fmt.Errorf("find a free port: %w", err)
+			}
+			continue
+		}
+		defer listener.Close() // all at the end, so that they differ
+		addresses = append(addresses, listener.Addr().String())
+	}
+	return addresses, nil
+}

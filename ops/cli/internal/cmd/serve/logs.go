@@ -1,0 +1,204 @@
+package serve
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"google.golang.org/grpc/grpclog"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/lossy"
+	"github.com/flotillakv/flotilla/ops/node"
+)
+
+// withLogging runs a command that serves others, who must not feel it when nobody reads what
+// the command prints: a log collector that is stopped closes the pipe, which would end
+// the process by SIGPIPE, or leaves it full, and the log of a full disk cannot be written.
+// The access log goes the same way; it is nil if there is to be none.
+func withLogging(env *term.Env, o *nodeOptions, cfg *node.Config, run func(*term.Env) error) error {
+	out, errs := lossy.New(env.Out, o.logFormat.lostLines), lossy.New(env.Err, o.logFormat.lostLines)
+	defer closeAll(out, errs)
+	if o.embedded == nil {
+		signal.Ignore(syscall.SIGPIPE)
+		// What libraries print by themselves goes the same way.
+		log.SetOutput(o.logFormat.library(errs))
+		if o.logFormat == formatJSON {
+			log.SetFlags(0)
+		}
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, o.logFormat.library(errs)))
+	}
+	nonblocking := *env
+	nonblocking.Out, nonblocking.Err = out, errs
+	switch o.accessLog {
+	case "":
+	case "-":
+		cfg.AccessLog = jsonLines{errs}
+	default:
+		file, err := openLogFile(o.accessLog)
+		if err != nil {
+			return fmt.Errorf("--access-log: %w", err)
+		}
+		access := lossy.New(file, formatJSON.lostLines)
+		defer closeAll(access)
+		cfg.AccessLog = jsonLines{access}
+	}
+	cfg.Log = slog.New(o.logFormat.handler(errs, o.logLevel))
+	return run(&nonblocking)
+}
+
+// closeAll waits for last lines, of all writers together no longer than of one.
+func closeAll(writers ...*lossy.Writer) {
+	var closing sync.WaitGroup
+	for _, w := range writers {
+		closing.Go(func() { w.Close(exit.FlushTimeout) })
+	}
+	closing.Wait()
+}
+
+// logFormat is --log-format; empty is text.
+type logFormat string
+
+const (
+	formatText logFormat = "text"
+	formatJSON logFormat = "json"
+)
+
+// String implements pflag.Value.
+func (f *logFormat) String() string {
+	if *f == "" {
+		return string(formatText)
+	}
+	return string(*f)
+}
+
+// Set implements pflag.Value.
+func (f *logFormat) Set(name string) error {
+	if *f = logFormat(strings.ToLower(name)); *f != formatText && *f != formatJSON {
+		return errors.New("takes text or json")
+	}
+	return nil
+}
+
+// Type implements pflag.Value.
+func (*logFormat) Type() string { return "format" }
+
+// handler writes log lines in the format.
+func (f logFormat) handler(to io.Writer, least slog.Level) slog.Handler {
+	options := &slog.HandlerOptions{Level: least}
+	if f == formatJSON {
+		return slog.NewJSONHandler(jsonLines{to}, options)
+	}
+	return slog.NewTextHandler(to, options)
+}
+
+// jsonLines writes JSON in which nothing commands a terminal that shows it.
+type jsonLines struct{ to io.Writer }
+
+// Write implements io.Writer.
+func (l jsonLines) Write(lines []byte) (int, error) {
+	if _, err := l.to.Write(term.EscapeJSON(lines)); err != nil {
+		return 0, err //nolint:wrapcheck // it is the writer's
+	}
+	return len(lines), nil
+}
+
+// lostLines is the log line that tells how many others are missing.
+func (f logFormat) lostLines(lines int) []byte {
+	var line bytes.Buffer
+	slog.New(f.handler(&line, slog.LevelWarn)).Warn("lines are missing here: nobody read them, or there was no room", "lines", lines)
+	return line.Bytes()
+}
+
+// library is where libraries print by themselves: as text, or each line as one in JSON, so that
+// what reads the log understands all of it.
+func (f logFormat) library(to io.Writer) io.Writer {
+	if f != formatJSON {
+		return to
+	}
+	return libraryLines{slog.New(f.handler(to, slog.LevelWarn))}
+}
+
+type libraryLines struct{ log *slog.Logger }
+
+// Write implements io.Writer.
+func (l libraryLines) Write(lines []byte) (int, error) {
+	for line := range bytes.Lines(lines) {
+		l.log.Warn("a library has printed something", "text", string(bytes.TrimSpace(line)))
+	}
+	return len(lines), nil
+}
+
+// rotationCheckInterval is how often a log file is looked for under its name, at most.
+const rotationCheckInterval = time.Second
+
+// logFile is a file that is made anew when it was moved away, as those do who rotate logs. One
+// goroutine writes it.
+type logFile struct {
+	path    string
+	file    *os.File // nil if it could not be made anew
+	checked time.Time
+}
+
+func openLogFile(path string) (*logFile, error) {
+	if strings.HasPrefix(path, "--") { // it was taken for the value of the flag before it, and would be missing
+		return nil, exit.Usagef("%q is a flag and no file: name the file first, or write ./%s if it is called so", path, path)
+	}
+	l := &logFile{path: path}
+	return l, l.open()
+}
+
+func (l *logFile) open() (err error) {
+	l.checked = time.Now()
+	if l.file, err = os.OpenFile(l.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600); err != nil {
+		l.file = nil
+		return fmt.Errorf("open a log: %w", err)
+	}
+	return nil
+}
+
+// isCurrent reports whether the file is still the one of its name.
+func (l *logFile) isCurrent() bool {
+	if l.file == nil {
+		return false
+	}
+	open, err := l.file.Stat()
+	if err != nil {
+		return false
+	}
+	named, err := os.Stat(l.path)
+	return err == nil && os.SameFile(open, named)
+}
+
+// Write implements io.Writer.
+func (l *logFile) Write(lines []byte) (int, error) {
+	if l.file == nil || time.Since(l.checked) >= rotationCheckInterval {
+		l.checked = time.Now()
+		if !l.isCurrent() {
+			if err := errors.Join(l.Close(), l.open()); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return l.file.Write(lines) //nolint:wrapcheck // its writer counts what is lost
+}
+
+// Close implements io.Closer.
+func (l *logFile) Close() error {
+	if l.file == nil {
+		return nil
+	}
+	err := l.file.Close()
+	l.file = nil
+	return err //nolint:wrapcheck // it names the file
+}

@@ -1,0 +1,91 @@
+package serve
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/node"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/auth"
+)
+
+// tenantTimeout is how long a node may take to make a tenant: a cluster that
+// starts has no leader at first.
+const tenantTimeout = time.Minute
+
+// prepareTenant makes a tenant, or finds the one of an earlier start, and writes
+// the file that tells how to reach it.
+func prepareTenant(ctx context.Context, n *node.Node, tenant tenancy.TenantID, path string) (target.TenantFile, error) {
+	ctx, cancel := context.WithTimeout(ctx, tenantTimeout)
+	defer cancel()
+	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + n.Name(), Procedure: "start"})
+	info := target.TenantFile{
+		APIURL: n.APIURL(), OpsURL: n.OpsURL(), EtcdURL: n.EtcdURL(), Tenant: string(tenant), Namespace: tenancy.DefaultNamespace,
+	}
+	cat := n.Catalog()
+	if err := ensureNamespace(ctx, cat, tenant); err != nil {
+		return info, err
+	}
+	key, err := usableKey(ctx, cat, path)
+	if err != nil {
+		return info, err
+	}
+	if info.APIKey = key; key == "" {
+		if info.APIKey, err = createKey(ctx, cat, tenant); err != nil {
+			return info, err
+		}
+	}
+	return info, target.WriteTenantFile(path, info)
+}
+
+// ensureNamespace makes a tenant and its default namespace. They are looked for
+// first, because an earlier start's are found also while the disk is full or the
+// tenant has all the namespaces that it may have.
+func ensureNamespace(ctx context.Context, cat *catalog.Catalog, tenant tenancy.TenantID) error {
+	_, err := cat.Route(ctx, tenant, tenancy.DefaultNamespace)
+	if !errors.Is(err, tenancy.ErrNamespaceNotFound) {
+		return err
+	}
+	var exists *tenancy.AlreadyExistsError
+	if err := cat.CreateTenant(ctx, tenant); err != nil && !errors.As(err, &exists) {
+		return err
+	}
+	_, err = cat.CreateNamespaces(ctx, tenant, []string{tenancy.DefaultNamespace}, tenancy.Limits{}.WithDefaults())
+	return err
+}
+
+// usableKey is the API key of an earlier start, or "" if it is of no use.
+func usableKey(ctx context.Context, cat *catalog.Catalog, path string) (string, error) {
+	earlier, err := target.ReadTenantFile(path)
+	if err != nil {
+		return "", nil //nolint:nilerr // a damaged file is written anew
+	}
+	key, err := auth.ParseAPIKey(earlier.APIKey)
+	if err != nil {
+		return "", nil //nolint:nilerr // likewise
+	}
+	record, err := cat.APIKey(ctx, key.ID())
+	if errors.Is(err, tenancy.ErrUnauthenticated) {
+		return "", nil
+	}
+	if err != nil || !key.Matches(record.SecretHash) {
+		return "", err
+	}
+	return earlier.APIKey, nil
+}
+
+func createKey(ctx context.Context, cat *catalog.Catalog, tenant tenancy.TenantID) (string, error) {
+	key, secret, err := auth.GenerateAPIKey(rand.Reader)
+	if err != nil {
+		return "", err
+	}
+	hash := key.Hash()
+	_, err = cat.CreateAPIKey(ctx, catalog.APIKey{
+		ID: key.ID(), Tenant: tenant, SecretHash: hash[:], Description: "first key",
+	})
+	return secret, err
+}

@@ -1,0 +1,334 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/child"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// registerOptions are those of `flotilla service register`.
+type registerOptions struct {
+	client   *api.ClientOptions
+	instance flotilla.Instance
+	ttl      time.Duration
+	check    healthCheck
+	command  []string
+}
+
+func newRegisterCommand(env *term.Env) *cobra.Command {
+	opts := &registerOptions{}
+	cmd := &cobra.Command{
+		Use:   "register NAME [flags] [-- COMMAND [ARG]...]",
+		Short: "Run a command as an instance of a service",
+		Long: `Runs a command, and registers it as an instance of a service for as long as it runs. Its exit
+status is that of the command. Without one the instance is there until this is ended.
+
+With a check the instance is critical, and left out by callers, until that succeeds for the
+first time and whenever it fails. When this is asked to end, the instance is removed before the
+command is asked to.
+
+While the server is away, or refuses for a time, the command runs and this goes on trying to
+register it.`,
+		Example: `  $ flotilla service register orders --port 8080 --check-http /healthz -- ./orders
+  $ flotilla service register db --address db1.internal --port 5432 --check-tcp`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			dash := cmd.ArgsLenAtDash()
+			if dash > 1 || dash < 0 && len(args) != 1 || dash == 0 || len(args) == 0 {
+				return cmdline.UsageError(cmd, errors.New("it takes the name of a service and, behind --, the command to run"))
+			}
+			opts.instance.Service, opts.command = args[0], args[1:]
+			if len(opts.command) > 0 {
+				if _, err := exec.LookPath(opts.command[0]); err != nil {
+					return exit.Usagef("there is nothing to run: %w", err)
+				}
+			}
+			outages := opts.client.LogOutages()
+			defer outages.Stop()
+			return opts.client.With(func(client *flotilla.Client, cfg flotilla.Config) error {
+				return opts.run(cmd.Context(), env, client, cmp.Or(cfg.URLs...))
+			})
+		},
+	}
+	f := cmd.Flags()
+	opts.client = api.BindNamespace(env, cmd)
+	f.StringVar(&opts.instance.ID, "id", "", "tells the instance apart from others of the service (default: made up)")
+	f.StringVar(&opts.instance.Address, "address", "", "the IP address or host name that others reach it at (default: that of this machine toward the API)")
+	f.IntVar(&opts.instance.Port, "port", 0, "the port that it listens on")
+	f.StringVar(&opts.instance.Zone, "zone", "", "where it runs; callers prefer instances of their own zone")
+	f.IntVar(&opts.instance.Weight, "weight", 0, "its share of the traffic beside the others, 1 to 1000 (100)")
+	config.OnCommandLine(f, "id", "weight")
+	f.StringVar(&opts.instance.Version, "version", "", "the version of the program")
+	f.StringToStringVar(&opts.instance.Metadata, "metadata", nil, "what else callers should know, as name=value")
+	f.DurationVar(&opts.ttl, "ttl", 15*time.Second, "after how long without a sign of this process the instance is gone")
+	opts.check.bind(f)
+	cmd.MarkFlagsMutuallyExclusive("check-tcp", "check-http", "check-command")
+	return cmd
+}
+
+// deregisterMax is how long a command that is asked to end is held up by removing its instance.
+const deregisterMax = 2 * time.Second
+
+func (o *registerOptions) run(ctx context.Context, env *term.Env, client *flotilla.Client, apiURL string) (err error) {
+	if o.instance.Address == "" {
+		if o.instance.Address, err = ownAddress(ctx, apiURL); err != nil {
+			return exit.Usagef("--address is needed: %w", err)
+		}
+	}
+	signals := child.CatchSignals(child.Signals()...)
+	defer signal.Stop(signals)
+	ctx = context.WithoutCancel(ctx) // signals are looked at here
+	if o.check.any() {
+		o.instance.Health, o.instance.HealthNote = flotilla.HealthCritical, "was not checked yet"
+	}
+	var command *child.Process // nil if there is none
+	if len(o.command) > 0 {
+		// It belongs to the process group of this process, so that a terminal treats both as it treats the command alone.
+		if command, err = child.Start(env, o.command, nil, child.GraceDefault, false); err != nil {
+			return err
+		}
+		defer command.Close()
+	}
+	return o.serve(ctx, env, client.Namespace(o.client.Namespace).Registry, command, signals)
+}
+
+// serve keeps the instance registered until its command ends or, if that is nil, until a signal comes.
+func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *flotilla.Registry, command *child.Process, signals <-chan os.Signal) error {
+	var reports <-chan child.Report
+	if command != nil {
+		reports = command.Reports
+	}
+	wanted, stop := context.WithCancel(ctx) // ends when the instance is to go
+	defer stop()
+	var registration *flotilla.Registration // may be read once registering has answered
+	registering := make(chan error, 1)      // nil from then on
+	go func(response chan<- error) {
+		var err error
+		registration, err = registry.Register(wanted, o.instance, &flotilla.RegisterOptions{TTL: o.ttl, Wait: true})
+		response <- err
+	}(registering)
+	var gone <-chan struct{}
+	remove := func() {
+		stop()
+		if registering != nil {
+			<-registering //nolint:errcheck // it was given up, and only its success needs undoing
+		}
+		registering, gone = nil, nil
+		o.deregister(ctx, env, registration)
+	}
+	for {
+		select {
+		case err := <-registering:
+			if err != nil {
+				if command != nil {
+					command.Stop()
+				}
+				return err
+			}
+			registering, gone = nil, registration.Done()
+			env.Notef("registered %s at %s", term.Quote(o.instance.Service), addressText(&o.instance))
+			if o.check.any() {
+				go o.check.run(wanted, env, o.instance, registration.SetHealth)
+			}
+		case s := <-signals:
+			remove()
+			if command == nil {
+				if s == syscall.SIGINT {
+					return exit.ErrInterrupted
+				}
+				return nil
+			}
+			command.Forward(s)
+		case report, ok := <-reports:
+			ended, err := command.Handle(report, ok)
+			if !ended {
+				continue
+			}
+			if registering != nil { // a mistake is reported however soon the command ends
+				select {
+				case refused := <-registering:
+					registering, err = nil, cmp.Or(refused, err)
+				case <-time.After(deregisterMax):
+				}
+			}
+			remove()
+			return err
+		case <-gone:
+			gone = nil
+			stop() // there is nothing to say of it any more
+			env.Notef("the instance is not registered any more: %s", exit.Describe(registration.Err()))
+			if command == nil {
+				return registration.Err()
+			}
+		}
+	}
+}
+
+// deregister removes the instance, unless it was never registered.
+func (o *registerOptions) deregister(ctx context.Context, env *term.Env, registration *flotilla.Registration) {
+	if registration == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, deregisterMax)
+	defer cancel()
+	if err := registration.Deregister(ctx); err != nil {
+		env.Notef("the instance is gone only after %v: %s", o.ttl, exit.Describe(err))
+	}
+}
+
+// ownAddress is the address of this machine that a node of the API sees.
+func ownAddress(ctx context.Context, apiURL string) (string, error) {
+	to, err := url.Parse(apiURL)
+	if err != nil {
+		return "", err
+	}
+	var dialer net.Dialer
+	conn, err := dialer.DialContext(ctx, "udp", net.JoinHostPort(to.Hostname(), cmp.Or(to.Port(), "443"))) // sends nothing
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	host, _, err := net.SplitHostPort(conn.LocalAddr().String())
+	return host, err
+}
+
+// healthCheck finds out whether an instance works.
+type healthCheck struct {
+	tcp            bool
+	http, command  string
+	every, timeout time.Duration
+}
+
+// startingEvery is how often it is looked whether an instance works that never has yet.
+const startingEvery = 250 * time.Millisecond
+
+func (c *healthCheck) bind(f *pflag.FlagSet) {
+	f.BoolVar(&c.tcp, "check-tcp", false, "it works while it takes connections")
+	f.StringVar(&c.http, "check-http", "", "it works while this path, or URL, is answered with a status of 200 to 399")
+	f.StringVar(&c.command, "check-command", "", "it works while this command, for sh, ends with the status 0")
+	f.DurationVar(&c.every, "check-every", 10*time.Second, "how often to check")
+	f.DurationVar(&c.timeout, "check-timeout", 5*time.Second, "how long a check may take")
+}
+
+func (c *healthCheck) any() bool { return c.tcp || c.http != "" || c.command != "" }
+
+// noteMax is how long a note may be, in bytes.
+const noteMax = 1000
+
+// run checks an instance again and again, and has say tell callers how it is whenever that changes.
+func (c *healthCheck) run(ctx context.Context, env *term.Env, instance flotilla.Instance, setHealth func(context.Context, flotilla.Health, string) error) {
+	stored, worked, failed := instance.HealthNote, false, ""
+	for next := time.NewTimer(0); ; {
+		select {
+		case <-ctx.Done():
+			next.Stop()
+			return
+		case <-next.C:
+		}
+		health, note := flotilla.HealthPassing, ""
+		if err := c.once(ctx, &instance); err != nil {
+			health, note = flotilla.HealthCritical, noteOf(err)
+		}
+		if worked = worked || note == ""; note != stored && ctx.Err() == nil {
+			switch err := setHealth(ctx, health, note); {
+			case ctx.Err() != nil:
+			case err == nil:
+				stored, failed = note, ""
+				if worked {
+					env.Notef("%s is %s %s", instance.Service, healthText(health), term.Quote(note))
+				}
+			case exit.Describe(err) != failed: // once, and not with each check
+				failed = exit.Describe(err)
+				env.Notef("callers do not know that %s is %s: %s", instance.Service, healthText(health), failed)
+			}
+		}
+		if worked {
+			next.Reset(c.every)
+		} else {
+			next.Reset(min(c.every, startingEvery))
+		}
+	}
+}
+
+// noteOf is the error of a check as the registry takes it: a text, which is cut between two characters.
+func noteOf(err error) string {
+	note := strings.ToValidUTF8(err.Error(), "?")
+	return strings.ToValidUTF8(note[:min(len(note), noteMax)], "")
+}
+
+// once checks an instance.
+func (c *healthCheck) once(ctx context.Context, i *flotilla.Instance) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	address := net.JoinHostPort(i.Address, strconv.Itoa(i.Port))
+	switch {
+	case c.tcp:
+		var dialer net.Dialer
+		conn, err := dialer.DialContext(ctx, "tcp", address)
+		if err != nil {
+			return errors.New("takes no connection at " + address)
+		}
+		return conn.Close()
+	case c.command != "":
+		command := exec.CommandContext(ctx, "sh", "-c", c.command) //nolint:gosec // it is what the user wants
+		var output prefixBuffer
+		command.Stdout, command.Stderr = &output, &output
+		command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGKILL) }
+		command.WaitDelay = time.Second
+		// ErrWaitDelay means that the command succeeded, but its output is still open.
+		if err := command.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+			line, _, _ := strings.Cut(strings.TrimSpace(string(output)), "\n")
+			return errors.New(strings.TrimSpace(fmt.Sprintf("the check failed (%v) %s", err, line)))
+		}
+		return nil
+	}
+	to := c.http
+	if strings.HasPrefix(to, "/") {
+		to = "http://" + address + to
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, to, nil)
+	if err != nil {
+		return err
+	}
+	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	response, err := client.Do(request)
+	if err != nil {
+		return errors.New("does not answer at " + to)
+	}
+	defer response.Body.Close()
+	if response.StatusCode < 200 || response.StatusCode > 399 {
+		return fmt.Errorf("answers with the status %d at %s", response.StatusCode, to)
+	}
+	return nil
+}
+
+// prefixBuffer keeps the beginning of what is written, however much that is.
+type prefixBuffer []byte
+
+// Write implements io.Writer.
+func (b *prefixBuffer) Write(p []byte) (int, error) {
+	*b = append(*b, p[:min(len(p), 2*noteMax-len(*b))]...)
+	return len(p), nil
+}

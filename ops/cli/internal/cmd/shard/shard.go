@@ -1,0 +1,249 @@
+// Package shard implements `flotilla shard`, which lists, checks, adds and removes shards.
+package shard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	placementcmd "github.com/flotillakv/flotilla/ops/cli/internal/cmd/placement"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/node"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+)
+
+// NewCommand returns `flotilla shard`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("shard", "See the shards of a cluster, add some and take some away",
+		newListCommand(env), newCheckCommand(env), newAddCommand(env), newRemoveCommand(env), newKeepCommand(env))
+}
+
+func newListCommand(env *term.Env) *cobra.Command {
+	return api.StatusCommand(env, &cobra.Command{
+		Use:   "list",
+		Short: "List the shards and where their replicas are, as a node knows it",
+		Long: `Lists the shards with their replicas by node: * marks the one that leads, and
+what is not a voter tells what it is. Only the node that is asked knows who
+leads, of the shards that it has a replica of.`,
+		Example: "  $ flotilla shard list",
+	}, printShards)
+}
+
+func printShards(out *output.Printer, status *node.Status) error {
+	if out.JSON {
+		return out.PrintJSON(status.Placements)
+	}
+	if len(status.Placements) == 0 {
+		return errors.New("the node does not know the shards yet: try again")
+	}
+	var rows [][]string
+	for _, placed := range status.Placements {
+		row := []string{output.Int(placed.Shard), "-", "-"}
+		leader := ""
+		for _, s := range status.Shards {
+			if s.Shard == placed.Shard {
+				leader, row[1], row[2] = s.LeaderNode, output.Int(s.Term), output.Int(s.Applied)
+			}
+		}
+		var replicas []string
+		for _, r := range placed.Replicas {
+			name := cmp.Or(r.NodeName, r.NodeID)
+			if r.NodeID == leader {
+				name += "*"
+			}
+			switch {
+			case r.NodeRemoved:
+				name += " (removed)"
+			case r.State != "voter":
+				name += " (" + strings.ReplaceAll(r.State, "_", " ") + ")"
+			}
+			replicas = append(replicas, name)
+		}
+		slices.Sort(replicas)
+		rows = append(rows, append(row, strings.Join(replicas, ", ")))
+	}
+	return out.PrintTable([]string{"SHARD", "TERM", "APPLIED", "REPLICAS"}, rows)
+}
+
+func newAddCommand(env *term.Env) *cobra.Command {
+	count := uint64(1)
+	return api.AdminCommand(env, &cobra.Command{
+		Use:   "add [COUNT]",
+		Short: "Add shards for namespaces",
+		Long: `Adds shards, one unless another number is given. New namespaces go to the shards that have the fewest; others go
+there with "placement move-namespace".`,
+		Example: "  $ flotilla shard add 4",
+		PreRunE: cmdline.Arg(0, &count, cmdline.Number(16, "%q is no number of shards")),
+	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+		added, err := client.AddShards(ctx, &adminv1.AddShardsRequest{Count: uint32(count)})
+		if err != nil {
+			return err
+		}
+		return out.PrintResult(added, "added: %s\n", strings.Trim(fmt.Sprint(added.GetShards()), "[]"))
+	})
+}
+
+func newRemoveCommand(env *term.Env) *cobra.Command {
+	var id uint64
+	return placementcmd.OperationCommand(env, &cobra.Command{
+		Use:   "remove SHARD",
+		Short: "Have the namespaces of a shard go to others, and take it away",
+		Long: `Has the namespaces of a shard move to the others while they are used, a few at a time, and takes the
+shard away when it is empty. It goes on if this command ends, and while nodes fail. "shard keep" stops it.`,
+		Example: "  $ flotilla shard remove 7 --wait",
+		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
+	}, &placementcmd.Operation{
+		Question: func(args []string) string {
+			return "Move all namespaces of shard " + args[0] + " to others, and take it away?"
+		},
+		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+			_, err := client.RemoveShard(ctx, &adminv1.RemoveShardRequest{Shard: id})
+			return "shard " + args[0] + " gives its namespaces to others, and is taken away then", err
+		},
+		Remaining: func(placement *adminv1.GetPlacementResponse, args []string) (left, all int) {
+			s := placementcmd.FindShard(placement, args[0])
+			if s == nil {
+				return 0, 1
+			}
+			r := s.GetRemoval() // the shard itself is the last to go
+			return int(r.GetLeft()) + 1, int(max(r.GetNamespaces(), r.GetLeft())) + 1
+		},
+	})
+}
+
+func newKeepCommand(env *term.Env) *cobra.Command {
+	var id uint64
+	return api.AdminAction(env, &cobra.Command{
+		Use: "keep SHARD", Short: "Keep a shard that is being taken away",
+		Example: "  $ flotilla shard keep 7",
+		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
+	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
+		_, err := client.KeepShard(ctx, &adminv1.KeepShardRequest{Shard: id})
+		return "shard " + args[0] + " stays", err
+	})
+}
+
+// checkedNode is the result of `shard check` for one node.
+type checkedNode struct {
+	Node          string `json:"node"`
+	NodeID        string `json:"node_id"`
+	VerifiedBytes uint64 `json:"verified_bytes"`
+	// Result is "intact", "repaired", "damaged" or "unchecked".
+	Result string `json:"result"`
+	Detail string `json:"detail,omitempty"`
+}
+
+func newCheckCommand(env *term.Env) *cobra.Command {
+	return api.LongAdminCommand(env, &cobra.Command{
+		Use:   "check [SHARD]",
+		Short: "Verify checksums and compare replicas now",
+		Long: `Scrubs the nodes that host a shard, or all nodes, one at a time. The shards of a node share their
+files, so each node verifies its whole store and Raft log. It then compares the stored rows of all
+its replicas with the other voters. Nodes also do this daily, at a slower pace.
+
+A node with a damaged file rebuilds its store from the other nodes. A replica whose rows differ from
+an agreeing quorum is saved in set-aside/ and replaced. Without such a quorum, all replicas keep
+serving, and reads can return different values. Start any stopped nodes, add a third node if there
+are only two, and check again. If no quorum agrees even then, restore the shard's namespaces from a
+backup.
+
+The command fails if a node is damaged or could not be checked completely. Raft logs in the legacy
+format cannot be checked, and rows are compared only from feature level 10 on.`,
+		Example: "  $ flotilla shard check\n  $ flotilla shard check 7",
+	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+		nodes, err := nodesToCheck(ctx, client, args)
+		if err != nil {
+			return err
+		}
+		if err := checkNodes(ctx, out.Env, client, nodes); err != nil {
+			return err
+		}
+		return printChecked(out, nodes)
+	})
+}
+
+func nodesToCheck(ctx context.Context, client api.AdminClient, args []string) (nodes []checkedNode, err error) {
+	ctx, cancel := context.WithTimeout(ctx, api.CallTimeout)
+	defer cancel()
+	placement, err := client.GetPlacement(ctx, &adminv1.GetPlacementRequest{})
+	if err != nil {
+		return nil, err
+	}
+	var shard *adminv1.PlacementShard
+	if len(args) == 1 {
+		if _, err := cmdline.ParseShard(args[0]); err != nil {
+			return nil, err
+		}
+		if shard = placementcmd.FindShard(placement, args[0]); shard == nil {
+			return nil, connect.NewError(connect.CodeNotFound, fmt.Errorf("shard %s does not exist: see `flotilla shard list`", args[0]))
+		}
+	}
+	for _, n := range placement.GetNodes() {
+		hosts := slices.ContainsFunc(shard.GetReplicas(), func(r *adminv1.PlacementReplica) bool { return r.GetNodeId() == n.GetId() })
+		if hosts || shard == nil && n.GetHosts() {
+			nodes = append(nodes, checkedNode{Node: n.GetName(), NodeID: n.GetId()})
+		}
+	}
+	return nodes, nil
+}
+
+// checkNodes scrubs the nodes, and fills in their results.
+func checkNodes(ctx context.Context, env *term.Env, client api.AdminClient, nodes []checkedNode) (err error) {
+	line := &output.ProgressLine{Env: env}
+	defer line.Clear()
+	for i := range nodes {
+		n := &nodes[i]
+		var progress *adminv1.CheckNodeResponse
+		for !progress.GetDone() { // the server waits before it responds
+			if progress != nil {
+				line.Update(fmt.Sprintf("checking %s (%d of %d): %s of %s", n.Node, i+1, len(nodes), output.ShortBytes(progress.GetReadBytes()), output.ShortBytes(progress.GetTotalBytes())))
+			}
+			limited, cancel := context.WithTimeout(ctx, api.CallTimeout)
+			progress, err = client.CheckNode(limited, &adminv1.CheckNodeRequest{NodeId: n.NodeID, Pass: progress.GetPass()})
+			if cancel(); err != nil {
+				return err
+			}
+		}
+		n.VerifiedBytes = progress.GetReadBytes()
+		n.Result, n.Detail = checkResult(progress)
+	}
+	return nil
+}
+
+func checkResult(done *adminv1.CheckNodeResponse) (result, detail string) {
+	switch {
+	case done.GetDamage() != "":
+		return "damaged", done.GetDamage()
+	case done.GetError() != "":
+		return "unchecked", done.GetError()
+	case done.GetRepaired() != "":
+		return "repaired", done.GetRepaired()
+	default:
+		return "intact", ""
+	}
+}
+
+func printChecked(out *output.Printer, nodes []checkedNode) error {
+	var failed error
+	var rows [][]string
+	for _, n := range nodes {
+		result := n.Result
+		if n.Detail != "" {
+			result += ": " + n.Detail
+		}
+		if n.Result == "damaged" || n.Result == "unchecked" {
+			failed = errors.New("some nodes are damaged or unchecked. A damaged node rebuilds itself if it can: follow that with `flotilla placement status`")
+		}
+		rows = append(rows, []string{n.Node, output.ShortBytes(n.VerifiedBytes), result})
+	}
+	return errors.Join(out.PrintEither(map[string]any{"nodes": nodes}, []string{"NODE", "VERIFIED", "RESULT"}, rows), failed)
+}

@@ -1,0 +1,194 @@
+package tenant
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+type setLimitsOptions struct {
+	limits limitFlags
+	plan   string
+	weight uint32
+	clear  bool
+	yes    *bool
+	flags  *pflag.FlagSet
+}
+
+func newSetLimitsCommand(env *term.Env) *cobra.Command {
+	o := &setLimitsOptions{}
+	cmd := &cobra.Command{
+		Use:   "set-limits NAME",
+		Short: "Set a tenant's plan, its own limits and its weight",
+		Long: `Sets what is given; the rest stays. Limits of its own take the place of the
+plan's, and 0 gives the plan's back. They hold within two seconds. A limit below
+what is stored already keeps the tenant from storing more; nothing is lost.
+The exception is a lower history_seconds, which deletes older history. On a
+terminal that requires confirmation, unless --yes is given.`,
+		Example: `  $ flotilla tenant set-limits acme --plan standard
+  $ flotilla tenant set-limits acme --limit stored_bytes_max=1073741824 --limit keys_max=0`,
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.plan, "plan", "", "free, standard or unlimited")
+	f.Uint32Var(&o.weight, "weight", 0, "share of a busy shard, as a multiple of others': 1 to 100")
+	f.BoolVar(&o.clear, "clear", false, "take all limits of its own away first")
+	o.limits.bind(f)
+	o.yes = cmdline.BindYes(cmd)
+	o.flags = cmd.Flags()
+	return api.AdminCommand(env, cmd, o.run)
+}
+
+func (o *setLimitsOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+	req := &adminv1.SetTenantLimitsRequest{Tenant: args[0]}
+	if o.flags.Changed("plan") {
+		req.Plan = new(o.plan)
+	}
+	if o.flags.Changed("weight") {
+		req.Weight = new(o.weight)
+	}
+	given, err := o.limits.parse()
+	if err != nil {
+		return err
+	}
+	if given != nil || o.clear {
+		if req.Limits, err = o.limits.merge(ctx, client, args[0], o.clear); err != nil {
+			return err
+		}
+	}
+	if !o.clear {
+		req.LimitNames = o.limits.names()
+	}
+	if req.Plan == nil && req.Weight == nil && req.GetLimits() == nil {
+		return exit.Usagef("nothing to set: give --plan, --limit, --weight or --clear")
+	}
+	if !*o.yes && out.Interactive() {
+		if err := confirmShorterHistory(ctx, out.Env, client, req); err != nil {
+			return err
+		}
+	}
+	response, err := client.SetTenantLimits(ctx, req)
+	if err != nil {
+		return err
+	}
+	o.limits.reportPlanLimits(out.Env, response.GetTenant())
+	return printTenant(out, response.GetTenant())
+}
+
+// confirmShorterHistory asks before new limits delete a part of a tenant's history.
+func confirmShorterHistory(ctx context.Context, env *term.Env, client api.AdminClient, req *adminv1.SetTenantLimitsRequest) error {
+	response, err := client.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: req.GetTenant()})
+	if err != nil {
+		return err
+	}
+	tenant := response.GetTenant()
+	plan, unknown := tenancy.PlanLimits(cmp.Or(req.GetPlan(), tenant.GetPlan()))
+	seconds := uint64(plan.Override(cmp.Or(req.GetLimits(), tenant.GetOwnLimits())).WithDefaults().HistorySeconds)
+	if unknown == nil && seconds < tenant.GetLimits().GetHistorySeconds() { // the cluster rejects an unknown plan
+		return env.ConfirmDelete(ctx, false, fmt.Sprintf("the history of %s that is older than %s", req.GetTenant(), time.Duration(seconds)*time.Second))
+	}
+	return nil
+}
+
+// limitFlags are limits of a tenant's own, as --limit name=value.
+type limitFlags struct{ given []string }
+
+func (l *limitFlags) bind(f *pflag.FlagSet) {
+	f.StringArrayVar(&l.given, "limit", nil, "a limit of its own as `name=value`, such as requests_per_second=500; plan or 0 gives the plan's back; can be given more often")
+	config.OnCommandLine(f, "limit")
+}
+
+// parse is the limits that were given; nil if none was.
+func (l *limitFlags) parse() (*flotillav1.Limits, error) {
+	if len(l.given) == 0 {
+		return nil, nil //nolint:nilnil // none
+	}
+	limits := &flotillav1.Limits{}
+	return limits, l.set(limits)
+}
+
+// names are the names of the given limits.
+func (l *limitFlags) names() (names []string) {
+	for _, text := range l.given {
+		name, _, _ := strings.Cut(text, "=")
+		names = append(names, name)
+	}
+	return names
+}
+
+// merge is the tenant's own limits with those that were given over them. Servers up to 0.2.0 ignore limit_names, and need all of them.
+func (l *limitFlags) merge(ctx context.Context, client api.AdminClient, tenant string, clear bool) (*flotillav1.Limits, error) {
+	limits := &flotillav1.Limits{}
+	if !clear {
+		response, err := client.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: tenant})
+		if err != nil {
+			return nil, err
+		}
+		proto.Merge(limits, response.GetTenant().GetOwnLimits())
+	}
+	return limits, l.set(limits)
+}
+
+func (l *limitFlags) set(limits *flotillav1.Limits) error {
+	message := limits.ProtoReflect()
+	fields := message.Descriptor().Fields()
+	for _, text := range l.given {
+		name, value, _ := strings.Cut(text, "=")
+		field := fields.ByName(protoreflect.Name(name))
+		if field == nil {
+			return exit.Usagef("--limit: there is no limit %q: it takes %s", name, strings.Join(limitNames(fields), ", "))
+		}
+		if value == "plan" {
+			value = "0"
+		}
+		number, err := strconv.ParseUint(value, 10, 63)
+		if err != nil {
+			return exit.Usagef("--limit: %s takes a whole number, or plan for what the plan says, not %q", name, value)
+		}
+		message.Set(field, protoreflect.ValueOfUint64(number))
+	}
+	return nil
+}
+
+// reportPlanLimits tells of limits that were given as 0, which for a rate looks like none at all, what the plan says.
+func (l *limitFlags) reportPlanLimits(env *term.Env, tenant *adminv1.Tenant) {
+	holds := tenant.GetLimits().ProtoReflect()
+	for _, text := range l.given {
+		name, value, _ := strings.Cut(text, "=")
+		if value != "0" && value != "plan" {
+			continue
+		}
+		limit := "none"
+		if n := holds.Get(holds.Descriptor().Fields().ByName(protoreflect.Name(name))).Uint(); n > 0 {
+			limit = output.Int(n)
+		}
+		env.Notef("%s is what the plan %s says: %s", name, tenant.GetPlan(), limit)
+	}
+}
+
+func limitNames(fields protoreflect.FieldDescriptors) []string {
+	var names []string
+	for i := range fields.Len() {
+		names = append(names, string(fields.Get(i).Name()))
+	}
+	slices.Sort(names)
+	return names
+}

@@ -1,0 +1,233 @@
+// Package tenant implements `flotilla tenant`, which manages tenants, their limits and their usage.
+package tenant
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+)
+
+// NewCommand returns `flotilla tenant`.
+func NewCommand(env *term.Env) *cobra.Command {
+	return cmdline.Group("tenant", "Create, limit, suspend and delete tenants, as an operator",
+		newCreateCommand(env), newListCommand(env), newGetCommand(env), newSetLimitsCommand(env),
+		newSuspendCommand(env), newResumeCommand(env), newDeleteCommand(env), newUsageCommand(env),
+		newBillCommand(env))
+}
+
+type createOptions struct {
+	tenant adminv1.NewTenant
+	limits limitFlags
+}
+
+func newCreateCommand(env *term.Env) *cobra.Command {
+	o := &createOptions{}
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a tenant with a namespace and an API key, and print the key once",
+		Example: `  $ flotilla tenant create acme --plan free
+  $ flotilla tenant create acme --limit requests_per_second=500 --weight 4`,
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.tenant.Plan, "plan", "", "free, standard or unlimited (default standard)")
+	f.StringVar(&o.tenant.Description, "description", "", "what operators call it")
+	f.Uint32Var(&o.tenant.Weight, "weight", 0, "share of a busy shard, as a multiple of others': 1 to 100 (default 1)")
+	f.BoolVar(&o.tenant.WithoutNamespace, "without-namespace", false, `leave out the namespace "default"`)
+	f.BoolVar(&o.tenant.WithoutKey, "without-key", false, "leave out the first API key")
+	o.limits.bind(f)
+	return api.AdminCommand(env, cmd, o.run)
+}
+
+func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+	var err error
+	o.tenant.Name = args[0]
+	if o.tenant.Limits, err = o.limits.parse(); err != nil {
+		return err
+	}
+	response, err := client.CreateTenants(ctx, &adminv1.CreateTenantsRequest{Tenants: []*adminv1.NewTenant{&o.tenant}})
+	if err != nil {
+		return err
+	}
+	made := response.GetResults()[0]
+	if failed := made.GetError(); failed != nil {
+		return connect.NewError(connect.Code(failed.GetCode()), errors.New(failed.GetMessage()))
+	}
+	if out.JSON {
+		return out.PrintJSON(made)
+	}
+	if made.GetSecret() != "" {
+		term.Writeln(out.Err, "This is the only time that the key is shown:")
+		return out.Println(made.GetSecret())
+	}
+	return out.Printf("%s is created\n", made.GetTenant().GetName())
+}
+
+func newListCommand(env *term.Env) *cobra.Command {
+	var removed bool
+	cmd := &cobra.Command{
+		Use: "list", Short: "List the tenants, or those that are gone",
+		Example: "  $ flotilla tenant list\n  $ flotilla tenant list --removed     # with the numbers that 'tenant usage' takes",
+	}
+	cmd.Flags().BoolVar(&removed, "removed", false, "list the tenants that were removed with their data, and whose usage is still kept")
+	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
+		if removed {
+			return printRemovedTenants(ctx, out, client)
+		}
+		bar, listed := output.NewProgressBar(out.Env), 0
+		list, err := api.AllPages(func(token string) ([]*adminv1.Tenant, string, error) {
+			ctx, cancel := context.WithTimeout(cmd.Context(), api.CallTimeout) // for each page: there may be millions
+			defer cancel()
+			page, err := client.ListTenants(ctx, &adminv1.ListTenantsRequest{PageToken: token})
+			listed += len(page.GetTenants())
+			bar.Count(listed, "tenants")
+			return page.GetTenants(), page.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		header := []string{"NAME", "STATE", "PLAN", "NAMESPACES", "KEYS", "CREATED", "DESCRIPTION"}
+		return output.Rows(out, list, header, func(t *adminv1.Tenant) []string {
+			return []string{
+				t.GetName(), tenantState(t), t.GetPlan(), output.Int(t.GetNamespaces()), output.Int(t.GetApiKeys()),
+				output.Timestamp(t.GetCreateTime()), term.Quote(t.GetDescription()),
+			}
+		})
+	})
+}
+
+func printRemovedTenants(ctx context.Context, out *output.Printer, client api.AdminClient) error {
+	list, err := api.AllPages(func(token string) ([]*adminv1.RemovedTenant, string, error) {
+		page, err := client.ListRemovedTenants(ctx, &adminv1.ListRemovedTenantsRequest{PageToken: token})
+		return page.GetTenants(), page.GetNextPageToken(), err
+	})
+	if err != nil {
+		return err
+	}
+	header := []string{"NUMBER", "NAME", "PLAN", "CREATED", "REMOVED", "DESCRIPTION"}
+	return output.Rows(out, list, header, func(t *adminv1.RemovedTenant) []string {
+		return []string{
+			output.Int(t.GetNumber()), t.GetName(), t.GetPlan(), output.Timestamp(t.GetCreateTime()), output.Timestamp(t.GetRemoveTime()),
+			term.Quote(t.GetDescription()),
+		}
+	})
+}
+
+func tenantState(t *adminv1.Tenant) string {
+	state := strings.ToLower(strings.TrimPrefix(t.GetState().String(), "TENANT_STATE_"))
+	if t.GetPurgeTime() != nil {
+		state += " until " + output.Timestamp(t.GetPurgeTime())
+	}
+	if t.GetRestoring() {
+		state += " until it is restored"
+	}
+	return state
+}
+
+func newGetCommand(env *term.Env) *cobra.Command {
+	cmd := &cobra.Command{Use: "get NAME", Short: "Show a tenant and its limits"}
+	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+		response, err := client.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: args[0]})
+		if err != nil {
+			return err
+		}
+		return printTenant(out, response.GetTenant())
+	})
+}
+
+// printTenant prints a tenant, its limits a line each; * marks those of its own.
+func printTenant(out *output.Printer, t *adminv1.Tenant) error {
+	if out.JSON {
+		return out.PrintJSON(t)
+	}
+	rows := [][]string{
+		{"name", t.GetName()},
+		{"number", output.Int(t.GetNumber())},
+		{"description", term.Quote(t.GetDescription())},
+		{"state", tenantState(t)},
+		{"created", output.Timestamp(t.GetCreateTime())},
+		{"plan", t.GetPlan()},
+		{"weight", output.Int(t.GetWeight())},
+		{"namespaces", output.Int(t.GetNamespaces())},
+		{"API keys", output.Int(t.GetApiKeys())},
+	}
+	limits, own := t.GetLimits().ProtoReflect(), t.GetOwnLimits().ProtoReflect()
+	for i := range limits.Descriptor().Fields().Len() {
+		field := limits.Descriptor().Fields().Get(i)
+		value := "no limit"
+		if limit := limits.Get(field).Uint(); limit != 0 {
+			value = output.Int(limit)
+		}
+		if own.Has(field) {
+			value += " *"
+		}
+		rows = append(rows, []string{string(field.Name()), value})
+	}
+	return out.PrintTable([]string{"WHAT", "VALUE"}, rows)
+}
+
+func newSuspendCommand(env *term.Env) *cobra.Command {
+	return stateCommand(env, "suspend NAME", "Refuse a tenant's credentials; its data stays", "is suspended",
+		func(ctx context.Context, client api.AdminClient, name string) (*adminv1.Tenant, error) {
+			response, err := client.SuspendTenant(ctx, &adminv1.SuspendTenantRequest{Tenant: name})
+			return response.GetTenant(), err
+		})
+}
+
+func newResumeCommand(env *term.Env) *cobra.Command {
+	return stateCommand(env, "resume NAME", "Let a tenant in again that is suspended or being deleted", "is resumed",
+		func(ctx context.Context, client api.AdminClient, name string) (*adminv1.Tenant, error) {
+			response, err := client.ResumeTenant(ctx, &adminv1.ResumeTenantRequest{Tenant: name})
+			return response.GetTenant(), err
+		})
+}
+
+func newDeleteCommand(env *term.Env) *cobra.Command {
+	var grace time.Duration
+	var yes bool
+	cmd := stateCommand(env, "delete NAME", "Delete a tenant: its data is removed after a grace period", "is deleted",
+		func(ctx context.Context, client api.AdminClient, name string) (*adminv1.Tenant, error) {
+			if grace <= shortGrace {
+				what := "the tenant " + name + " with all its data"
+				if grace > 0 {
+					what += " (after a grace period of only " + grace.String() + ")"
+				}
+				if err := env.ConfirmDelete(ctx, yes, what); err != nil {
+					return nil, err
+				}
+			}
+			response, err := client.DeleteTenant(ctx, &adminv1.DeleteTenantRequest{Tenant: name, Grace: durationpb.New(grace)})
+			return response.GetTenant(), err
+		})
+	cmd.Flags().DurationVar(&grace, "grace", 7*24*time.Hour, "how long it can be resumed, such as 7d, up to 90d; a plain number is seconds; for 1h or less a terminal asks first")
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete without asking, even with a short --grace")
+	return cmd
+}
+
+// stateCommand makes a command that does one thing to one tenant.
+func stateCommand(env *term.Env, use, short, done string, do func(context.Context, api.AdminClient, string) (*adminv1.Tenant, error)) *cobra.Command {
+	cmd := &cobra.Command{Use: use, Short: short}
+	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+		tenant, err := do(ctx, client, args[0])
+		if err != nil {
+			return err
+		}
+		if tenant.GetPurgeTime() != nil { // until when it can be resumed, which only the state tells
+			done += ": " + tenantState(tenant)
+		}
+		return out.PrintResult(tenant, "%s %s\n", tenant.GetName(), done)
+	})
+}
+
+// shortGrace is the longest delay of a deletion that still requires confirmation.
+const shortGrace = time.Hour

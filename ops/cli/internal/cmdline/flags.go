@@ -1,0 +1,194 @@
+package cmdline
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/config"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tenancy/timespan"
+)
+
+// Value returns a flag value that set parses. The help shows kind as its type and initial as its default.
+func Value(kind, initial string, set func(text string) error) pflag.Value {
+	return &funcValue{kind, initial, set}
+}
+
+type funcValue struct {
+	kind, text string
+	set        func(string) error
+}
+
+func (v *funcValue) String() string { return v.text }
+
+func (v *funcValue) Type() string { return v.kind }
+
+func (v *funcValue) Set(text string) error {
+	v.text = text
+	return v.set(text)
+}
+
+// BindFence adds --fence LOCK:TOKEN. The lock name may contain colons.
+func BindFence(f *pflag.FlagSet, fence **flotilla.Fence) {
+	f.Var(Value("lock:token", "", func(text string) error {
+		at := strings.LastIndexByte(text, ':')
+		token, err := strconv.ParseUint(text[at+1:], 10, 64)
+		if at < 1 || err != nil {
+			return errors.New("takes a lock and its fencing token, as in reports:7")
+		}
+		*fence = &flotilla.Fence{Lock: text[:at], Token: token}
+		return nil
+	}), "fence", "write only while the lock is held with this fencing token, as LOCK:TOKEN")
+}
+
+// BindYes is for commands that ask by sure.
+func BindYes(cmd *cobra.Command) *bool {
+	yes := cmd.Flags().Bool("yes", false, "go on without asking, as scripts do")
+	config.OnCommandLine(cmd.Flags(), "yes")
+	return yes
+}
+
+// BindPrefix gives a command that lists things the flag --prefix.
+func BindPrefix(cmd *cobra.Command, things string) *string {
+	prefix := cmd.Flags().String("prefix", "", "only "+things+" whose names begin with this")
+	config.OnCommandLine(cmd.Flags(), "prefix")
+	return prefix
+}
+
+// ByteSize is a flag for a number of bytes, such as 300MiB.
+type ByteSize uint64
+
+// ByteUnits returns the names of the units, each 1024 times the previous one.
+func ByteUnits() []string { return []string{"B", "KiB", "MiB", "GiB", "TiB"} }
+
+// String implements pflag.Value.
+func (b *ByteSize) String() string {
+	value, i := uint64(*b), 0
+	for ; i < len(ByteUnits())-1 && value >= 1024 && value%1024 == 0; i++ {
+		value /= 1024
+	}
+	return strconv.FormatUint(value, 10) + ByteUnits()[i]
+}
+
+// Set implements pflag.Value.
+func (b *ByteSize) Set(text string) error {
+	digits := strings.TrimRight(text, "BKMGTikmgtb")
+	unit := strings.ToLower(strings.TrimPrefix(text, digits))
+	value, err := strconv.ParseFloat(digits, 64)
+	i := slices.IndexFunc(ByteUnits(), func(name string) bool {
+		name = strings.ToLower(name)
+		return unit == name || unit == name[:1] && unit != "b"
+	})
+	if unit == "" {
+		i = 0
+	}
+	if err != nil || i < 0 || !(value >= 0 && value*float64(uint64(1)<<(10*i)) <= 1<<50) {
+		return errors.New("takes a number of bytes such as 300MiB or 2GiB")
+	}
+	*b = ByteSize(value * float64(uint64(1)<<(10*i)))
+	return nil
+}
+
+// Type implements pflag.Value.
+func (b *ByteSize) Type() string { return "bytes" }
+
+// duration is a flag for a time that takes days, weeks and plain seconds, too.
+type duration struct{ pflag.Value }
+
+// Set implements pflag.Value.
+func (d duration) Set(text string) error {
+	parsed, err := timespan.Parse(text)
+	if err != nil {
+		return err
+	}
+	return d.Value.Set(parsed.String())
+}
+
+// ExtendDurations makes all duration flags accept the syntax of package timespan.
+func ExtendDurations(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Value.Type() == "duration" {
+			f.Value = duration{f.Value}
+			if f.DefValue == "0s" {
+				f.DefValue = "0" // which help leaves out, as it does with numbers
+			}
+		}
+	})
+}
+
+// PastTime is a flag for a time in the past: a date and time, or how long ago it was.
+type PastTime struct {
+	time.Time
+	// Ago is 0 unless the time was given relative to now.
+	Ago time.Duration
+}
+
+// The spellings of a time of the calendar; those without a zone are by the clock of this machine.
+//
+//nolint:gochecknoglobals // a table that nothing changes
+var timeLayouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
+
+// String implements pflag.Value.
+func (m *PastTime) String() string {
+	if m.IsZero() {
+		return ""
+	}
+	return m.Format(time.RFC3339)
+}
+
+// Type implements pflag.Value.
+func (*PastTime) Type() string { return "time" }
+
+// Set implements pflag.Value.
+func (m *PastTime) Set(text string) error {
+	text = strings.TrimSpace(text)
+	if ago, err := timespan.Parse(strings.TrimSpace(strings.TrimSuffix(text, "ago"))); err == nil && ago > 0 {
+		m.Time, m.Ago = time.Now().Add(-ago), ago
+		return nil
+	}
+	day, rest, hasTime := strings.Cut(strings.ToUpper(text), " ")
+	if hasTime {
+		day += "T" + strings.ReplaceAll(rest, " ", "")
+	}
+	if local, isUTC := strings.CutSuffix(day, "UTC"); isUTC {
+		day = local + "Z"
+	}
+	for _, layout := range timeLayouts {
+		if at, err := time.ParseInLocation(layout, day, time.Local); err == nil {
+			m.Time, m.Ago = at, 0
+			return nil
+		}
+	}
+	return fmt.Errorf("%q is no time: write one like 2026-12-20T11:42:00Z, or 2h for two hours ago", text)
+}
+
+// ParseTime reads the value of a flag for a moment that may be to come; one that is not given stays as it is.
+func ParseTime(flag, text string, to *time.Time) (err error) {
+	if text == "" {
+		return nil
+	}
+	if *to, err = time.Parse(time.RFC3339, text); err != nil {
+		return exit.Usagef("--%s %q is no moment such as 2030-01-31T08:00:00Z", flag, text)
+	}
+	return nil
+}
+
+// Expiry is the time that --expires, a time from now on, says; absent if it is 0.
+func Expiry(after time.Duration) (*timestamppb.Timestamp, error) {
+	switch {
+	case after < 0:
+		return nil, exit.Usagef("--expires is %s, and takes a time from now on, such as 720h", after)
+	case after == 0:
+		return nil, nil //nolint:nilnil // none
+	}
+	return timestamppb.New(time.Now().Add(after)), nil
+}

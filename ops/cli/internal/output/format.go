@@ -1,0 +1,106 @@
+package output
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+)
+
+// Int formats an integer in decimal.
+func Int[T ~int | ~int64 | ~uint32 | ~uint64](n T) string { return fmt.Sprintf("%d", n) }
+
+// Time formats a time as RFC 3339 in UTC.
+func Time(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// Timestamp is a time in a table, as RFC 3339 in UTC; - if there is none.
+func Timestamp(t *timestamppb.Timestamp) string {
+	if t == nil {
+		return "-"
+	}
+	return t.AsTime().Format(time.RFC3339)
+}
+
+// ShortBytes is a number of bytes for people to read.
+func ShortBytes(bytes uint64) string {
+	return scaled(float64(bytes), 1024, cmdline.ByteUnits())
+}
+
+// ShortNumber is a number in four characters at most.
+func ShortNumber(n float64) string { return scaled(n, 1000, []string{"", "k", "M", "G", "T"}) }
+
+// scaled is a number in the unit in which it has the fewest digits. Each unit is as many of the one before as step says.
+func scaled(n, step float64, units []string) string {
+	i, decimals := 0, 0
+	for ; i < len(units)-1 && n >= step-0.5; i++ {
+		n /= step
+	}
+	if n < 9.95 && i > 0 {
+		decimals = 1
+	}
+	return strconv.FormatFloat(n, 'f', decimals, 64) + units[i]
+}
+
+// Gauge draws how much is done of all.
+func Gauge(done, all int) string {
+	const width = 20
+	filled := 0
+	if all > 0 {
+		filled = min(max(done, 0)*width/all, width)
+	}
+	return strings.Repeat("█", filled) + strings.Repeat("░", width-filled)
+}
+
+// BarWidth is the width of the longest bar.
+const BarWidth = 24
+
+// Bar is as long as a value is of the greatest one, in eighths of a cell; one that is
+// not 0 shows.
+func Bar(value, most uint64) string {
+	if value == 0 {
+		return ""
+	}
+	eighths := max(1, int(float64(value)/float64(most)*BarWidth*8+0.5))
+	text := strings.Repeat("█", eighths/8)
+	if rest := eighths % 8; rest > 0 {
+		text += string(rune('█' + 8 - rest))
+	}
+	return text
+}
+
+// Bytes is a number of bytes with a unit.
+func Bytes(bytes float64) string {
+	units := append(cmdline.ByteUnits(), "PiB")
+	i := 0
+	for bytes >= 1024 && i < len(units)-1 {
+		bytes /= 1024
+		i++
+	}
+	if i == 0 {
+		return fmt.Sprintf("%.0f B", bytes)
+	}
+	return fmt.Sprintf("%.1f %s", bytes, units[i])
+}
+
+// Ranges spells numbers that grow, such as 0-3,7.
+func Ranges(numbers []int) string {
+	var text strings.Builder
+	for i := 0; i < len(numbers); i++ {
+		first := i
+		for i+1 < len(numbers) && numbers[i+1] == numbers[i]+1 {
+			i++
+		}
+		if text.Len() > 0 {
+			text.WriteByte(',')
+		}
+		text.WriteString(Int(numbers[first]))
+		if i > first {
+			fmt.Fprintf(&text, "-%d", numbers[i])
+		}
+	}
+	return text.String()
+}

@@ -1,0 +1,101 @@
+package output
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"reflect"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+)
+
+// JSON writes value as one line of JSON. Protobuf messages are encoded as in the API.
+func JSON(w io.Writer, value any) error {
+	if message, ok := value.(proto.Message); ok {
+		text, err := protoJSON.Marshal(message)
+		if err != nil {
+			return fmt.Errorf("print an answer: %w", err)
+		}
+		value = json.RawMessage(text)
+	}
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(value); err != nil {
+		return err
+	}
+	_, err := w.Write(term.EscapeJSON(text.Bytes()))
+	return err
+}
+
+// Protos prints messages as one JSON array.
+func Protos[M proto.Message](w io.Writer, list []M) error {
+	encoded := make([]json.RawMessage, len(list))
+	for i, message := range list {
+		text, err := protoJSON.Marshal(message)
+		if err != nil {
+			return fmt.Errorf("print an answer: %w", err)
+		}
+		encoded[i] = text
+	}
+	return JSON(w, encoded)
+}
+
+// protoJSON spells messages as the API does.
+//
+//nolint:gochecknoglobals // a constant in all but its type
+var protoJSON = protojson.MarshalOptions{UseProtoNames: true}
+
+// An Object is an answer as commands print it in JSON: its members in this order. Numbers of 64 bits are texts in it, as in
+// the API; times and durations are as people write them, and bytes are a text if they are one, or else in base64.
+type Object []Member
+
+// A Member whose name ends with "?" is left out if it has no value.
+type Member = struct {
+	Name  string
+	Value any
+}
+
+// MarshalJSON implements json.Marshaler.
+func (o Object) MarshalJSON() ([]byte, error) {
+	text := bytes.NewBufferString("{")
+	encoder := json.NewEncoder(text)
+	encoder.SetEscapeHTML(false)
+	for _, m := range o {
+		name, optional := strings.CutSuffix(m.Name, "?")
+		if v := reflect.ValueOf(m.Value); optional && (v.IsZero() || (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0) {
+			continue
+		}
+		value := m.Value
+		switch v := value.(type) {
+		case uint64:
+			value = Int(v)
+		case int64:
+			value = Int(v)
+		case time.Time:
+			value = Time(v)
+		case time.Duration:
+			value = v.String()
+		case []byte:
+			if value = string(v); !utf8.Valid(v) {
+				name, value = name+"_base64", v
+			}
+		}
+		if text.Len() > 1 {
+			text.WriteByte(',')
+		}
+		fmt.Fprintf(text, "%q:", name)
+		if err := encoder.Encode(value); err != nil {
+			return nil, err
+		}
+	}
+	text.WriteByte('}')
+	return text.Bytes(), nil
+}

@@ -1,0 +1,169 @@
+// Package output prints results as tables or JSON, and shows the progress of long operations.
+package output
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+)
+
+// A Printer writes a command's result to stdout in the format that -o selects.
+type Printer struct {
+	*term.Env
+	// JSON is set by -o json.
+	JSON bool
+}
+
+// Bind adds the -o flag to cmd, and returns the printer that it controls.
+func Bind(env *term.Env, cmd *cobra.Command) *Printer {
+	p := &Printer{Env: env}
+	cmd.Flags().VarP(cmdline.Value("format", "table", func(format string) error {
+		if p.JSON = format == "json"; !p.JSON && format != "table" {
+			return errors.New("takes table or json")
+		}
+		return nil
+	}), "output", "o", "how to print: table or json")
+	return p
+}
+
+// PrintJSON prints value as one line of JSON.
+func (p *Printer) PrintJSON(value any) error { return JSON(p.Out, value) }
+
+// PrintTable prints a table.
+func (p *Printer) PrintTable(header []string, rows [][]string) error {
+	return Table(p.Out, header, rows)
+}
+
+// PrintResult prints value with -o json, and the formatted message otherwise.
+func (p *Printer) PrintResult(value any, format string, parts ...any) error {
+	if p.JSON {
+		return p.PrintJSON(value)
+	}
+	return p.Printf(format, parts...)
+}
+
+// PrintEither prints value with -o json, and the table otherwise.
+func (p *Printer) PrintEither(value any, header []string, rows [][]string) error {
+	if p.JSON {
+		return p.PrintJSON(value)
+	}
+	return p.PrintTable(header, rows)
+}
+
+// PrintDone confirms an action that has no other result. Scripts can read the text as the JSON field "done".
+func (p *Printer) PrintDone(done string) error {
+	return p.PrintResult(map[string]string{"done": done}, "%s\n", done)
+}
+
+// PrintSecret prints a new credential, or the whole response with -o json.
+func (p *Printer) PrintSecret(response proto.Message, secret string) error {
+	if !p.JSON {
+		term.Writeln(p.Err, "This is the only time that it is shown:")
+	}
+	return p.PrintResult(response, "%s\n", secret)
+}
+
+// Table prints aligned columns, at the end all at once, with each cell as printable has it. No line ends in spaces,
+// as it would with an empty cell at its end.
+func Table(w io.Writer, header []string, rows [][]string) error {
+	var aligned strings.Builder
+	t := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, strings.Join(header, "\t"))
+	for _, row := range rows {
+		cells := make([]string, len(row))
+		for i, cell := range row {
+			cells[i] = term.Quote(cell)
+		}
+		fmt.Fprintln(t, strings.Join(cells, "\t"))
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	for line := range strings.Lines(aligned.String()) {
+		if _, err := fmt.Fprintln(w, strings.TrimRight(line, " \n")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// List prints things that come one after another: each as a line of JSON as soon as it is there, or all as the rows of a
+// table. show gives both of one.
+func List[T any](out *Printer, list iter.Seq2[T, error], header []string, show func(T) (shown any, row []string)) error {
+	var rows [][]string
+	for one, err := range list {
+		if err != nil {
+			return err
+		}
+		shown, row := show(one)
+		if !out.JSON {
+			rows = append(rows, row)
+		} else if err := out.PrintJSON(shown); err != nil {
+			return err
+		}
+	}
+	if out.JSON {
+		return nil
+	}
+	return out.PrintTable(header, rows)
+}
+
+// Rows prints messages of the API: as one array in JSON, or as the rows of a table.
+func Rows[M proto.Message](out *Printer, list []M, header []string, row func(M) []string) error {
+	if out.JSON {
+		return Protos(out.Out, list)
+	}
+	rows := make([][]string, len(list))
+	for i, message := range list {
+		rows[i] = row(message)
+	}
+	return out.PrintTable(header, rows)
+}
+
+// Each is a list as printList takes it.
+func Each[T any](list []T) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for _, one := range list {
+			if !yield(one, nil) {
+				return
+			}
+		}
+	}
+}
+
+// Follow shows what a watch yields. It ends when the user interrupts it, or after count items; 0 means no limit.
+func Follow[T any](ctx context.Context, watch iter.Seq2[T, error], count uint64, show func(T) error) error {
+	shown := uint64(0)
+	for one, err := range watch {
+		if ctx.Err() != nil {
+			return nil // the person who ended it knows
+		}
+		if err == nil {
+			err = show(one)
+		}
+		if shown++; err != nil || shown == count {
+			return err
+		}
+	}
+	return nil
+}
+
+// Value prints a value as it is, but for what a terminal would take for commands to itself.
+func Value(env *term.Env, value []byte) error {
+	if env.Terminal {
+		value = append(slices.Clip(term.Escape(value)), '\n')
+	}
+	_, err := env.Out.Write(value)
+	return err
+}

@@ -1,0 +1,232 @@
+// Package target selects the cluster that a command connects to, and stores named contexts and the list of dev
+// nodes.
+package target
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/textfile"
+)
+
+// A Selector chooses the target of a command that specifies no URL: a dev node or a named context.
+type Selector struct {
+	// Context and DataDir are the values of --context and --data-dir.
+	Context, DataDir string
+
+	env       *term.Env
+	cmd       *cobra.Command // nil in Lookup
+	announced bool
+}
+
+// Bind adds --context and --data-dir to cmd.
+func Bind(env *term.Env, cmd *cobra.Command) *Selector {
+	c, f := &Selector{env: env, cmd: cmd}, cmd.Flags()
+	f.Var(cmdline.Value("name", "", func(name string) error {
+		c.Context = name
+		return nil
+	}), "context", "what to talk to: see 'flotilla context list' (default: the one in use)")
+	f.StringVar(&c.DataDir, "data-dir", "", "talk to the dev node of this directory")
+	config.OnCommandLine(f, "data-dir") // the environment's is that of servers
+	return c
+}
+
+// Lookup returns the target of a context.
+func Lookup(name string) (Target, error) { return (&Selector{Context: name}).Find() }
+
+// Explicit reports whether the command line says what to talk to. That wins over the environment.
+func (c *Selector) Explicit() bool {
+	return config.Typed(c.cmd.Flags(), "context") || config.Typed(c.cmd.Flags(), "data-dir")
+}
+
+// A Target is what commands talk to.
+type Target struct {
+	TenantFile
+	CAFile string
+	// Name is what people call it, and near says that they are in its directory, or have named it.
+	Name string
+	near bool
+	// Named is that it is a context that people have made.
+	Named bool
+	// stopped is the dev node that people mean in their directory, if this is another one because that does not run.
+	stopped string
+	// Stale is that it is a dev node of elsewhere that does not run.
+	Stale bool
+	// dataDir is that of a dev node.
+	dataDir string
+}
+
+// URLs returns the base URLs of the API.
+func (t *Target) URLs() []string {
+	urls := t.APIURLs
+	if t.APIURL != "" && !slices.Contains(urls, t.APIURL) {
+		urls = append([]string{t.APIURL}, urls...)
+	}
+	return urls
+}
+
+// APIKeyVariable is the environment variable that holds the API key.
+const APIKeyVariable = "FLOTILLA_API_KEY" //nolint:gosec // the name of a variable
+
+// ErrNone means that there is neither a current context nor a known dev node.
+var ErrNone = errors.New("no node is known: start one with `flotilla dev`, or set FLOTILLA_API_URL and " + APIKeyVariable)
+
+// DevContext is the context of dev nodes.
+const DevContext = "dev"
+
+// Find returns what to talk to.
+func (c *Selector) Find() (Target, error) {
+	if c.DataDir != "" {
+		info, err := ReadTenantFile(filepath.Join(c.DataDir, DevFile))
+		if errors.Is(err, fs.ErrNotExist) {
+			return Target{}, fmt.Errorf("--data-dir: no dev node has run in %s", c.DataDir)
+		}
+		return Target{TenantFile: info, near: true, dataDir: c.DataDir}, err
+	}
+	known, err := ReadContexts()
+	if err != nil {
+		return Target{}, err
+	}
+	if name := cmp.Or(c.Context, known.Current, DevContext); name != DevContext {
+		named := known.Named[name]
+		if named == nil {
+			return Target{}, fmt.Errorf("there is no context %q: `flotilla context list` has those that there are", name)
+		}
+		to, err := named.target(name)
+		to.near = c.Context != ""
+		return to, err
+	}
+	nodes := &devNodes{}
+	if err := readSettings(devNodesFile, nodes); err != nil {
+		return Target{}, err
+	}
+	to, err := findDevNode(nodes.all())
+	if err == nil && to.stopped != "" && c.changesTarget() {
+		return Target{}, &stoppedError{to.stopped, true}
+	}
+	return to, err
+}
+
+const (
+	// startMax is how long commands wait for a node that may be about to start, and readyMax for one that has begun to.
+	startMax = 2 * time.Second
+	readyMax = 10 * time.Second
+)
+
+// FindRunning is find for what sends a credential. Of a dev node it waits until the process that runs has written where it listens: one
+// that does not run has left its port to whichever program takes it.
+func (c *Selector) FindRunning() (Target, error) {
+	for began := time.Now(); ; <-time.After(startMax / 100) {
+		to, err := c.Find()
+		if err != nil || to.dataDir == "" {
+			return to, err
+		}
+		since := devNodeSince(to.dataDir)
+		written, err := os.Stat(filepath.Join(to.dataDir, DevFile))
+		switch waited := time.Since(began); {
+		case err != nil:
+			return Target{}, err
+		case !since.IsZero() && !written.ModTime().Before(since):
+			return to, nil
+		case since.IsZero() && waited > startMax:
+			return Target{}, &stoppedError{to.dataDir, c.changesTarget()}
+		case waited > readyMax:
+			return Target{}, fmt.Errorf("%w: a process has %s, and has not said where it listens: try again once the dev node is ready, or name a node with --api-url",
+				exit.ErrNotRun, to.dataDir)
+		}
+	}
+}
+
+// A stoppedError keeps what is meant for a node that does not run from whatever has its port now, and from another project's.
+type stoppedError struct {
+	dataDir string
+	changes bool
+}
+
+func (e *stoppedError) Error() string {
+	start := term.ProgramName(os.Args[0]) + " dev"
+	if here, err := os.Getwd(); err != nil || e.dataDir != filepath.Join(here, DataDirDefault) {
+		start += " --data-dir " + term.ShellQuote(e.dataDir)
+	}
+	what := ""
+	if e.changes {
+		what = "nothing was changed: "
+	}
+	return fmt.Sprintf("%sthe dev node of %s does not run; start it with `%s`, or name another node with --data-dir or --context", what, e.dataDir, start)
+}
+
+// Is has scripts try again, as they do when a node does not answer.
+func (*stoppedError) Is(err error) bool { return err == exit.ErrNotRun }
+
+func (n *Context) target(name string) (Target, error) {
+	to := Target{Name: "the context " + name, Named: true, CAFile: n.CAFile, TenantFile: TenantFile{
+		APIURLs: n.APIURLs, APIKey: n.APIKey, Namespace: n.Namespace, OpsURL: n.OpsURL, OperatorFile: n.OperatorTokenFile,
+	}}
+	if n.TokenFile == "" {
+		return to, nil
+	}
+	token, err := textfile.Read(n.TokenFile)
+	to.APIKey = strings.TrimSpace(string(token))
+	return to, err
+}
+
+// AnnotationChanges marks a command that makes changes although its verb is usually read-only.
+const AnnotationChanges = "changes"
+
+// readOnly reports whether the command only reads, based on its verb. Such a command may fall back to another dev node.
+func (c *Selector) readOnly() bool {
+	return c.cmd.Annotations[AnnotationChanges] == "" && slices.Contains([]string{
+		"audit", "bundle", "compare", "console", "diff", "dns", "explain", "export", "get", "history", "list", "next", "observe", "operations", "peek", "plan", "range",
+		"resolve", "runs", "show", "simulate", "snapshot", "stats", "status", "token", "usage", "verify", "watch",
+	}, c.cmd.Name())
+}
+
+// changesTarget reports whether the command makes changes on a node that is not specified by URL.
+func (c *Selector) changesTarget() bool { return c.cmd != nil && !c.readOnly() && !c.namesURL() }
+
+// tellWhere has a command that changes something say where it goes, unless that is plain: scripts in the
+// directory of their node, or with a context that they name, are told nothing. One that only reads says whose
+// answer it is, if that is not the node of the directory.
+func (c *Selector) Announce(to Target) {
+	if c.announced {
+		return
+	}
+	c.announced = true
+	tenant := ""
+	if to.Tenant != "" {
+		tenant = ", tenant " + to.Tenant
+	}
+	switch {
+	case to.stopped != "":
+		c.env.Notef("the dev node of %s does not run: this goes to %s%s", to.stopped, to.Name, tenant)
+	case c.readOnly() || to.near && !c.env.Terminal || to.Name == "":
+	default:
+		c.env.Notef("this goes to %s%s", to.Name, tenant)
+	}
+}
+
+// namesURL reports whether the node is named by its URL: for operators, that of their port.
+func (c *Selector) namesURL() bool {
+	flags := c.cmd.Flags()
+	given := flags.Changed
+	if c.Explicit() { // what the environment says is of another node
+		given = func(name string) bool { return config.Typed(flags, name) }
+	}
+	if flags.Lookup("api-url") == nil || flags.Changed("tenant") {
+		return given("ops-url")
+	}
+	return given("api-url")
+}
