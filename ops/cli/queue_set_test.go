@@ -63,3 +63,16 @@ func TestQueueSetWorksWithoutVersions(t *testing.T) {
 	t.Parallel()
 	(&racedQueue{unversioned: true}).setDeliveriesMax(t)
 }
+
+func TestEveryQueueSettingCanBeSetAndShown(t *testing.T) {
+	t.Parallel()
+	fields := new(flotillav1.QueueSettings).ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		name, queue := string(fields.Get(i).Name()), &racedQueue{version: 1}
+		_, handler := flotillav1connect.NewQueueServiceHandler(queue)
+		server := " --api-key k --api-url " + serveFake(t, handler)
+		mustRunLine(t, "queue set mails --"+strings.ReplaceAll(name, "_", "-")+"=1"+server) // 1 is valid for every type
+		require.True(t, queue.settings.ProtoReflect().Has(fields.Get(i)), name)
+		require.Regexp(t, `"settings":\{"`+name+`":[^,]+\}\}`, mustRunLine(t, "queue stats mails -o json"+server))
+	}
+}

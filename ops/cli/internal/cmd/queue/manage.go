@@ -34,7 +34,6 @@ func newListCommand(env *term.Env) *cobra.Command {
 }
 
 func queueJSON(q *flotilla.QueueInfo) output.Object {
-	s := q.Settings
 	return output.Object{
 		{"name", q.Name},
 		{"ready", q.Ready},
@@ -51,21 +50,7 @@ func queueJSON(q *flotilla.QueueInfo) output.Object {
 		{"dead_lettered", q.DeadLettered},
 		{"expired", q.Expired},
 		{"canceled", q.Canceled},
-		{"settings", output.Object{
-			{"visibility?", s.Visibility},
-			{"deliveries_max?", s.DeliveriesMax},
-			{"dead_letter_queue?", s.DeadLetterQueue},
-			{"retention?", s.Retention},
-			{"delay?", s.Delay},
-			{"messages_max?", s.MessagesMax},
-			{"dedup_window?", s.DedupWindow},
-			{"fifo?", s.FIFO},
-			{"stops?", s.Stops},
-			{"in_flight_max?", s.InFlightMax},
-			{"deliveries_per_second?", s.DeliveriesPerSecond},
-			{"group_in_flight_max?", s.GroupInFlightMax},
-			{"group_deliveries_per_second?", s.GroupDeliveriesPerSecond},
-		}},
+		{"settings", settingsJSON(&q.Settings)},
 	}
 }
 

@@ -1,13 +1,22 @@
 package queue
 
 import (
+	"cmp"
 	"context"
+	"iter"
+	"maps"
+	reflect "reflect"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/config"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -22,42 +31,75 @@ func newSetCommand(env *term.Env) *cobra.Command {
   $ flotilla queue set imports --in-flight-max 20 --group-in-flight-max 2`,
 	}
 	f := cmd.Flags()
-	f.DurationVar(&given.Visibility, "visibility", 0, "how long whoever receives a message has it (30s)")
-	f.IntVar(&given.DeliveriesMax, "deliveries-max", 0, "after how many deliveries a message is a dead letter (never)")
-	f.StringVar(&given.DeadLetterQueue, "dead-letter-queue", "", "the queue that gets dead letters")
-	f.DurationVar(&given.Retention, "retention", 0, "how long a message is kept that nobody acknowledges (for good)")
-	f.DurationVar(&given.Delay, "delay", 0, "how long a message waits at least")
+	for name, field := range settings(&given) {
+		bindSetting(f, flagName(name), field)
+	}
 	config.OnCommandLine(f, "visibility", "delay")
-	f.IntVar(&given.MessagesMax, "messages-max", 0, "how many messages it holds (the tenant's limit)")
-	f.DurationVar(&given.DedupWindow, "dedup-window", 0, "for how long a dedup id keeps the same message out (5m)")
-	f.BoolVar(&given.FIFO, "fifo", false, "first in, first out: each group's messages come one by one")
-	f.BoolVar(&given.Stops, "stops", false, "a group stops at a message that has had all its deliveries")
-	f.IntVar(&given.InFlightMax, "in-flight-max", 0, "how many messages are under way at a time, over all workers (any number)")
-	f.Float64Var(&given.DeliveriesPerSecond, "deliveries-per-second", 0, "how many messages are delivered a second, over all workers (any number)")
-	f.IntVar(&given.GroupInFlightMax, "group-in-flight-max", 0, "how many messages of each group are under way at a time (any number)")
-	f.Float64Var(&given.GroupDeliveriesPerSecond, "group-deliveries-per-second", 0, "how many messages of each group are delivered a second (any number)")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
-		return ns.Queue(args[0]).Update(ctx, func(set *flotilla.QueueSettings) {
-			for name, take := range map[string]func(){
-				"visibility":        func() { set.Visibility = given.Visibility },
-				"deliveries-max":    func() { set.DeliveriesMax = given.DeliveriesMax },
-				"dead-letter-queue": func() { set.DeadLetterQueue = given.DeadLetterQueue },
-				"retention":         func() { set.Retention = given.Retention },
-				"delay":             func() { set.Delay = given.Delay },
-				"messages-max":      func() { set.MessagesMax = given.MessagesMax },
-				"dedup-window":      func() { set.DedupWindow = given.DedupWindow },
-				"fifo":              func() { set.FIFO = given.FIFO },
-				"stops":             func() { set.Stops = given.Stops },
-				"in-flight-max":     func() { set.InFlightMax = given.InFlightMax },
-
-				"deliveries-per-second":       func() { set.DeliveriesPerSecond = given.DeliveriesPerSecond },
-				"group-in-flight-max":         func() { set.GroupInFlightMax = given.GroupInFlightMax },
-				"group-deliveries-per-second": func() { set.GroupDeliveriesPerSecond = given.GroupDeliveriesPerSecond },
-			} {
-				if cmd.Flags().Changed(name) {
-					take()
+		values := maps.Collect(settings(&given))
+		return ns.Queue(args[0]).Update(ctx, func(current *flotilla.QueueSettings) {
+			for name, field := range settings(current) {
+				if f.Changed(flagName(name)) {
+					field.Set(values[name])
 				}
 			}
 		})
 	})
+}
+
+// settings yields the name of each field of the QueueSettings message, with the matching field of the SDK's struct.
+// A setting that is added to both gets a flag and appears in the JSON output, without a change to this package.
+func settings(s *flotilla.QueueSettings) iter.Seq2[string, reflect.Value] {
+	return func(yield func(string, reflect.Value) bool) {
+		fields := new(flotillav1.QueueSettings).ProtoReflect().Descriptor().Fields()
+		for i := range fields.Len() {
+			field := reflect.ValueOf(s).Elem().FieldByNameFunc(func(name string) bool { return strings.EqualFold(name, fields.Get(i).JSONName()) })
+			if field.IsValid() && !yield(string(fields.Get(i).Name()), field) {
+				return
+			}
+		}
+	}
+}
+
+func settingsJSON(s *flotilla.QueueSettings) (object output.Object) {
+	for name, field := range settings(s) {
+		object = append(object, output.Member{name + "?", field.Interface()})
+	}
+	return object
+}
+
+func flagName(setting string) string { return strings.ReplaceAll(setting, "_", "-") }
+
+// bindSetting adds the flag for a setting. TestEveryQueueSettingCanBeSetAndShown fails if a type is missing here.
+func bindSetting(f *pflag.FlagSet, name string, field reflect.Value) {
+	help := cmp.Or(settingHelp[name], "queue setting; see docs/use/queues.md")
+	switch value := field.Addr().Interface().(type) {
+	case *time.Duration:
+		f.DurationVar(value, name, 0, help)
+	case *int:
+		f.IntVar(value, name, 0, help)
+	case *float64:
+		f.Float64Var(value, name, 0, help)
+	case *bool:
+		f.BoolVar(value, name, false, help)
+	case *string:
+		f.StringVar(value, name, "", help)
+	}
+}
+
+// settingHelp holds optional help texts, because descriptors do not contain comments.
+var settingHelp = map[string]string{ //nolint:gochecknoglobals // a read-only table
+	"visibility":                  "how long whoever receives a message has it (30s)",
+	"deliveries-max":              "after how many deliveries a message is a dead letter (never)",
+	"dead-letter-queue":           "the queue that gets dead letters",
+	"retention":                   "how long a message is kept that nobody acknowledges (for good)",
+	"delay":                       "how long a message waits at least",
+	"messages-max":                "how many messages it holds (the tenant's limit)",
+	"dedup-window":                "for how long a dedup id keeps the same message out (5m)",
+	"fifo":                        "first in, first out: each group's messages come one by one",
+	"stops":                       "a group stops at a message that has had all its deliveries",
+	"in-flight-max":               "how many messages are under way at a time, over all workers (any number)",
+	"deliveries-per-second":       "how many messages are delivered a second, over all workers (any number)",
+	"group-in-flight-max":         "how many messages of each group are under way at a time (any number)",
+	"group-deliveries-per-second": "how many messages of each group are delivered a second (any number)",
 }
