@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/config"
 )
 
-// addAliases has commands be found by the names that shells and other tools have for them.
+// addAliases adds the command names that users know from shells and other tools.
 func addAliases(cmd *cobra.Command) {
 	switch cmd.Name() {
 	case "list":
@@ -51,7 +51,7 @@ func checkArgs(cmd *cobra.Command) {
 	}
 }
 
-// allCommands are a command and those below it.
+// allCommands returns cmd and all of its descendants.
 func allCommands(cmd *cobra.Command) []*cobra.Command {
 	all := []*cobra.Command{cmd}
 	for _, below := range cmd.Commands() {
@@ -60,21 +60,21 @@ func allCommands(cmd *cobra.Command) []*cobra.Command {
 	return all
 }
 
-// suggestCommand says what may be meant by a command that does not exist.
+// suggestCommand adds suggestions to an "unknown command" error.
 func suggestCommand(root *cobra.Command, args []string, err error) error {
 	if err == nil || !strings.HasPrefix(err.Error(), "unknown command") {
 		return err
 	}
-	first, _, _ := strings.Cut(err.Error(), "\n") // the rest is advice of the library
+	first, _, _ := strings.Cut(err.Error(), "\n") // drop cobra's own suggestions
 	found, _, findErr := root.Find(args)
 	if findErr != nil {
 		found = root
 	}
 	if !found.HasSubCommands() {
-		return err // it is an argument too many, and the error says how the command is used
+		return err // an extra argument, for which the error already shows the usage
 	}
 	quoted, quoteErr := strconv.QuotedPrefix(strings.TrimPrefix(first, "unknown command "))
-	typed, unquoteErr := strconv.Unquote(quoted) // args may have values of flags before it
+	typed, unquoteErr := strconv.Unquote(quoted) // in args, flag values may precede it
 	if quoteErr != nil || unquoteErr != nil {
 		return exit.Usage(errors.New(first))
 	}
@@ -84,7 +84,7 @@ func suggestCommand(root *cobra.Command, args []string, err error) error {
 			meant = append(meant, cmd.CommandPath())
 		}
 	}
-	slices.SortStableFunc(meant, func(a, b string) int { // keys are what most mean
+	slices.SortStableFunc(meant, func(a, b string) int { // kv commands are the most likely match
 		return cmp.Compare(strings.Index(b, " kv "), strings.Index(a, " kv "))
 	})
 	if len(meant) == 0 {
@@ -103,11 +103,11 @@ func suggestCommand(root *cobra.Command, args []string, err error) error {
 	return exit.Usagef("%s: do you mean '%s'?", first, strings.Join(meant, "', '"))
 }
 
-// ignoredVariables are variables that are no settings: those that Kubernetes has for a service called flotilla, those
-// that commands under a lock or with a message are given, and those of tests.
+// ignoredVariables matches variables that are not settings. Kubernetes sets some for a service named flotilla, `lock`
+// and `queue consume` pass some to their commands, and tests use one.
 var ignoredVariables = regexp.MustCompile(`_(SERVICE|PORT)(_|$)|^FLOTILLA_(FENCING_TOKEN|MESSAGE_.*|FAULTS)$`)
 
-// warnUnknownVariables tells of settings in the environment that no command has: they are misspelt.
+// warnUnknownVariables warns about FLOTILLA_ variables that no command reads, which are probably misspelled.
 func warnUnknownVariables(env *Env, root *cobra.Command) {
 	if env.Environ == nil {
 		return
@@ -124,9 +124,9 @@ func warnUnknownVariables(env *Env, root *cobra.Command) {
 	}
 }
 
-// suggestFlag is the flag that a misspelt one may stand for, "" if none is like it.
+// suggestFlag returns the flag that resembles a misspelled one, or "" if there is none.
 func suggestFlag(cmd *cobra.Command, typed string) string {
-	names := &cobra.Command{SuggestionsMinimumDistance: 2} // cobra finds commands that are alike, and flags it does not
+	names := &cobra.Command{SuggestionsMinimumDistance: 2} // cobra suggests only commands, not flags
 	settings(cmd).VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {
 			names.AddCommand(&cobra.Command{Use: f.Name, Run: func(*cobra.Command, []string) {}})
@@ -138,7 +138,7 @@ func suggestFlag(cmd *cobra.Command, typed string) string {
 	return ""
 }
 
-// flagError says which flag is meant, or how a value is given that looks like one.
+// flagError suggests a similar flag, or explains how to pass an argument that looks like a flag.
 func flagError(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedShortnames() == "" {
 		if meant := suggestFlag(cmd, unknown.GetSpecifiedName()); meant != "" {

@@ -30,21 +30,21 @@ import (
 	"github.com/flotillakv/flotilla/ops/version"
 )
 
-// Env is what a command sees of the world, so that a test can show it another.
+// Env holds the streams and environment variables that commands use. Tests can replace them.
 type Env struct {
 	In        io.Reader
 	Out, Err  io.Writer
 	LookupEnv func(string) (string, bool)
-	// Environ are all variables, as NAME=value; nil if there is nothing to say of them.
+	// Environ returns all variables as NAME=value. It may be nil.
 	Environ func() []string
-	// Terminal is whether Out is one, on which a table is wanted.
+	// Terminal reports whether Out is a terminal.
 	Terminal bool
 	// Embedded is set if the command shares its process with others, as in tests. The command then uses
 	// this system, and does not change the process's signals, loggers or garbage collector.
 	Embedded *node.System
 }
 
-// System is the process's own environment.
+// System returns the environment of the current process.
 func System() *Env {
 	return &Env{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ, Terminal: term.IsTerminal(os.Stdout)}
 }
@@ -60,7 +60,7 @@ func (e *Env) forCommands() *term.Env {
 	return env
 }
 
-// Main runs a command line and returns the exit code: see exitCode.
+// Main runs a command line, and returns one of the exit codes that `flotilla --help` lists.
 func Main(ctx context.Context, env *Env, args []string) int {
 	root := New(env)
 	root.SetArgs(args)
@@ -74,7 +74,7 @@ func Main(ctx context.Context, env *Env, args []string) int {
 	return exit.Code(err)
 }
 
-// New makes the command tree.
+// New returns the root command. env must not be modified afterwards.
 func New(env *Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "flotilla",
@@ -116,7 +116,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
 	return root
 }
 
-// settings are a command's flags, those of its parents included.
+// settings returns a command's flags, including inherited flags.
 func settings(cmd *cobra.Command) *pflag.FlagSet {
 	flags := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
 	flags.AddFlagSet(cmd.Flags())
@@ -124,7 +124,7 @@ func settings(cmd *cobra.Command) *pflag.FlagSet {
 	return flags
 }
 
-// trimLists lets lists by comma have spaces between their parts.
+// trimLists allows spaces around the items of comma-separated lists.
 func trimLists(flags *pflag.FlagSet) (err error) {
 	flags.Visit(func(f *pflag.Flag) {
 		list, ok := f.Value.(pflag.SliceValue)
@@ -140,12 +140,12 @@ func trimLists(flags *pflag.FlagSet) (err error) {
 	return err
 }
 
-// raiseInterrupt ends this process as Ctrl-C does one that does nothing about it. A shell goes
-// by that: after an exit status it would go on with its script.
+// raiseInterrupt kills this process with SIGINT. After a normal exit, a shell would continue its script despite
+// Ctrl-C.
 func raiseInterrupt() {
 	signal.Reset(syscall.SIGINT)
 	if syscall.Kill(os.Getpid(), syscall.SIGINT) == nil {
-		<-time.After(time.Second) // it takes effect at once, but perhaps on another thread
+		<-time.After(time.Second) // the signal may be delivered to another thread
 	}
 }
 
@@ -161,13 +161,13 @@ func printVersion(env *Env) error {
 	return term.Fprintln(env.Out, "flotilla", version.String(), runtime.Version())
 }
 
-// addVersionFlag has --version print what the command does, in place of the help that the root answers with. Cobra's own flag
-// takes a template for that, and in a program that runs templates the linker keeps every exported method.
+// addVersionFlag adds --version by replacing the root command's help. Cobra's built-in flag uses a template, and
+// executing templates makes the linker keep every exported method.
 func addVersionFlag(env *Env, root *cobra.Command) {
 	wanted, help := root.Flags().BoolP("version", "v", false, "version for flotilla"), root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		if *wanted {
-			_ = printVersion(env) // as with the help, nobody is left to tell
+			_ = printVersion(env) // a help function cannot return an error
 			return
 		}
 		help(cmd, args)

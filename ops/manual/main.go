@@ -33,7 +33,7 @@ func main() {
 
 func write(dir string) error {
 	man, completion := filepath.Join(dir, "man"), filepath.Join(dir, "completion")
-	if err := errors.Join(os.MkdirAll(man, 0o750), os.MkdirAll(completion, 0o750)); err != nil { //nolint:gosec // where its user wants them
+	if err := errors.Join(os.MkdirAll(man, 0o750), os.MkdirAll(completion, 0o750)); err != nil { //nolint:gosec // the user chooses the directory
 		return err
 	}
 	root := cli.New(&cli.Env{LookupEnv: func(string) (string, bool) { return "", false }})
@@ -47,8 +47,8 @@ func write(dir string) error {
 	return errors.Join(err, doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "Flotilla " + version.Number, Manual: "Flotilla"}, man))
 }
 
-// keepText has the help of a command and of those below it stay as it is written. The pages are made from Markdown, which
-// would drop <name>, take * for emphasis and run the lines of a table together.
+// keepText preserves the formatting of the help of cmd and its subcommands. Man pages are generated from Markdown,
+// which would drop <name>, treat * as emphasis and join the lines of a table.
 func keepText(cmd *cobra.Command) {
 	escape := strings.NewReplacer(`\`, `\\`, "*", `\*`, "_", `\_`, "<", `\<`, "[", `\[`, "`", "\\`", "~", `\~`, "|", `\|`).Replace
 	var long strings.Builder

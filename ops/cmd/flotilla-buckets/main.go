@@ -1,4 +1,4 @@
-// Command flotilla-buckets speaks to object storage for flotilla, which starts it when a backup is in a bucket.
+// Command flotilla-buckets accesses object storage for flotilla, which starts it for backups in a bucket.
 package main
 
 import (
@@ -17,7 +17,8 @@ func main() {
 		fmt.Fprintln(os.Stderr, buckets.ProgramName+":", err)
 		os.Exit(2)
 	}
-	// Terminals and service managers signal both programs. The caller decides what is still to be done, and this one ends with it.
+	// Terminals and service managers signal both processes. The parent decides what to finish, and this process exits
+	// with it.
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt, syscall.SIGTERM)
 	buckets.Serve(caller, clouds.Open)
 }

@@ -1,4 +1,4 @@
-// Command flotilla is Flotilla: the node, and the tool that talks to one.
+// Command flotilla is the Flotilla server and CLI.
 package main
 
 import (
@@ -7,7 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	_ "time/tzdata" // schedules have time zones, and many a container has none
+	_ "time/tzdata" // schedules need time zones, which many container images lack
 
 	"github.com/flotillakv/flotilla/ops/cli"
 	"github.com/flotillakv/flotilla/ops/internal/workdir"
@@ -15,7 +15,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	context.AfterFunc(ctx, stop) // a second signal kills the process immediately
 	code := cli.Main(ctx, cli.System(), os.Args[1:])
 	stop()
 	if code != 0 && workdir.Left {

@@ -25,16 +25,16 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
-// opsURLDefault is the operators' port of a node on this machine, which is asked where no other is known.
+// opsURLDefault is the ops port of a local node. It is used when no other node is known.
 const opsURLDefault = "http://127.0.0.1:7703"
 
-// OpsURLDefaultHelp is which port is asked without --ops-url.
+// OpsURLDefaultHelp describes the default of --ops-url.
 const OpsURLDefaultHelp = "(default: that of the context in use, or else " + opsURLDefault + ")"
 
-// OpsTimeout is how long the operators' port may take to answer.
+// OpsTimeout limits a quick request to the ops port.
 const OpsTimeout = 10 * time.Second
 
-// OpsOptions are the flags of commands that ask a node's operators' port.
+// OpsOptions holds the flags of commands that call a node's ops port.
 type OpsOptions struct {
 	*target.Selector
 	// URL is the value of --ops-url, or the selected URL after Resolve.
@@ -46,7 +46,7 @@ type OpsOptions struct {
 	caFile string
 }
 
-// BindOps adds -o and the flags that select an operator port to cmd.
+// BindOps adds -o and the flags that select an ops port to cmd.
 func BindOps(env *term.Env, cmd *cobra.Command) *OpsOptions {
 	f := cmd.Flags()
 	o := &OpsOptions{Selector: target.Bind(env, cmd), Out: output.Bind(env, cmd), flags: f}
@@ -61,9 +61,8 @@ func (o *OpsOptions) HTTPClient() (*HTTPClient, error) {
 	return newHTTPClient(trusted, o.Out.Dial), err
 }
 
-// Resolve finds the port of the node that the command means, as it is found for all commands: another's node at the usual
-// port must not be asked in its place, nor be sent a credential. It returns the file with the node's own credential, if
-// that is needed.
+// Resolve selects the ops port by the same rules as for all other commands, so that an unrelated node on the default
+// port receives neither the request nor a credential. If needed is set, it returns the target's credential file.
 func (o *OpsOptions) Resolve(needed bool) (credentialFile string, err error) {
 	given := o.URL != "" && (config.Typed(o.flags, "ops-url") || !o.Explicit())
 	if given && !needed {
@@ -83,10 +82,10 @@ func (o *OpsOptions) Resolve(needed bool) (credentialFile string, err error) {
 		return "", exit.Usagef("%s has no operators' port: give --ops-url here, or to 'flotilla context set'", cmp.Or(to.Name, "the node"))
 	}
 	if needed && (to.OperatorFile == "" || given && o.URL != to.OpsURL) {
-		return "", exit.Usage(ErrNoOperator) // a node's credential is sent to that node alone
+		return "", exit.Usage(ErrNoOperator) // never send one node's credential to another
 	}
 	o.URL, o.caFile = to.OpsURL, cmp.Or(o.caFile, to.CAFile)
-	to.Tenant = "" // it is an operator's act
+	to.Tenant = "" // operator commands do not act as the target's tenant
 	o.Announce(to)
 	if !needed {
 		return "", nil
@@ -94,7 +93,7 @@ func (o *OpsOptions) Resolve(needed bool) (credentialFile string, err error) {
 	return to.OperatorFile, nil
 }
 
-// status asks the node how the cluster is.
+// status fetches and decodes the node's /status page.
 func (o *OpsOptions) status(ctx context.Context, status any) error {
 	if _, err := o.Resolve(false); err != nil {
 		return err
@@ -129,7 +128,7 @@ func (o *OpsOptions) status(ctx context.Context, status any) error {
 	return nil
 }
 
-// AdminOptions are the flags of commands that act as an operator.
+// AdminOptions holds the flags of commands that need an operator credential.
 type AdminOptions struct {
 	*OpsOptions
 	tokenFile string
@@ -149,11 +148,10 @@ func (o *AdminOptions) bindToken(f *pflag.FlagSet) {
 	f.StringVar(&o.tokenFile, "operator-token-file", "", "file with the operator's credential (default: what "+OperatorTokenVariable+" holds, or that of the context in use)")
 }
 
-// ErrNoOperator says how a command is made an operator's.
+// ErrNoOperator means that no operator credential was found.
 var ErrNoOperator = errors.New("no operator's credential: set " + OperatorTokenVariable + ", or give --operator-token-file; the first one is in operator.token in the data directory of the cluster's first node")
 
-// Connect makes a client of the operators' port. What is not given comes from the
-// context in use.
+// Connect creates an admin client. Missing settings come from the current context.
 func (o *AdminOptions) Connect() (AdminClient, error) {
 	token, err := o.Credential()
 	if err != nil {
@@ -162,7 +160,7 @@ func (o *AdminOptions) Connect() (AdminClient, error) {
 	return NewAdminClient(o.URL, o.caFile, token, o.Out.Dial)
 }
 
-// NewAdminClient makes a client of the operators' ports of a cluster.
+// NewAdminClient creates a client for a comma-separated list of ops ports.
 func NewAdminClient(urls, caFile, token string, dial term.DialFunc) (AdminClient, error) {
 	trusted, err := loadCA(caFile)
 	if err != nil {
@@ -176,15 +174,15 @@ func NewAdminClient(urls, caFile, token string, dial term.DialFunc) (AdminClient
 	client.http.Transport = transport
 	return adminv1connect.NewAdminServiceClient(client, url,
 		connect.WithInterceptors(Bearer(token)),
-		connect.WithAcceptCompression("gzip", nil, nil), // it would cost a node more than all else that a backup does there
+		connect.WithAcceptCompression("gzip", nil, nil), // compression would dominate the cost of a backup on the node
 	), nil
 }
 
-// Credential finds the port to call, and returns the credential for it.
+// Credential selects the ops port, and returns the credential for it.
 func (o *AdminOptions) Credential() (string, error) {
 	token, file := "", o.tokenFile
 	if o.Explicit() && !config.Typed(o.flags, "operator-token-file") {
-		file = "" // the environment's is of another cluster
+		file = "" // the environment refers to a different cluster
 	} else if file == "" {
 		token, _ = o.Out.LookupEnv(OperatorTokenVariable)
 	}
@@ -202,13 +200,13 @@ func (o *AdminOptions) Credential() (string, error) {
 		}
 		token = string(text)
 	}
-	return strings.TrimSpace(strings.TrimPrefix(token, "\ufeff")), nil // the mark of a file that a shell has read
+	return strings.TrimSpace(strings.TrimPrefix(token, "\ufeff")), nil // $(cat file) keeps a byte order mark
 }
 
-// AdminClient is what commands of operators call.
+// AdminClient is the client that operator commands use.
 type AdminClient = adminv1connect.AdminServiceClient
 
-// AllPages gathers a list that comes in pages.
+// AllPages reads every page of a list.
 func AllPages[T any](page func(token string) (things []T, next string, err error)) (all []T, err error) {
 	for token := ""; ; {
 		things, next, err := page(token)

@@ -18,7 +18,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// ClientOptions are the flags of commands that talk to a node.
+// ClientOptions holds the flags of commands that use an API key.
 type ClientOptions struct {
 	// Namespace is the selected namespace. Config may replace it with the context's default.
 	Namespace string
@@ -28,7 +28,7 @@ type ClientOptions struct {
 	selector                  *target.Selector
 	apiURLs                   []string
 	apiKey, tokenFile, caFile string
-	// onStateChange is that of the client; it may be nil.
+	// onStateChange is passed to the client, and may be nil.
 	onStateChange func(flotilla.State)
 }
 
@@ -69,9 +69,9 @@ func (o *ClientOptions) WithNamespace(do func(*flotilla.Namespace) error) error 
 	return o.With(func(client *flotilla.Client, _ flotilla.Config) error { return do(client.Namespace(o.Namespace)) })
 }
 
-// Config is how to reach a node. What is not given comes from the context in use.
+// Config returns the client configuration. Missing settings come from the current context.
 func (o *ClientOptions) Config() (cfg flotilla.Config, err error) {
-	if o.selector.Explicit() { // what the environment says is of another node
+	if o.selector.Explicit() { // the environment refers to a different node
 		if !config.Typed(o.flags, "api-url") {
 			o.apiURLs = nil
 		}
@@ -107,10 +107,10 @@ func (o *ClientOptions) Config() (cfg flotilla.Config, err error) {
 			o.selector.Announce(to)
 			cfg.URLs, o.caFile = to.URLs(), cmp.Or(o.caFile, to.CAFile)
 			if to.Named && to.APIKey != "" && !config.Typed(o.flags, "api-key") && !config.Typed(o.flags, "api-token-file") {
-				cfg.APIKey = "" // the environment's is of another node
+				cfg.APIKey = "" // the key in the environment belongs to a different node
 			}
 		}
-		// A node's key is sent to that node alone.
+		// Never send one node's key to another.
 		if cfg.APIKey == "" && isOf(to) {
 			cfg.APIKey = to.APIKey
 		}
@@ -127,7 +127,8 @@ func (o *ClientOptions) Config() (cfg flotilla.Config, err error) {
 	return cfg, nil
 }
 
-// loadCA trusts the authority of a file alone; nil is this machine's.
+// loadCA returns a configuration that trusts only the CA in caFile. Without a file it returns nil, for the system
+// CAs.
 func loadCA(caFile string) (*tls.Config, error) {
 	if caFile == "" {
 		return nil, nil //nolint:nilnil // the default

@@ -21,10 +21,10 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// A HTTPClient calls the services of a port, and knows the answer of one that speaks TLS to what is not encrypted.
+// An HTTPClient returns a helpful error when it sends plain HTTP to a TLS port.
 type HTTPClient struct{ http http.Client }
 
-// dialTimeout is how long it may take to reach a node: a machine that is off refuses nobody, and another node may be there.
+// dialTimeout allows failover from a machine that is switched off, and therefore never refuses the connection.
 const dialTimeout = 5 * time.Second
 
 func newHTTPClient(config *tls.Config, dial term.DialFunc) *HTTPClient {
@@ -38,9 +38,9 @@ func newHTTPClient(config *tls.Config, dial term.DialFunc) *HTTPClient {
 
 // Do implements connect.HTTPClient.
 func (c *HTTPClient) Do(req *http.Request) (*http.Response, error) {
-	response, err := c.http.Do(req) //nolint:gosec,nolintlint // the URL is what the user wants; whether gosec sees that depends on the callers
+	response, err := c.http.Do(req) //nolint:gosec,nolintlint // the user chooses the URL; whether gosec reports it depends on the callers
 	if err != nil || response.StatusCode != http.StatusBadRequest || req.URL.Scheme != "http" || response.Header.Get("Content-Type") == "application/json" {
-		return response, err //nolint:wrapcheck // connect tells apart what it is
+		return response, err //nolint:wrapcheck // connect classifies the error
 	}
 	defer response.Body.Close()
 	const wordsMax = 4 << 10
@@ -52,7 +52,7 @@ func (c *HTTPClient) Do(req *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// wantsTLS is what servers say to who does not encrypt: those in Go, and proxies such as nginx.
+// wantsTLS matches the response of Go servers, and of proxies such as nginx, to plain HTTP on a TLS port.
 var wantsTLS = regexp.MustCompile(`(?i)HTTP request (was sent )?to (an )?HTTPS (server|port)`)
 
 // Bearer sends a credential with each call.
@@ -66,17 +66,17 @@ func (c Bearer) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// WrapStreamingClient implements connect.Interceptor; operators have no streams.
+// WrapStreamingClient implements connect.Interceptor. The admin API has no streams.
 func (Bearer) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
 	return next
 }
 
-// WrapStreamingHandler implements connect.Interceptor, for servers alone.
+// WrapStreamingHandler implements connect.Interceptor. Only servers use it.
 func (Bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return next
 }
 
-// failoverTransport brings requests to the first of several nodes that can be reached, and stays with that one, unless a request runs out of time there.
+// failoverTransport sends requests to the first reachable node, and keeps using it until a request times out.
 type failoverTransport struct {
 	http.RoundTripper
 	nodes   []*url.URL
@@ -88,7 +88,8 @@ func SplitURLs(urls string) []string {
 	return strings.FieldsFunc(urls, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// WithFailover reads base URLs that are separated by commas. Requests go to the first one, and the transport to another one while that is away.
+// WithFailover parses comma-separated base URLs. It returns the first URL, and a transport that fails over to the
+// others.
 func WithFailover(urls string, transport http.RoundTripper) (first string, _ http.RoundTripper, err error) {
 	list := SplitURLs(urls)
 	if len(list) <= 1 {
@@ -125,7 +126,7 @@ func (a *failoverTransport) RoundTrip(req *http.Request) (response *http.Respons
 			a.current.CompareAndSwap(start, start+tries+1)
 			return nil, err
 		}
-		if way, lost := errors.AsType[*net.OpError](err); !lost || way.Op != "dial" { // it may have arrived
+		if way, lost := errors.AsType[*net.OpError](err); !lost || way.Op != "dial" { // the request may have arrived
 			a.current.CompareAndSwap(start, start+tries)
 			if err == nil {
 				response.Body = &failoverBody{ReadCloser: response.Body, ctx: req.Context(), node: a, current: start + tries}
@@ -136,13 +137,13 @@ func (a *failoverTransport) RoundTrip(req *http.Request) (response *http.Respons
 	return nil, err
 }
 
-// timedOut reports whether a request has run out of time: the node may hang, and the next request goes to another one.
+// timedOut reports whether a request exceeded its deadline. The node may be hung, so the next request uses another.
 func timedOut(ctx context.Context) bool { return errors.Is(ctx.Err(), context.DeadlineExceeded) }
 
-// failoverBody is an answer of which a part may never come.
+// failoverBody detects a timeout while the response body is read.
 type failoverBody struct {
 	io.ReadCloser
-	ctx     context.Context //nolint:containedctx // that of the request
+	ctx     context.Context //nolint:containedctx // the request's context
 	node    *failoverTransport
 	current int64
 }
@@ -152,5 +153,5 @@ func (b *failoverBody) Read(p []byte) (n int, err error) {
 	if n, err = b.ReadCloser.Read(p); err != nil && timedOut(b.ctx) {
 		b.node.current.CompareAndSwap(b.current, b.current+1)
 	}
-	return n, err //nolint:wrapcheck // it is the body's
+	return n, err //nolint:wrapcheck // callers compare it with io.EOF
 }

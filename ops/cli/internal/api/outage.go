@@ -13,12 +13,12 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// OutageLog prints one line when a command is interrupted, and one when it goes on. Safe for concurrent use.
+// OutageLog prints one line when an outage begins, and one when it ends. It is safe for concurrent use.
 type OutageLog struct {
 	out io.Writer
 
 	mu      sync.Mutex
-	since   time.Time // zero while the command works
+	since   time.Time // zero unless there is an outage
 	stopped bool
 }
 
@@ -55,21 +55,21 @@ func (i *OutageLog) End() {
 	}
 }
 
-// Stop prints nothing from now on.
+// Stop disables further output.
 func (i *OutageLog) Stop() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.stopped = true
 }
 
-// UnknownTimeout is for how long an API key, a tenant or a namespace may be unknown until it is taken to be gone.
+// UnknownTimeout is how long an API key, tenant or namespace may be unknown before it is considered deleted.
 const UnknownTimeout = 5 * time.Minute
 
-// RetryPolicy decides whether to repeat a call that has worked before, as the SDK does for watches. The zero value has seen
-// no failure.
+// RetryPolicy decides whether to retry a call that has succeeded before, as the SDK does for watches. The zero value
+// is ready to use.
 type RetryPolicy struct{ unknownSince time.Time }
 
-// ShouldRetry reports whether the call may yet succeed after an error.
+// ShouldRetry reports whether the call can still succeed after err.
 func (p *RetryPolicy) ShouldRetry(err error) bool {
 	code, fromAPI := exit.APICode(err)
 	if code != connect.CodeUnauthenticated && code != connect.CodeNotFound {
@@ -82,7 +82,7 @@ func (p *RetryPolicy) ShouldRetry(err error) bool {
 	return time.Since(p.unknownSince) <= UnknownTimeout
 }
 
-// Sleep returns false if the context ends first.
+// Sleep waits for d. It returns false if ctx is canceled.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

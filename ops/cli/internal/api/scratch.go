@@ -17,11 +17,11 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// scratchTimeout is for how long a cluster is asked to create scratch namespaces, and to delete them.
+// scratchTimeout limits the retries for creating or deleting scratch namespaces.
 const scratchTimeout = 20 * time.Second
 
-// WithScratch creates a namespace for each suffix, calls do with what their names begin with, and deletes them, also if ctx has ended.
-// That beginning is the command's name, the time and a random part, so that no namespace of anybody's has it.
+// WithScratch creates a namespace for each suffix, calls do with their common prefix, and deletes them even if ctx is
+// canceled. The prefix contains the command, the time and a random part, so it cannot match an existing namespace.
 func WithScratch(ctx context.Context, env *term.Env, client *flotilla.Client, command string, suffixes []string, do func(prefix string) error) error {
 	prefix := fmt.Sprintf("%s-%s-%s", command, time.Now().UTC().Format("20060102-1504"), strings.ToLower(rand.Text()[:10]))
 	var names []string
@@ -33,7 +33,7 @@ func WithScratch(ctx context.Context, env *term.Env, client *flotilla.Client, co
 	if err := client.DeleteNamespaces(ctx, names...); errors.Is(err, flotilla.ErrPermissionDenied) {
 		return needsFullAccess(command, err)
 	}
-	// Ctrl-C does not cut off an attempt: the namespaces might be created after they were deleted.
+	// Ctrl-C does not cancel an attempt, which could otherwise create the namespaces after the cleanup.
 	uncertain, err := retry(ctx, flotilla.ErrAlreadyExists, func(ctx context.Context) error { return client.CreateNamespaces(ctx, names...) })
 	switch {
 	case err == nil:
@@ -65,7 +65,7 @@ func needsFullAccess(command string, err error) error {
 
 // deleteScratch deletes the namespaces that still exist.
 func deleteScratch(ctx context.Context, client *flotilla.Client, names []string) error {
-	for _, name := range names { // one call for all would delete none if one is missing
+	for _, name := range names { // a single call would delete nothing if one is missing
 		if _, err := retry(ctx, flotilla.ErrNamespaceNotFound, func(ctx context.Context) error { return client.DeleteNamespaces(ctx, name) }); err != nil {
 			return err
 		}
@@ -73,8 +73,8 @@ func deleteScratch(ctx context.Context, client *flotilla.Client, names []string)
 	return nil
 }
 
-// retry makes a call again while nodes are away. The error done says that an earlier attempt has succeeded, whose answer was lost;
-// uncertain is that one may have.
+// retry repeats a call while nodes are unavailable. The error done counts as success, because it means that only the
+// response to an earlier attempt was lost. uncertain reports whether a failed call may have taken effect.
 func retry(ctx context.Context, done error, call func(context.Context) error) (uncertain bool, err error) {
 	trying, cancel := context.WithTimeout(ctx, scratchTimeout)
 	defer cancel()
@@ -86,7 +86,7 @@ func retry(ctx context.Context, done error, call func(context.Context) error) (u
 			return false, nil
 		}
 		uncertain = uncertain || flotilla.OutcomeUnknown(err)
-		if rejected, ok := errors.AsType[*flotilla.Error](err); ok && rejected.RetryAfter > 0 { // the run may have used up the rate
+		if rejected, ok := errors.AsType[*flotilla.Error](err); ok && rejected.RetryAfter > 0 { // the run may have exhausted the rate limit
 			continue
 		}
 		if code, _ := exit.APICode(err); code != connect.CodeUnavailable && code != connect.CodeDeadlineExceeded && !flotilla.OutcomeUnknown(err) {

@@ -44,7 +44,7 @@ func NewTenantClient(cfg flotilla.Config) TenantClient {
 	return flotillav1connect.NewTenantServiceClient(newHTTPClient(cfg.TLS, cfg.DialContext), url, connect.WithInterceptors(Bearer(cfg.APIKey)))
 }
 
-// An operatorTenantClient is the administration of a tenant by an operator, as far as there are commands for it.
+// An operatorTenantClient implements the TenantClient methods that commands use, through the admin API.
 type operatorTenantClient struct {
 	flotillav1connect.TenantServiceClient
 	admin AdminClient

@@ -19,24 +19,24 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// A Process runs for as long as it likes, but not when this process is gone: then a guard ends it, with all that
-// it has started.
+// A Process is a command without a time limit. If this process dies, the supervisor terminates the command and its
+// descendants.
 type Process struct {
 	*supervisorProcess
 	env   *term.Env
 	grace time.Duration
-	// group is whether the command has a process group of its own, whose number is that of its process.
+	// group is set if the command has its own process group, whose ID is pid.
 	group bool
 	pid   int
 }
 
-// Start starts a command, in the process group of this process or in one of its own.
+// Start starts a command, either in this process's group or in its own. The caller must call Close.
 func Start(env *term.Env, args, variables []string, grace time.Duration, ownGroup bool) (*Process, error) {
 	opts := &supervisorOptions{args: args, variables: variables, group: syscall.Getpgrp(), grace: grace, until: forever}
 	if ownGroup {
 		opts.group = 0
 	} else {
-		adoptOrphans() // should the guard be killed
+		adoptOrphans() // in case the supervisor is killed
 	}
 	g, err := startSupervisor(env, opts)
 	if err != nil {
@@ -47,7 +47,7 @@ func Start(env *term.Env, args, variables []string, grace time.Duration, ownGrou
 
 var errSupervisorKilled = errors.New("the command's guard was ended, and so was the command")
 
-// Handle handles one report of the guard. done is whether the command has ended, and err is its result.
+// Handle processes a value received from Reports. If the command has exited, done is true and err is its result.
 func (c *Process) Handle(report Report, ok bool) (done bool, err error) {
 	switch {
 	case report.Started:
@@ -57,7 +57,7 @@ func (c *Process) Handle(report Report, ok bool) (done bool, err error) {
 		return true, report.err(c.env)
 	case !c.group:
 		KillDescendants(c.grace)
-	case c.pid > 0: // the command was killed with its guard, but not what it had started
+	case c.pid > 0: // the command died with its supervisor, but its descendants did not
 		_ = syscall.Kill(-c.pid, syscall.SIGKILL)
 	}
 	return true, errSupervisorKilled
@@ -79,34 +79,33 @@ func (c *Process) Forward(s os.Signal) {
 // RemoveIfOrphaned makes the supervisor remove dir if this process dies while the command runs.
 func (c *Process) RemoveIfOrphaned(dir string) { c.send(request{Remove: dir}) }
 
-// GraceDefault is how long a command may take to end that has to, as this process is gone.
+// GraceDefault is the default time between SIGTERM and SIGKILL.
 const GraceDefault = 10 * time.Second
 
-// Claim is a lock or a leadership.
+// A Claim is a held lock or leadership.
 type Claim interface {
 	Token() uint64
 	Lost() <-chan struct{}
 	LostBy() time.Time
 }
 
-// A HeldCommand runs while a lock or a leadership is held. It belongs to the process group of
-// this process, so a terminal treats both as it treats the command alone: keys reach it, Ctrl-C
-// ends it and the script around it, and it stops with its pipeline. What it has started is ended
-// by a guard, which runs on when this process does not: see guard.
+// A HeldCommand runs while a claim is held. It shares this process's group, so the terminal treats it like a command
+// that was started directly: it receives input, Ctrl-C interrupts it and the enclosing script, and it is suspended
+// with its pipeline. A supervisor terminates it and its descendants even if this process is stopped or killed.
 type HeldCommand struct {
 	Args []string
-	// Variables are added to its environment, as NAME=value.
+	// Variables are added to the environment, as NAME=value.
 	Variables []string
-	// Grace is how long it may take to end by itself.
+	// Grace is the time between SIGTERM and SIGKILL.
 	Grace time.Duration
-	// RenewEvery is how often the guard is told for how long the command may run.
+	// RenewEvery is how often the supervisor receives a new deadline.
 	RenewEvery time.Duration
 }
 
-// Run returns when all that the command has started has ended: with a statusError unless its
-// exit status is 0, with errInterrupted, or with errLost if what it ran for was lost before.
+// Run returns once the command and its descendants have exited. The error is exit.ErrLost if the claim was lost
+// first, and otherwise the result of ExitError.
 func (c *HeldCommand) Run(env *term.Env, held Claim, signals <-chan os.Signal) error {
-	adoptOrphans() // should the guard be killed
+	adoptOrphans() // in case the supervisor is killed
 	g, err := startSupervisor(env, &supervisorOptions{
 		args: c.Args, variables: c.Variables, group: syscall.Getpgrp(), grace: c.Grace, until: monotonic(held.LostBy()),
 	})
@@ -120,7 +119,7 @@ func (c *HeldCommand) Run(env *term.Env, held Claim, signals <-chan os.Signal) e
 	for {
 		select {
 		case s := <-signals:
-			// What comes from the keyboard the command gets as well, once it runs.
+			// A running command receives keyboard signals directly from the terminal.
 			if s, ok := s.(syscall.Signal); ok && (!started || !fromKeyboard(s)) {
 				g.send(request{Signal: s})
 			}
@@ -145,7 +144,7 @@ func (c *HeldCommand) Run(env *term.Env, held Claim, signals <-chan os.Signal) e
 				return errSupervisorKilled
 			default:
 				for len(signals) > 0 {
-					<-signals // the command had it too
+					<-signals // the command also received it
 				}
 				return report.err(env)
 			}
@@ -153,17 +152,17 @@ func (c *HeldCommand) Run(env *term.Env, held Claim, signals <-chan os.Signal) e
 	}
 }
 
-// Signals are those that are meant for the command.
+// Signals returns the signals that are forwarded to commands.
 func Signals() []os.Signal {
 	return []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT}
 }
 
-// ignoredAtStart are the signals that this process was started to ignore, as by nohup, or by a
-// script in its background. What is caught since looks as if it had not been.
-var ignoredAtStart = slices.DeleteFunc(Signals(), func(s os.Signal) bool { return !signal.Ignored(s) }) //nolint:gochecknoglobals // it cannot be found out later
+// ignoredAtStart holds the signals that were ignored at startup, for example under nohup or in a script's background
+// job. signal.Ignored no longer reports a signal once it is caught.
+var ignoredAtStart = slices.DeleteFunc(Signals(), func(s os.Signal) bool { return !signal.Ignored(s) }) //nolint:gochecknoglobals // only available at startup
 
-// CatchSignals has signals kept from now on, but for those that were to be ignored: these
-// are, and the command ignores them too.
+// CatchSignals delivers signals on the returned channel. Signals that were ignored at startup stay ignored, also in
+// the command.
 func CatchSignals(all ...os.Signal) chan os.Signal {
 	caught := make(chan os.Signal, 8)
 	for _, s := range all {
@@ -176,10 +175,10 @@ func CatchSignals(all ...os.Signal) chan os.Signal {
 	return caught
 }
 
-// UntilSignal does something that ends early if a signal comes, which it returns then: also one
-// that came before signals were caught, and has ended the context.
+// UntilSignal runs do. If a signal arrives, it cancels do and returns the signal. This includes a signal that
+// canceled ctx before CatchSignals was called.
 func UntilSignal(ctx context.Context, signals <-chan os.Signal, do func(context.Context) error) (came os.Signal, err error) {
-	doing, cancel := context.WithCancel(context.WithoutCancel(ctx)) // or there would be no telling why it ended
+	doing, cancel := context.WithCancel(context.WithoutCancel(ctx)) // cancel only once the signal is known
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- do(doing) }()
@@ -189,7 +188,7 @@ func UntilSignal(ctx context.Context, signals <-chan os.Signal, do func(context.
 	case came = <-signals:
 	case <-ctx.Done():
 		came = syscall.SIGTERM
-		if strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGINT.String()) { // as signal.NotifyContext tells it
+		if strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGINT.String()) { // the cause that signal.NotifyContext sets
 			came = syscall.SIGINT
 		}
 	}

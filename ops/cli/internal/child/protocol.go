@@ -15,43 +15,42 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// monotonic is a moment on the clock that all processes of the machine have in common, which
-// nobody sets.
+// monotonic converts t to the monotonic clock, which all processes on the machine share.
 func monotonic(t time.Time) time.Duration {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		return 0 // there is none that does not have it; the guard would end the command
+		return 0 // every system has this clock; 0 would terminate the command
 	}
 	return time.Duration(now.Nano()) + time.Until(t)
 }
 
-// An request is what the guard is told, as JSON. It has one member.
+// A request is a JSON message to the supervisor. Exactly one field is set.
 type request struct {
-	// Until is for how long the command may run, on the monotonic clock.
+	// Until is the command's new deadline on the monotonic clock.
 	Until time.Duration `json:",omitempty"`
-	// Signal is to be passed on.
+	// Signal is forwarded to the command.
 	Signal syscall.Signal `json:",omitempty"`
-	// End is to be done at once.
+	// End terminates the command now.
 	End bool `json:",omitempty"`
-	// Remove is a directory of the holder's, which the guard removes if the holder is gone.
+	// Remove is a directory that the supervisor removes if its parent dies.
 	Remove string `json:",omitempty"`
 }
 
-// A Report is what the guard tells, as JSON: that the command has started, and how it ended.
+// A Report is a JSON message from the supervisor, sent when the command starts and when it exits.
 type Report struct {
 	Started bool `json:",omitempty"`
-	// Process is the command's, once it has started.
+	// Process is the PID of the started command.
 	Process int `json:",omitempty"`
-	// Status is the command's.
+	// Status is the command's wait status.
 	Status syscall.WaitStatus `json:",omitempty"`
-	// Late says that nobody said in time that it may run on.
+	// Late means that the deadline passed without being extended.
 	Late bool `json:",omitempty"`
-	// Failed is why it could not be started, and Code the exit status for that.
+	// Failed is the reason why the command could not start, and Code is the corresponding exit status.
 	Failed string `json:",omitempty"`
 	Code   int    `json:",omitempty"`
 }
 
-// err is the end of a command as an error.
+// err returns the command's result.
 func (r *Report) err(env *term.Env) error {
 	if r.Failed != "" {
 		exit.Report(env.Err, errors.New(r.Failed))
@@ -60,12 +59,12 @@ func (r *Report) err(env *term.Env) error {
 	return ExitError(r.Status)
 }
 
-// ExitError is the exit status of a command as an error: nil, errInterrupted or a statusError.
+// ExitError converts a wait status to nil, exit.ErrInterrupted or an exit.StatusError.
 func ExitError(status syscall.WaitStatus) error {
 	switch {
 	case status.Signaled() && status.Signal() == syscall.SIGINT:
 		return exit.ErrInterrupted
-	case status.Signaled(): // as shells tell it
+	case status.Signaled(): // the shell convention
 		return exit.StatusError(128 + int(status.Signal()))
 	case status.ExitStatus() != 0:
 		return exit.StatusError(status.ExitStatus())
@@ -74,23 +73,23 @@ func ExitError(status syscall.WaitStatus) error {
 	}
 }
 
-// supervisorProcess is a guard that runs.
+// supervisorProcess is the parent's handle on a running supervisor.
 type supervisorProcess struct {
 	cmd      *exec.Cmd
 	requests *os.File
-	Reports  chan Report // closed at the guard's end
+	Reports  chan Report // closed when the supervisor exits
 }
 
-// supervisorOptions are how a guard runs a command.
+// supervisorOptions specifies how a supervisor runs a command.
 type supervisorOptions struct {
 	args []string
-	// variables are added to its environment, as NAME=value.
+	// variables are added to the environment, as NAME=value.
 	variables []string
-	// group is the process group that the command belongs to; 0 is one of its own.
+	// group is the command's process group. 0 creates a new group.
 	group int
-	// grace is how long it may take to end by itself.
+	// grace is the time between SIGTERM and SIGKILL.
 	grace time.Duration
-	// until is for how long it may run, on the monotonic clock, unless the guard is told another time.
+	// until is the initial deadline on the monotonic clock.
 	until time.Duration
 }
 
@@ -110,7 +109,7 @@ func startSupervisor(env *term.Env, opts *supervisorOptions) (*supervisorProcess
 		return nil, err
 	}
 	defer reportsIn.Close()
-	cmd := exec.Command(program, append([]string{ //nolint:gosec,noctx // it must not end before the command
+	cmd := exec.Command(program, append([]string{ //nolint:gosec,noctx // it must outlive the command
 		SupervisorCommand, strconv.Itoa(opts.group), opts.grace.String(), opts.until.String(),
 	}, opts.args...)...)
 	cmd.Args[0] = "flotilla"
@@ -118,7 +117,7 @@ func startSupervisor(env *term.Env, opts *supervisorOptions) (*supervisorProcess
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = env.In, env.Out, env.Err
 	cmd.ExtraFiles = []*os.File{requestsIn, reportsIn}
 	cmd.WaitDelay = time.Second
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // what stops this process does not stop the guard
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // stopping this process must not stop the supervisor
 	g := &supervisorProcess{cmd: cmd, requests: requests, Reports: make(chan Report)}
 	if err := cmd.Start(); err != nil {
 		_, _ = requests.Close(), reports.Close()
@@ -138,13 +137,13 @@ func startSupervisor(env *term.Env, opts *supervisorOptions) (*supervisorProcess
 	return g, nil
 }
 
-// send tells the guard something. If that fails it has ended, which its reports tell.
+// send ignores errors. They mean that the supervisor has exited, which closes Reports.
 func (g *supervisorProcess) send(o request) { _ = json.NewEncoder(g.requests).Encode(o) }
 
-// Close waits for the guard's end, which comes by itself once it has told the command's.
+// Close waits for the supervisor, which exits after its last report.
 func (g *supervisorProcess) Close() {
 	_ = g.requests.Close()
-	for range g.Reports { // until it has ended
+	for range g.Reports { // drain until it exits
 	}
 	_ = g.cmd.Wait()
 }

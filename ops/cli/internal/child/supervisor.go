@@ -17,10 +17,11 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 )
 
-// SupervisorCommand is the subcommand that the program runs itself with. It is not for people.
+// SupervisorCommand is the internal subcommand that starts a supervisor. The name must not change, because the binary
+// may be upgraded while a parent process is running.
 const SupervisorCommand = "guard"
 
-// Where the guard gets its requests, and reports: behind the standard files.
+// The file descriptors of the supervisor's pipes, which follow stdin, stdout and stderr.
 const (
 	requestsFD = 3 + iota
 	reportsFD
@@ -41,27 +42,26 @@ func NewSupervisorCommand() *cobra.Command {
 	}
 }
 
-// A supervisor is the process between a command and the one that has it run, as for a lock that this
-// one holds. It ends the command, with all that this has started, before others can have the lock,
-// also when the holder was stopped or killed: each of its requests says for how long the command
-// may run, and the end of the requests that the holder is gone. It is in a process group of its
-// own, so that the terminal, or who stops the command, does not stop it.
+// A supervisor is a process between flotilla and the user's command. If flotilla holds a lock, the supervisor
+// terminates the command and its descendants before anyone else can acquire it, even if flotilla is stopped or
+// killed. Requests extend the command's deadline, and a closed request pipe means that the parent has died. The
+// supervisor has its own process group, so suspending the command does not suspend it.
 type supervisor struct {
 	args []string
-	// group is the process group that the command belongs to; 0 is one of its own.
+	// group is the command's process group. 0 creates a new group.
 	group int
 	grace time.Duration
-	// until is for how long the command may run, on the monotonic clock.
+	// until is the command's deadline on the monotonic clock.
 	until time.Duration
-	// command is its process, and asked says that it was asked to end.
+	// command is the command's PID. signaled is set once a signal has asked it to exit.
 	command  int
 	signaled bool
-	// remove is a directory that must not outlast the holder; "" if there is none.
+	// remove is a directory to delete if the parent dies, or "".
 	remove string
 }
 
-// forever is the time of a command that may run for as long as it likes. Signals are for it alone: a server knows what to
-// do about its own processes. When it has ended by itself it may leave others behind; if it was asked to, they are ended.
+// forever is the deadline of a command without a time limit. Signals go only to the command itself, because a server
+// manages its own children. Its descendants are terminated only if a signal asked it to exit.
 const forever = time.Duration(math.MaxInt64)
 
 func newSupervisor(args []string) (*supervisor, error) {
@@ -74,17 +74,17 @@ func newSupervisor(args []string) (*supervisor, error) {
 	return &supervisor{args: args[3:], group: group, grace: grace, until: until}, errors.Join(err, wrongGrace, wrongUntil)
 }
 
-// run starts the command, and returns when all that it has started has ended.
+// run starts the command, and returns once it and its descendants have exited.
 func (g *supervisor) run() {
-	// They are for others. To catch them, unlike to ignore them, leaves them as they are to the command.
+	// These signals are meant for other processes. Catch them, because the command would inherit ignored signals.
 	CatchSignals(append(Signals(), syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)...)
 	for _, file := range []int{requestsFD, reportsFD} {
 		syscall.CloseOnExec(file)
 	}
 	requests, reports := receiveRequests(), json.NewEncoder(os.NewFile(reportsFD, "reports"))
-	send := func(r Report) { _ = reports.Encode(r) } // if the holder is gone nobody needs it
+	send := func(r Report) { _ = reports.Encode(r) } // fails only if the parent has died
 	adoptOrphans()
-	runtime.LockOSThread() // the command is killed with the thread that has begun it: see endWithParent
+	runtime.LockOSThread() // the command dies with the thread that started it: see endWithParent
 	defer runtime.UnlockOSThread()
 	var err error
 	if g.command, err = g.start(); err != nil {
@@ -93,11 +93,11 @@ func (g *supervisor) run() {
 	}
 	send(Report{Started: true, Process: g.command})
 	end := g.watch(requests, reap(g.command))
-	ReapExited() // or the holder would have them
+	ReapExited() // otherwise the parent would inherit the zombies
 	send(end)
 }
 
-// watch returns when all that the command has started has ended.
+// watch handles requests until the command and its descendants have exited.
 func (g *supervisor) watch(requests <-chan request, ended <-chan commandExit) Report {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -115,7 +115,7 @@ func (g *supervisor) watch(requests <-chan request, ended <-chan commandExit) Re
 			case o.Remove != "":
 				g.remove = o.Remove
 			case o.Signal != 0 && g.until == forever:
-				g.signaled = g.signaled || o.Signal != syscall.SIGHUP // which often has a server read its settings anew
+				g.signaled = g.signaled || o.Signal != syscall.SIGHUP // SIGHUP often only reloads a server's configuration
 				signalAll([]int{g.command}, o.Signal)
 			case o.Signal != 0:
 				signalAll(descendants(), o.Signal)
@@ -135,22 +135,22 @@ func (g *supervisor) watch(requests <-chan request, ended <-chan commandExit) Re
 	}
 }
 
-// terminate ends a command that runs.
+// terminate stops the running command and its descendants.
 func (g *supervisor) terminate(ended <-chan commandExit, late bool) Report {
 	KillDescendants(g.grace)
 	report := Report{Late: late}
 	select {
 	case last := <-ended:
 		report.Status = last.status
-	case <-time.After(killTimeout): // it cannot be ended
+	case <-time.After(killTimeout): // it cannot be killed
 	}
 	return report
 }
 
-// left is for how long the command may run still.
+// left returns the time until the deadline.
 func (g *supervisor) left() time.Duration { return g.until - monotonic(time.Now()) }
 
-// receiveRequests gives the holder's requests, and ends when the holder does.
+// receiveRequests returns the parent's requests. The channel is closed when the parent exits.
 func receiveRequests() <-chan request {
 	requests := make(chan request)
 	go func() {
@@ -167,7 +167,7 @@ func receiveRequests() <-chan request {
 }
 
 func (g *supervisor) start() (pid int, err error) {
-	cmd := exec.Command(g.args[0], g.args[1:]...) //nolint:gosec,noctx // it is what the user wants, and has its own end
+	cmd := exec.Command(g.args[0], g.args[1:]...) //nolint:gosec,noctx // the user chooses the command, and the supervisor terminates it
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = endWithParent()
 	cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Pgid = true, g.group
@@ -177,7 +177,7 @@ func (g *supervisor) start() (pid int, err error) {
 	return cmd.Process.Pid, nil
 }
 
-// notStarted is told as shells do.
+// notStarted reports a failed start with the exit status that a shell would use.
 func notStarted(err error) Report {
 	code := 126
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
@@ -186,14 +186,14 @@ func notStarted(err error) Report {
 	return Report{Failed: err.Error(), Code: code}
 }
 
-// commandExit is how a command has ended.
+// commandExit describes how the command exited.
 type commandExit struct {
 	status syscall.WaitStatus
-	// others says that it has left some behind.
+	// others is set if descendants are still running.
 	others bool
 }
 
-// reap takes notice of all children that end, or they would stay, and tells how the command did.
+// reap waits for all children so that none remains a zombie, and reports the command's exit.
 func reap(command int) <-chan commandExit {
 	ended := make(chan commandExit, 1)
 	go func() {
@@ -212,7 +212,7 @@ func reap(command int) <-chan commandExit {
 	return ended
 }
 
-// ReapExited takes notice of the children that have ended, and reports whether others run.
+// ReapExited reaps the children that have exited, and reports whether others are still running.
 func ReapExited() (others bool) {
 	for {
 		pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil)
@@ -223,42 +223,41 @@ func ReapExited() (others bool) {
 }
 
 const (
-	// killTimeout is how long it is waited for processes that were killed: they do nothing more,
-	// but may take a while to go.
+	// killTimeout limits the wait for killed processes. They no longer run, but can take a while to disappear.
 	killTimeout = time.Second
-	// pollMin and lookEveryMax bound the interval between checks for remaining processes. The guard must poll,
-	// because it is notified only when its own children exit.
+	// pollMin and pollMax bound the interval between checks for remaining processes. The supervisor must poll, because it
+	// is notified only when its own children exit.
 	pollMin, pollMax = 10 * time.Millisecond, 200 * time.Millisecond
 )
 
-// KillDescendants ends all that comes from this process, by force after the grace.
+// KillDescendants sends SIGTERM to all descendants of this process, and SIGKILL after the grace period.
 func KillDescendants(grace time.Duration) {
 	look := time.NewTicker(pollMin)
 	defer look.Stop()
 	left := descendants()
 	signalAll(left, syscall.SIGTERM)
 	signalAll(left, syscall.SIGCONT)
-	// Listing all processes is expensive, so the checks become rarer while a command takes its time.
+	// Listing all processes is expensive, so back off.
 	for began := time.Now(); len(left) > 0 && time.Since(began) < grace; left = descendants() {
 		waited := time.Since(began)
 		<-time.After(min(pollMin+waited/4, pollMax, grace-waited))
 	}
 	for until := time.Now().Add(killTimeout); len(left) > 0 && time.Now().Before(until); left = descendants() {
-		signalAll(left, syscall.SIGKILL) // those too that were started meanwhile
+		signalAll(left, syscall.SIGKILL) // includes processes started in the meantime
 		<-look.C
 	}
 }
 
 func signalAll(processes []int, s syscall.Signal) {
 	for _, pid := range processes {
-		_ = syscall.Kill(pid, s) // it may have ended
+		_ = syscall.Kill(pid, s) // it may have exited
 	}
 }
 
-// A processEntry is a process as it is related to others.
+// A processEntry is a row of the process table.
 type processEntry struct{ pid, parent int }
 
-// descendantsOf are those of some processes that come from one of them, without that one.
+// descendantsOf returns the descendants of ancestor, excluding ancestor itself.
 func descendantsOf(ancestor int, all []processEntry) (pids []int) {
 	children := make(map[int][]int)
 	for _, r := range all {

@@ -11,30 +11,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownProgram is the program that runs, also when another one is in its place by now.
+// ownProgram returns a path to the running binary, which works even if the file has been replaced.
 func ownProgram() (string, error) { return "/proc/self/exe", nil }
 
-// endWithParent has a process killed when this one is, which can end nothing any more.
+// endWithParent makes the kernel kill the child if this process is killed and cannot clean up.
 func endWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
-// adoptOrphans has processes that lose their parent come to this one, if it is an ancestor.
+// adoptOrphans makes this process the parent of its orphaned descendants.
 func adoptOrphans() {
-	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // all kernels since 3.4 can
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // supported since Linux 3.4
 }
 
-// descendants are the processes that come from this one and run, but for those in a session of
-// their own: that is how a program says that it wants to outlive who has started it.
+// descendants returns the running descendants of this process. It excludes processes in another session, because a
+// daemon starts a session in order to outlive its parent.
 func descendants() []int {
-	stats, _ := filepath.Glob("/proc/[0-9]*/stat") // the pattern is right
+	stats, _ := filepath.Glob("/proc/[0-9]*/stat") // the pattern is valid
 	var all []processEntry
 	stays := make(map[int]bool)
 	session, _ := unix.Getsid(0)
 	for _, path := range stats {
 		stat, err := os.ReadFile(path)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
-		// pid (name) state parent group session ...; the name may have anything in it
+		// The format is "pid (name) state parent group session ...". The name can contain any character.
 		var state string
 		var r processEntry
 		var group, of int

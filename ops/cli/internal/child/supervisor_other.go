@@ -12,15 +12,15 @@ import (
 
 func ownProgram() (string, error) { return os.Executable() }
 
-// endWithParent does nothing: only Linux can.
+// endWithParent does nothing, because only Linux supports it.
 func endWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
-// adoptOrphans does nothing: only Linux can. Who has lost its parent is not found here.
+// adoptOrphans does nothing, because only Linux supports it. As a result, descendants misses orphans.
 func adoptOrphans() {}
 
-// descendants are the processes that come from this one.
+// descendants returns the descendants of this process.
 func descendants() []int {
-	list := exec.Command("ps", "-A", "-o", "pid=", "-o", "ppid=") //nolint:noctx // it ends by itself
+	list := exec.Command("ps", "-A", "-o", "pid=", "-o", "ppid=") //nolint:noctx // ps exits promptly
 	listing, err := list.Output()
 	if err != nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 )
 
-// Group makes a command that only holds others.
+// Group returns a command that only contains subcommands.
 func Group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs,
@@ -76,7 +76,7 @@ func Command(cmd *cobra.Command, run func(ctx context.Context, args []string) er
 	return cmd
 }
 
-// ParseNamespace reads TENANT/NAMESPACE.
+// ParseNamespace parses TENANT/NAMESPACE.
 func ParseNamespace(text string) (tenant, namespace string, err error) {
 	tenant, namespace, both := strings.Cut(text, "/")
 	if !both || tenant == "" || namespace == "" {

@@ -50,14 +50,14 @@ func BindFence(f *pflag.FlagSet, fence **flotilla.Fence) {
 	}), "fence", "write only while the lock is held with this fencing token, as LOCK:TOKEN")
 }
 
-// BindYes is for commands that ask by sure.
+// BindYes adds --yes to a command that prompts for confirmation.
 func BindYes(cmd *cobra.Command) *bool {
 	yes := cmd.Flags().Bool("yes", false, "go on without asking, as scripts do")
 	config.OnCommandLine(cmd.Flags(), "yes")
 	return yes
 }
 
-// BindPrefix gives a command that lists things the flag --prefix.
+// BindPrefix adds --prefix to a list command.
 func BindPrefix(cmd *cobra.Command, things string) *string {
 	prefix := cmd.Flags().String("prefix", "", "only "+things+" whose names begin with this")
 	config.OnCommandLine(cmd.Flags(), "prefix")
@@ -101,7 +101,7 @@ func (b *ByteSize) Set(text string) error {
 // Type implements pflag.Value.
 func (b *ByteSize) Type() string { return "bytes" }
 
-// duration is a flag for a time that takes days, weeks and plain seconds, too.
+// duration is a duration flag that also accepts days, weeks and plain seconds.
 type duration struct{ pflag.Value }
 
 // Set implements pflag.Value.
@@ -119,22 +119,22 @@ func ExtendDurations(flags *pflag.FlagSet) {
 		if f.Value.Type() == "duration" {
 			f.Value = duration{f.Value}
 			if f.DefValue == "0s" {
-				f.DefValue = "0" // which help leaves out, as it does with numbers
+				f.DefValue = "0" // the help omits a default of 0
 			}
 		}
 	})
 }
 
-// PastTime is a flag for a time in the past: a date and time, or how long ago it was.
+// PastTime is a flag for a time in the past, given as a date and time or as a duration before now.
 type PastTime struct {
 	time.Time
 	// Ago is 0 unless the time was given relative to now.
 	Ago time.Duration
 }
 
-// The spellings of a time of the calendar; those without a zone are by the clock of this machine.
+// timeLayouts are the accepted formats. A time without a zone is local.
 //
-//nolint:gochecknoglobals // a table that nothing changes
+//nolint:gochecknoglobals // a read-only table
 var timeLayouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
 
 // String implements pflag.Value.
@@ -171,7 +171,7 @@ func (m *PastTime) Set(text string) error {
 	return fmt.Errorf("%q is no time: write one like 2026-12-20T11:42:00Z, or 2h for two hours ago", text)
 }
 
-// ParseTime reads the value of a flag for a moment that may be to come; one that is not given stays as it is.
+// ParseTime parses the RFC 3339 value of a flag. If text is empty, it leaves the time unchanged.
 func ParseTime(flag, text string, to *time.Time) (err error) {
 	if text == "" {
 		return nil
@@ -182,13 +182,13 @@ func ParseTime(flag, text string, to *time.Time) (err error) {
 	return nil
 }
 
-// Expiry is the time that --expires, a time from now on, says; absent if it is 0.
+// Expiry converts the duration of --expires to a timestamp. It returns nil for 0.
 func Expiry(after time.Duration) (*timestamppb.Timestamp, error) {
 	switch {
 	case after < 0:
 		return nil, exit.Usagef("--expires is %s, and takes a time from now on, such as 720h", after)
 	case after == 0:
-		return nil, nil //nolint:nilnil // none
+		return nil, nil //nolint:nilnil // nil means not set
 	}
 	return timestamppb.New(time.Now().Add(after)), nil
 }

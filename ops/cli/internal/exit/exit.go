@@ -27,7 +27,7 @@ const (
 	Violated
 )
 
-// Code tells a script what kind of failure it was.
+// Code returns the exit code for err.
 func Code(err error) int {
 	var status StatusError
 	switch {
@@ -57,7 +57,7 @@ func Code(err error) int {
 	}
 }
 
-// APICode is the code of an answer that is an error, to a tenant or to an operator.
+// APICode returns the status code of an error from the tenant or admin API, and false for other errors.
 func APICode(err error) (connect.Code, bool) {
 	if apiErr, ok := errors.AsType[*flotilla.Error](err); ok {
 		return apiErr.Code, true
@@ -68,7 +68,7 @@ func APICode(err error) (connect.Code, bool) {
 	return 0, false
 }
 
-// usageError is a command line that cannot be done as it is.
+// usageError indicates an invalid command line.
 type usageError struct{ err error }
 
 func (e usageError) Error() string { return e.err.Error() }
@@ -92,7 +92,7 @@ func IsUsage(err error) bool { return errors.As(err, new(usageError)) }
 // WithHint adds a hint to err, which is printed on separate lines below it.
 func WithHint(err error, hint string) error { return hintError{err, hint} }
 
-// hintError is an error with lines below it that say what to type.
+// hintError is an error with a hint about what to do next.
 type hintError struct {
 	error
 
@@ -103,12 +103,12 @@ func (e hintError) Error() string { return e.error.Error() + "\n" + e.hint }
 
 func (e hintError) Unwrap() error { return e.error }
 
-// NotFoundf is the error of a command about something that does not exist.
+// NotFoundf formats an error that exits with NotFound.
 func NotFoundf(format string, parts ...any) error {
 	return &flotilla.Error{Code: connect.CodeNotFound, Message: fmt.Sprintf(format, parts...)}
 }
 
-// StatusError is that of a command that was run, which has said itself what went wrong.
+// A StatusError sets the exit code without printing a message, because the failure has already been reported.
 type StatusError int
 
 func (s StatusError) Error() string {
@@ -116,15 +116,15 @@ func (s StatusError) Error() string {
 }
 
 var (
-	// ErrLost says why a command was ended.
+	// ErrLost means that a child command was terminated because its claim was lost.
 	ErrLost = errors.New("what the command was run for is lost, so it was ended")
-	// ErrNotRun says that it did not come to it.
+	// ErrNotRun means that the command never started, so it is safe to retry.
 	ErrNotRun = errors.New("the command was not run")
-	// ErrInterrupted says that Ctrl-C has ended the command, or the wait for it.
+	// ErrInterrupted means that Ctrl-C interrupted the command, or the wait to start it.
 	ErrInterrupted = errors.New("interrupted")
 )
 
-// Describe is an error as a person reads it.
+// Describe formats an error for the user, with hints for common mistakes.
 func Describe(err error) string {
 	text := strings.TrimPrefix(linesOf(err), "flotilla: ")
 	if apiErr, ok := errors.AsType[*connect.Error](err); ok {
@@ -134,7 +134,7 @@ func Describe(err error) string {
 		text += ": nobody serves there; start a node with 'flotilla dev', or name another with --api-url or --ops-url"
 	}
 	switch {
-	case strings.Contains(text, "write http"): // it is told already
+	case strings.Contains(text, "write http"): // it already contains a hint
 	case strings.Contains(text, "server gave HTTP response to HTTPS client"):
 		text += ": the port there has no TLS, and its URL begins with http://"
 	case strings.Contains(text, "malformed HTTP response \"\\x15\\x03"):
@@ -146,7 +146,7 @@ func Describe(err error) string {
 	return text
 }
 
-// linesOf is the text of an error, in which only the program begins lines: one for each of several errors, and for advice.
+// linesOf escapes an error message. Joined errors and hints start new lines, but user data cannot.
 func linesOf(err error) string {
 	var lines, whole string
 	if hinted, ok := errors.AsType[hintError](err); ok {
@@ -165,21 +165,22 @@ func linesOf(err error) string {
 		return term.EscapeLine(before) + lines + term.EscapeLine(after)
 	}
 	text := err.Error()
-	if apiErr, ok := errors.AsType[*flotilla.Error](err); ok { // the program has said its name already
+	if apiErr, ok := errors.AsType[*flotilla.Error](err); ok { // avoid repeating the program's name
 		text = strings.Replace(text, apiErr.Error(), strings.TrimPrefix(apiErr.Error(), "flotilla: "), 1)
 	}
 	return term.EscapeLine(text)
 }
 
-// FlushTimeout is how long a command that ends waits for its last lines to be read.
+// FlushTimeout is how long an exiting command waits for its remaining output to be read.
 const FlushTimeout = 500 * time.Millisecond
 
-// Report prints why a command failed, unless nobody reads it.
+// Report prints a command's error. It gives up after FlushTimeout if the writer blocks.
 func Report(to io.Writer, err error) {
 	w := lossy.New(to, func(int) []byte { return nil }) // a single message needs no note about lost lines
 	fmt.Fprintf(w, "flotilla: %s\n", Describe(err))
 	w.Close(FlushTimeout)
 }
 
-// NotReadyPrefix comes before a node's own words, which may be about other nodes that refuse connections.
+// NotReadyPrefix precedes a node's own explanation. "connection refused" there refers to other nodes, and needs no
+// hint.
 const NotReadyPrefix = "the node is not ready: "

@@ -17,7 +17,7 @@ func Int[T ~int | ~int64 | ~uint32 | ~uint64](n T) string { return fmt.Sprintf("
 // Time formats a time as RFC 3339 in UTC.
 func Time(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// Timestamp is a time in a table, as RFC 3339 in UTC; - if there is none.
+// Timestamp is like Time, but returns "-" for nil.
 func Timestamp(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
@@ -25,15 +25,15 @@ func Timestamp(t *timestamppb.Timestamp) string {
 	return t.AsTime().Format(time.RFC3339)
 }
 
-// ShortBytes is a number of bytes for people to read.
+// ShortBytes formats a size compactly, such as 1.2GiB.
 func ShortBytes(bytes uint64) string {
 	return scaled(float64(bytes), 1024, cmdline.ByteUnits())
 }
 
-// ShortNumber is a number in four characters at most.
+// ShortNumber formats a number in at most four characters.
 func ShortNumber(n float64) string { return scaled(n, 1000, []string{"", "k", "M", "G", "T"}) }
 
-// scaled is a number in the unit in which it has the fewest digits. Each unit is as many of the one before as step says.
+// scaled formats n in the unit that needs the fewest digits. Each unit is step times the previous one.
 func scaled(n, step float64, units []string) string {
 	i, decimals := 0, 0
 	for ; i < len(units)-1 && n >= step-0.5; i++ {
@@ -45,7 +45,7 @@ func scaled(n, step float64, units []string) string {
 	return strconv.FormatFloat(n, 'f', decimals, 64) + units[i]
 }
 
-// Gauge draws how much is done of all.
+// Gauge draws a progress bar.
 func Gauge(done, all int) string {
 	const width = 20
 	filled := 0
@@ -58,8 +58,7 @@ func Gauge(done, all int) string {
 // BarWidth is the width of the longest bar.
 const BarWidth = 24
 
-// Bar is as long as a value is of the greatest one, in eighths of a cell; one that is
-// not 0 shows.
+// Bar draws value relative to most, in eighths of a cell. A nonzero value is always visible.
 func Bar(value, most uint64) string {
 	if value == 0 {
 		return ""
@@ -72,7 +71,7 @@ func Bar(value, most uint64) string {
 	return text
 }
 
-// Bytes is a number of bytes with a unit.
+// Bytes formats a size, such as 1.2 GiB.
 func Bytes(bytes float64) string {
 	units := append(cmdline.ByteUnits(), "PiB")
 	i := 0
@@ -86,7 +85,7 @@ func Bytes(bytes float64) string {
 	return fmt.Sprintf("%.1f %s", bytes, units[i])
 }
 
-// Ranges spells numbers that grow, such as 0-3,7.
+// Ranges formats ascending numbers, such as 0-3,7.
 func Ranges(numbers []int) string {
 	var text strings.Builder
 	for i := 0; i < len(numbers); i++ {

@@ -48,16 +48,17 @@ func Protos[M proto.Message](w io.Writer, list []M) error {
 	return JSON(w, encoded)
 }
 
-// protoJSON spells messages as the API does.
+// protoJSON uses the same field names as the API.
 //
-//nolint:gochecknoglobals // a constant in all but its type
+//nolint:gochecknoglobals // never modified
 var protoJSON = protojson.MarshalOptions{UseProtoNames: true}
 
-// An Object is an answer as commands print it in JSON: its members in this order. Numbers of 64 bits are texts in it, as in
-// the API; times and durations are as people write them, and bytes are a text if they are one, or else in base64.
+// An Object is a JSON object with ordered members. As in the API, 64-bit integers are encoded as strings. Times and
+// durations are human-readable. Bytes are a string if they are valid UTF-8, and base64 otherwise.
 type Object []Member
 
-// A Member whose name ends with "?" is left out if it has no value.
+// A Member is omitted if its name ends in "?" and its value is empty. It is an alias so that vet allows unkeyed
+// literals.
 type Member = struct {
 	Name  string
 	Value any

@@ -74,8 +74,7 @@ func (p *Printer) PrintSecret(response proto.Message, secret string) error {
 	return p.PrintResult(response, "%s\n", secret)
 }
 
-// Table prints aligned columns, at the end all at once, with each cell as printable has it. No line ends in spaces,
-// as it would with an empty cell at its end.
+// Table prints aligned columns without trailing spaces. Cells are escaped with term.Quote.
 func Table(w io.Writer, header []string, rows [][]string) error {
 	var aligned strings.Builder
 	t := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
@@ -98,8 +97,7 @@ func Table(w io.Writer, header []string, rows [][]string) error {
 	return nil
 }
 
-// List prints things that come one after another: each as a line of JSON as soon as it is there, or all as the rows of a
-// table. show gives both of one.
+// List streams items as JSON lines, or collects them into a table. show returns both forms of an item.
 func List[T any](out *Printer, list iter.Seq2[T, error], header []string, show func(T) (shown any, row []string)) error {
 	var rows [][]string
 	for one, err := range list {
@@ -119,7 +117,7 @@ func List[T any](out *Printer, list iter.Seq2[T, error], header []string, show f
 	return out.PrintTable(header, rows)
 }
 
-// Rows prints messages of the API: as one array in JSON, or as the rows of a table.
+// Rows prints API messages as a JSON array or as a table.
 func Rows[M proto.Message](out *Printer, list []M, header []string, row func(M) []string) error {
 	if out.JSON {
 		return Protos(out.Out, list)
@@ -131,7 +129,7 @@ func Rows[M proto.Message](out *Printer, list []M, header []string, row func(M) 
 	return out.PrintTable(header, rows)
 }
 
-// Each is a list as printList takes it.
+// Each adapts a slice for List.
 func Each[T any](list []T) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		for _, one := range list {
@@ -142,12 +140,12 @@ func Each[T any](list []T) iter.Seq2[T, error] {
 	}
 }
 
-// Follow shows what a watch yields. It ends when the user interrupts it, or after count items; 0 means no limit.
+// Follow shows the items of a watch until the user interrupts it, or until count items are shown. 0 means no limit.
 func Follow[T any](ctx context.Context, watch iter.Seq2[T, error], count uint64, show func(T) error) error {
 	shown := uint64(0)
 	for one, err := range watch {
 		if ctx.Err() != nil {
-			return nil // the person who ended it knows
+			return nil // interrupted by the user
 		}
 		if err == nil {
 			err = show(one)
@@ -159,7 +157,7 @@ func Follow[T any](ctx context.Context, watch iter.Seq2[T, error], count uint64,
 	return nil
 }
 
-// Value prints a value as it is, but for what a terminal would take for commands to itself.
+// Value prints a value unchanged. On a terminal, it escapes control characters and adds a newline.
 func Value(env *term.Env, value []byte) error {
 	if env.Terminal {
 		value = append(slices.Clip(term.Escape(value)), '\n')

@@ -9,13 +9,13 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// A ProgressLine tells how a command goes: on a terminal in one line that is written over, elsewhere in a line now and then.
+// A ProgressLine shows a status that is overwritten on a terminal, and printed periodically elsewhere.
 type ProgressLine struct {
 	Env  *term.Env
 	last time.Time
 }
 
-// progressEvery is how often a line is printed where there is no terminal.
+// progressEvery is the interval between lines when there is no terminal.
 const progressEvery = 5 * time.Second
 
 // Update shows new text.
@@ -29,14 +29,14 @@ func (p *ProgressLine) Update(text string) {
 	}
 }
 
-// Clear makes room for what is printed next.
+// Clear erases the line, so that other output can follow.
 func (p *ProgressLine) Clear() {
 	if p.Env.Terminal {
 		fmt.Fprint(p.Env.Err, "\r\x1b[K")
 	}
 }
 
-// ProgressBar shows how far something is that takes longer than a second.
+// A ProgressBar shows the progress of an operation that takes longer than a second.
 type ProgressBar struct {
 	screen *Screen
 	next   time.Time
@@ -54,7 +54,7 @@ func (p *ProgressBar) Draw(done, all uint64, what string) {
 	}
 }
 
-// Count is draw for something whose end is not known.
+// Count is Draw for an unknown total.
 func (p *ProgressBar) Count(done int, what string) {
 	if p.due() {
 		p.screen.Draw(fmt.Sprintf("%d %s so far", done, what))
@@ -66,17 +66,17 @@ func (p *ProgressBar) due() bool {
 	if time.Now().Before(p.next) {
 		return false
 	}
-	p.next = time.Now().Add(10 * time.Second) // a line of a log each time
+	p.next = time.Now().Add(10 * time.Second) // without a terminal, each update adds a line
 	if p.screen.Terminal {
 		p.next = time.Now().Add(100 * time.Millisecond)
 	}
 	return true
 }
 
-// Detach has the bar be drawn anew below what is printed now.
+// Detach makes the next update start on a new line, so that it does not overwrite other output.
 func (p *ProgressBar) Detach() { p.screen.lines = 0 }
 
-// A Counter shows a person how far something has come that takes long.
+// A Counter prints a running total at most once per second.
 type Counter struct {
 	env  *term.Env
 	what string
@@ -99,11 +99,11 @@ func (c *Counter) Add(n int) {
 	c.env.Notef("%d %s so far", c.n, c.what)
 }
 
-// Screen is a text on a terminal that is drawn again in its place; elsewhere each one follows the one before.
+// A Screen redraws text in place on a terminal. Elsewhere, it prints the text whenever it changes.
 type Screen struct {
 	out      io.Writer
-	Terminal bool // it is a terminal
-	lines    int  // of what is drawn, to be drawn over
+	Terminal bool // whether out is a terminal
+	lines    int  // the number of lines to erase
 	last     string
 	Err      error
 }
@@ -129,7 +129,7 @@ func (r *Screen) Draw(text string) {
 // Clear erases the text from a terminal.
 func (r *Screen) Clear() {
 	if r.lines > 0 {
-		r.write(fmt.Sprintf("\x1b[%dF\x1b[J", r.lines)) // to the first of the lines, and clear from there
+		r.write(fmt.Sprintf("\x1b[%dF\x1b[J", r.lines)) // move up, and erase to the end of the screen
 	}
 }
 
@@ -139,5 +139,5 @@ func (r *Screen) write(text string) {
 	}
 }
 
-// PlotSeconds is how far back a plot goes.
+// PlotSeconds is the time span of live charts.
 const PlotSeconds = 60

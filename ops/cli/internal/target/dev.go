@@ -22,19 +22,16 @@ const (
 	DataDirDefault = "flotilla-data"
 )
 
-// The dev nodes that started on this account are in context.json, by which commands find them; it holds no
-// secret itself. Named contexts are in a file of their own: earlier versions write the first one anew, and
-// know no others.
-
-// devNodes is context.json.
+// devNodes is the content of context.json, which lists this user's dev nodes and contains no secrets. Named contexts
+// are stored separately, because older versions overwrite this file and would drop them.
 type devNodes struct {
-	// Newest is the dev.json of the node that started last: all that earlier versions write and know.
+	// Newest is the dev.json of the most recently started node. Older versions use only this field.
 	Newest string `json:"dev_file"`
-	// Nodes are those that started last, the newest first.
+	// Nodes lists recently started nodes, newest first.
 	Nodes []devNode `json:"dev_nodes,omitempty"`
 }
 
-// all are the nodes, also one that an earlier version has started since.
+// all returns the nodes, including one that an older version has started since.
 func (d *devNodes) all() []devNode {
 	if d.Newest == "" || slices.ContainsFunc(d.Nodes, func(n devNode) bool { return n.File == d.Newest }) {
 		return slices.Clone(d.Nodes)
@@ -44,15 +41,15 @@ func (d *devNodes) all() []devNode {
 
 type devNode struct {
 	File string `json:"dev_file"`
-	// Directory is where it was started.
+	// Directory is the node's working directory.
 	Directory string `json:"directory"`
 }
 
-// devNodesMax is how many are remembered: more than a run of a project's tests starts and leaves behind.
+// devNodesMax limits the list. It exceeds the number of nodes that a typical test suite leaves behind.
 const devNodesMax = 200
 
-// SaveDevNode has commands find a dev node. An account without a home directory has no such file; commands then
-// need their flags.
+// SaveDevNode registers a dev node so that commands can find it. It does nothing if the user has no home directory,
+// in which case commands need explicit flags.
 func SaveDevNode(devFile string) error {
 	if _, err := settingsPath(devNodesFile); err != nil {
 		return nil // see above
@@ -68,7 +65,7 @@ func SaveDevNode(devFile string) error {
 	defer unlock()
 	known := &devNodes{}
 	if err := readSettings(devNodesFile, known); err != nil {
-		known = &devNodes{} // it is written anew, as it always was
+		known = &devNodes{} // replace a damaged file
 	}
 	directory, _ := os.Getwd()
 	others := slices.DeleteFunc(known.all(), func(n devNode) bool {
@@ -79,21 +76,21 @@ func SaveDevNode(devFile string) error {
 	return writeSettings(devNodesFile, devNodes{Newest: absolute, Nodes: nodes[:min(len(nodes), devNodesMax)]})
 }
 
-// findDevNode returns the one that was started in this directory, or the nearest one above it, or else the one that
-// started last. One that does not run gives way to one that does, which then says so.
+// findDevNode prefers the node that was started in the working directory or its nearest parent, and then the most
+// recently started node. If that node is stopped, it falls back to a running node and records this in the result.
 func findDevNode(known []devNode) (Target, error) {
 	here, _ := os.Getwd()
 	nodes := append(devNodesAbove(here), known...)
 	slices.SortStableFunc(nodes, func(a, b devNode) int {
 		return cmp.Compare(levelsAbove(here, a.Directory), levelsAbove(here, b.Directory))
 	})
-	var meant *Target // the first one, whether it runs or not
+	var meant *Target // the preferred node, running or not
 	var meantDir string
 	meantLevel := math.MaxInt
 	for _, n := range nodes {
 		info, err := ReadTenantFile(n.File)
 		if err != nil {
-			continue // its directory is gone
+			continue // its directory was removed
 		}
 		dataDir, level := filepath.Dir(n.File), levelsAbove(here, n.Directory)
 		to := Target{TenantFile: info, Name: "the dev node of " + dataDir, near: level != math.MaxInt, dataDir: dataDir}
@@ -114,7 +111,7 @@ func findDevNode(known []devNode) (Target, error) {
 	return *meant, nil
 }
 
-// levelsAbove is how far a directory is above another one; the greatest number if it is not.
+// levelsAbove returns the distance from below up to above, or math.MaxInt if above is not an ancestor.
 func levelsAbove(below, above string) int {
 	way, err := filepath.Rel(above, below)
 	switch {
@@ -127,8 +124,8 @@ func levelsAbove(below, above string) int {
 	}
 }
 
-// devNodesAbove are those with the usual data directory in this directory and above it. They are found also where the
-// list does not have them: earlier versions write it anew.
+// devNodesAbove looks for default data directories in here and its parents. These nodes can be missing from
+// context.json, because older versions overwrite it.
 func devNodesAbove(here string) (nodes []devNode) {
 	if here == "" {
 		return nil
@@ -143,8 +140,8 @@ func devNodesAbove(here string) (nodes []devNode) {
 	}
 }
 
-// IsPrivateFile reports whether a file is this account's alone, as dev nodes write theirs. One that somebody else has put
-// there, or that came with a checkout, could have keys and data sent anywhere.
+// IsPrivateFile reports whether only the current user can access a file, as is the case for files that dev nodes
+// write. A file from another user or from a checkout could redirect keys and data to any server.
 func IsPrivateFile(file string) bool {
 	info, err := os.Stat(file)
 	if err != nil || !info.Mode().IsRegular() || info.Mode().Perm()&0o077 != 0 {
@@ -154,10 +151,11 @@ func IsPrivateFile(file string) bool {
 	return ok && int(owner.Uid) == os.Geteuid()
 }
 
-// DevNodeRuns tells by the lock, which ends with the process: another node may have its port by now.
+// DevNodeRuns checks the data directory's lock. The port is no indication, because another node may have taken it.
 func DevNodeRuns(dataDir string) bool { return !devNodeSince(dataDir).IsZero() }
 
-// devNodeSince is since when one runs; the zero time if none does. Of several nodes the first one has a directory below.
+// devNodeSince returns when the dev node started, or the zero time if it is stopped. A dev cluster's first node is in
+// n1.
 func devNodeSince(dataDir string) time.Time {
 	if since := datadir.HeldSince(dataDir); !since.IsZero() {
 		return since

@@ -12,14 +12,14 @@ import (
 	"github.com/flotillakv/flotilla/internal/fsync"
 )
 
-// Contexts is contexts.json.
+// Contexts is the content of contexts.json.
 type Contexts struct {
-	// Current is the name of the one in use; "" is dev nodes.
+	// Current is the name of the current context. "" selects dev nodes.
 	Current string              `json:"current,omitempty"`
 	Named   map[string]*Context `json:"contexts"`
 }
 
-// Context is what commands talk to.
+// A Context holds the addresses and credentials of a cluster.
 type Context struct {
 	APIURLs           []string `json:"api_urls,omitempty"`
 	APIKey            string   `json:"api_key,omitempty"`
@@ -43,7 +43,7 @@ func settingsPath(name string) (string, error) {
 	return filepath.Join(dir, "flotilla", name), nil
 }
 
-// readSettings reads a file if there is one. An account without a home directory has none.
+// readSettings reads a settings file. A missing file or home directory is not an error.
 func readSettings(name string, into any) error {
 	path, err := settingsPath(name)
 	if err != nil {
@@ -71,8 +71,8 @@ func writeSettings(name string, value any) error {
 	return writeJSON(path, value)
 }
 
-// lockSettings keeps others out who change the files too, until unlock or the end of the process. Where files cannot be
-// locked it goes on without: at worst a node is not found that has started at the same moment.
+// lockSettings excludes other writers until unlock is called or the process exits. If the file system does not
+// support locks, it continues without one. At worst, a node that starts at the same time is not registered.
 func lockSettings() (unlock func(), err error) {
 	path, err := settingsPath("LOCK")
 	if err != nil {
@@ -96,7 +96,7 @@ func ReadContexts() (*Contexts, error) {
 	return known, readSettings(contextsFile, known)
 }
 
-// UpdateContexts changes the file of named contexts.
+// UpdateContexts modifies the named contexts under a lock.
 func UpdateContexts(change func(*Contexts) error) error {
 	unlock, err := lockSettings()
 	if err != nil {
@@ -116,10 +116,10 @@ func UpdateContexts(change func(*Contexts) error) error {
 	return writeSettings(contextsFile, known)
 }
 
-// TenantFile is how to reach a tenant: dev.json, or tenant-NAME.json.
+// A TenantFile holds a tenant's addresses and API key. It is stored as dev.json or tenant-NAME.json.
 type TenantFile struct {
 	APIURL string `json:"api_url"`
-	// APIURLs are those of all nodes, if this process runs several.
+	// APIURLs lists all nodes of a dev cluster.
 	APIURLs   []string `json:"api_urls,omitempty"`
 	OpsURL    string   `json:"ops_url"`
 	EtcdURL   string   `json:"etcd_url"`
@@ -128,8 +128,7 @@ type TenantFile struct {
 	Tenant    string   `json:"tenant"`
 	Namespace string   `json:"namespace"`
 	APIKey    string   `json:"api_key"`
-	// OperatorFile is where the credential of the first operator is, if that is on
-	// this machine.
+	// OperatorFile is the path of the initial operator credential, if it is on this machine.
 	OperatorFile string `json:"operator_file,omitempty"`
 }
 
@@ -143,7 +142,7 @@ func ReadTenantFile(path string) (TenantFile, error) {
 	return info, json.Unmarshal(data, &info)
 }
 
-// WriteTenantFile writes a file for its owner's eyes only: it holds a secret.
+// WriteTenantFile writes the file with WriteSecret, because it contains an API key.
 func WriteTenantFile(path string, info TenantFile) error { return writeJSON(path, info) }
 
 func writeJSON(path string, value any) error {
@@ -154,8 +153,7 @@ func writeJSON(path string, value any) error {
 	return WriteSecret(path, append(data, '\n'))
 }
 
-// WriteSecret writes a file for its owner's eyes only, whole or not at all, also if others write it too.
-// The file survives a power failure.
+// WriteSecret atomically and durably replaces a file that only its owner can read. Concurrent writers are safe.
 func WriteSecret(path string, data []byte) error {
 	return WriteSecretWith(path, data, fsync.File)
 }

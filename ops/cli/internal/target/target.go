@@ -40,32 +40,32 @@ func Bind(env *term.Env, cmd *cobra.Command) *Selector {
 		return nil
 	}), "context", "what to talk to: see 'flotilla context list' (default: the one in use)")
 	f.StringVar(&c.DataDir, "data-dir", "", "talk to the dev node of this directory")
-	config.OnCommandLine(f, "data-dir") // the environment's is that of servers
+	config.OnCommandLine(f, "data-dir") // FLOTILLA_DATA_DIR configures servers
 	return c
 }
 
 // Lookup returns the target of a context.
 func Lookup(name string) (Target, error) { return (&Selector{Context: name}).Find() }
 
-// Explicit reports whether the command line says what to talk to. That wins over the environment.
+// Explicit reports whether the command line selects a target, which overrides the environment.
 func (c *Selector) Explicit() bool {
 	return config.Typed(c.cmd.Flags(), "context") || config.Typed(c.cmd.Flags(), "data-dir")
 }
 
-// A Target is what commands talk to.
+// A Target is the cluster that a command connects to.
 type Target struct {
 	TenantFile
 	CAFile string
-	// Name is what people call it, and near says that they are in its directory, or have named it.
+	// Name describes the target in messages. near is set if the user selected it explicitly or is in its directory.
 	Name string
 	near bool
-	// Named is that it is a context that people have made.
+	// Named is set for a named context.
 	Named bool
-	// stopped is the dev node that people mean in their directory, if this is another one because that does not run.
+	// stopped is the data directory of the preferred dev node, if that node is stopped and this target is a fallback.
 	stopped string
-	// Stale is that it is a dev node of elsewhere that does not run.
+	// Stale is set for a stopped dev node from an unrelated directory.
 	Stale bool
-	// dataDir is that of a dev node.
+	// dataDir is empty unless the target is a dev node.
 	dataDir string
 }
 
@@ -84,10 +84,10 @@ const APIKeyVariable = "FLOTILLA_API_KEY" //nolint:gosec // the name of a variab
 // ErrNone means that there is neither a current context nor a known dev node.
 var ErrNone = errors.New("no node is known: start one with `flotilla dev`, or set FLOTILLA_API_URL and " + APIKeyVariable)
 
-// DevContext is the context of dev nodes.
+// DevContext is the name of the built-in context that selects dev nodes.
 const DevContext = "dev"
 
-// Find returns what to talk to.
+// Find returns the selected target.
 func (c *Selector) Find() (Target, error) {
 	if c.DataDir != "" {
 		info, err := ReadTenantFile(filepath.Join(c.DataDir, DevFile))
@@ -121,13 +121,13 @@ func (c *Selector) Find() (Target, error) {
 }
 
 const (
-	// startMax is how long commands wait for a node that may be about to start, and readyMax for one that has begun to.
+	// startMax limits the wait for a dev node's process to appear, and readyMax the wait for it to become ready.
 	startMax = 2 * time.Second
 	readyMax = 10 * time.Second
 )
 
-// FindRunning is find for what sends a credential. Of a dev node it waits until the process that runs has written where it listens: one
-// that does not run has left its port to whichever program takes it.
+// FindRunning is Find for callers that send a credential. It waits until a dev node is running and has written its
+// addresses, because any program may be listening on a stopped node's port.
 func (c *Selector) FindRunning() (Target, error) {
 	for began := time.Now(); ; <-time.After(startMax / 100) {
 		to, err := c.Find()
@@ -150,7 +150,7 @@ func (c *Selector) FindRunning() (Target, error) {
 	}
 }
 
-// A stoppedError keeps what is meant for a node that does not run from whatever has its port now, and from another project's.
+// A stoppedError prevents requests for a stopped dev node from reaching another program or another project's node.
 type stoppedError struct {
 	dataDir string
 	changes bool
@@ -168,7 +168,7 @@ func (e *stoppedError) Error() string {
 	return fmt.Sprintf("%sthe dev node of %s does not run; start it with `%s`, or name another node with --data-dir or --context", what, e.dataDir, start)
 }
 
-// Is has scripts try again, as they do when a node does not answer.
+// Is selects the exit code for temporary failures, as for an unreachable node.
 func (*stoppedError) Is(err error) bool { return err == exit.ErrNotRun }
 
 func (n *Context) target(name string) (Target, error) {
@@ -197,9 +197,8 @@ func (c *Selector) readOnly() bool {
 // changesTarget reports whether the command makes changes on a node that is not specified by URL.
 func (c *Selector) changesTarget() bool { return c.cmd != nil && !c.readOnly() && !c.namesURL() }
 
-// tellWhere has a command that changes something say where it goes, unless that is plain: scripts in the
-// directory of their node, or with a context that they name, are told nothing. One that only reads says whose
-// answer it is, if that is not the node of the directory.
+// Announce prints the target once, if the command makes changes. It stays silent for scripts that run in the node's
+// directory or select a context explicitly. Read-only commands announce only a fallback to another dev node.
 func (c *Selector) Announce(to Target) {
 	if c.announced {
 		return
@@ -218,11 +217,11 @@ func (c *Selector) Announce(to Target) {
 	}
 }
 
-// namesURL reports whether the node is named by its URL: for operators, that of their port.
+// namesURL reports whether the node is selected by --api-url or, for operator commands, by --ops-url.
 func (c *Selector) namesURL() bool {
 	flags := c.cmd.Flags()
 	given := flags.Changed
-	if c.Explicit() { // what the environment says is of another node
+	if c.Explicit() { // the environment refers to a different node
 		given = func(name string) bool { return config.Typed(flags, name) }
 	}
 	if flags.Lookup("api-url") == nil || flags.Changed("tenant") {

@@ -44,7 +44,7 @@ func (e *Env) Notef(format string, parts ...any) { Writef(e.Err, "flotilla: "+fo
 // Note is like Notef, but formats its arguments as Println does.
 func (e *Env) Note(parts ...any) { Writeln(e.Err, append([]any{"flotilla:"}, parts...)...) }
 
-// textArg is an argument, or the input if that is missing or "-".
+// ArgOrInput returns an argument, or reads stdin if the argument is missing or "-".
 func (e *Env) ArgOrInput(args []string, number int, what string) ([]byte, error) {
 	if len(args) > number && args[number] != "-" {
 		return []byte(args[number]), nil
@@ -96,7 +96,7 @@ func windowSize(stream any) (size *unix.Winsize) {
 	return size
 }
 
-// yes asks whether to go on. Whoever just presses return gives the byDefault answer.
+// Confirm asks a yes/no question. An empty reply selects byDefault. Without a terminal, it returns true.
 func (e *Env) Confirm(ctx context.Context, question string, byDefault bool) bool {
 	if !e.CanPrompt() {
 		return true
@@ -110,7 +110,7 @@ func (e *Env) Confirm(ctx context.Context, question string, byDefault bool) bool
 		e.replies = bufio.NewReader(e.In)
 	}
 	replied := make(chan string, 1)
-	go func() { // it ends with the process, if nobody answers
+	go func() { // without a reply, this runs until the process exits
 		line, err := e.replies.ReadString('\n')
 		if err != nil {
 			line = "no"
@@ -130,7 +130,7 @@ func (e *Env) Declines(ctx context.Context, question string, byDefault bool) boo
 	return e.Interactive() && !e.Confirm(ctx, question, byDefault)
 }
 
-// sure asks before something is deleted for good, unless --yes is given or a script does it.
+// ConfirmDelete asks before a permanent deletion, unless yes is set or the command runs in a script.
 func (e *Env) ConfirmDelete(ctx context.Context, yes bool, what string) error {
 	if !yes && e.Declines(ctx, "Delete "+what+" for good? (--yes goes on without asking)", false) {
 		return errors.New("nothing was deleted")
@@ -138,20 +138,20 @@ func (e *Env) ConfirmDelete(ctx context.Context, yes bool, what string) error {
 	return nil
 }
 
-// isPerson reports whether somebody has typed the command, and can answer.
+// Interactive reports whether a user typed the command and can reply to prompts.
 func (e *Env) Interactive() bool { return e.CanPrompt() && !inScript() }
 
-// inScript tells by the process group: a shell for people gives each command one of its own, and scripts run theirs in
-// one. That of `go run` is the go command's, which has started this program.
+// inScript checks the process group. An interactive shell makes each command a group leader, but a script does not.
+// Under `go run`, the leader is the parent process.
 func inScript() bool {
 	group := unix.Getpgrp()
 	return group != os.Getpid() && (!byGoRun(os.Args[0]) || group != os.Getppid())
 }
 
-// isTerminal reports whether a person can answer.
+// CanPrompt reports whether stdin is a terminal.
 func (e *Env) CanPrompt() bool { return IsTerminal(e.In) }
 
-// ProgramName is how the reader runs this program: go run builds it into a directory that is gone afterwards.
+// ProgramName returns the command that runs this program. The path of a `go run` binary is temporary.
 func ProgramName(program string) string {
 	if byGoRun(program) {
 		return "go run ./ops/cmd/flotilla"

@@ -10,15 +10,15 @@ import (
 	"unicode/utf8"
 )
 
-// Fprintf prints a message for people, with the texts in it as plain has them. All messages go through it, say, or tellf and
-// tell, which are for those that need not arrive.
+// Fprintf is fmt.Fprintf with EscapeLine applied to string and error arguments. All messages that contain user data
+// must go through it or one of its variants.
 func Fprintf(w io.Writer, format string, parts ...any) error {
 	escapeArgs(parts)
 	_, err := fmt.Fprintf(w, format, parts...)
 	return err
 }
 
-// Fprintln prints a line for people as sayf does.
+// Fprintln is fmt.Fprintln with the same escaping as Fprintf.
 func Fprintln(w io.Writer, parts ...any) error {
 	escapeArgs(parts)
 	_, err := fmt.Fprintln(w, parts...)
@@ -41,7 +41,7 @@ func escapeArgs(parts []any) {
 	}
 }
 
-// escapedArg is a part of a message, which %q quotes as it does all texts.
+// escapedArg is escaped when it is formatted, except by %q, which does its own escaping.
 type escapedArg string
 
 // Format implements fmt.Formatter.
@@ -53,7 +53,7 @@ func (m escapedArg) Format(state fmt.State, verb rune) {
 	fmt.Fprintf(state, fmt.FormatString(state, verb), text)
 }
 
-// Escape is a text for people to read: as it is, but for commands to terminals.
+// Escape escapes control characters other than newlines and tabs.
 func Escape(text []byte) []byte {
 	return escapeWith(text, func(_ rune, encoded []byte) string {
 		quoted := strconv.Quote(string(encoded))
@@ -61,24 +61,22 @@ func Escape(text []byte) []byte {
 	})
 }
 
-// EscapeLine is a text within a line for people. What users call their things neither commands a terminal nor begins a line,
-// which could look like one of the program's own.
+// EscapeLine is like Escape, but also escapes newlines and tabs, so that user data cannot forge a line of output.
 func EscapeLine(text string) string {
 	return strings.NewReplacer("\n", `\n`, "\t", `\t`).Replace(string(Escape([]byte(text))))
 }
 
-// EscapeJSON is the same JSON without commands to terminals.
+// EscapeJSON returns equivalent JSON without raw control characters.
 func EscapeJSON(text []byte) []byte {
 	return escapeWith(text, func(r rune, _ []byte) string { return fmt.Sprintf(`\u%04x`, r) }) // none is above U+FFFF
 }
 
-// isControl reports whether a terminal takes a character for a command to itself, or shows by it others in another
-// order than they have.
+// isControl reports whether r can control a terminal or reorder the displayed text.
 func isControl(r rune) bool {
 	return r != '\n' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r))
 }
 
-// escapeWith is a text whose commands to terminals are escaped. What is no UTF-8 may be one as well.
+// escapeWith replaces control characters and invalid UTF-8, which a terminal might also interpret.
 func escapeWith(text []byte, escape func(r rune, encoded []byte) string) []byte {
 	var shown []byte
 	done := 0
@@ -96,8 +94,7 @@ func escapeWith(text []byte, escape func(r rune, encoded []byte) string) []byte 
 	return append(shown, text[done:]...)
 }
 
-// Quote is a key or value that is safe for a terminal and a table cell:
-// quoted if it has other than printable characters.
+// Quote makes a key or value safe for a terminal or a table cell, by quoting it if it has unprintable characters.
 func Quote[T string | []byte](value T) string {
 	if text := string(value); !isPrintable(text) {
 		return strconv.Quote(text)
@@ -109,7 +106,7 @@ func isPrintable(text string) bool {
 	return utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) })
 }
 
-// ShellQuote is a path, or a key, as a shell takes it and a terminal shows it.
+// ShellQuote quotes a path or key so that it is safe to display and to paste into a shell.
 func ShellQuote(path string) string {
 	if !isPrintable(path) {
 		var word strings.Builder
@@ -120,7 +117,7 @@ func ShellQuote(path string) string {
 				word.WriteByte(c)
 			}
 		}
-		return "$'" + word.String() + "'" // bash, zsh and others read the escapes
+		return "$'" + word.String() + "'" // supported by bash, zsh and others
 	}
 	if !strings.ContainsFunc(path, func(r rune) bool {
 		return !strings.ContainsRune("/._-+@%,:", r) && (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z')

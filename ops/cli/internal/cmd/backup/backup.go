@@ -26,7 +26,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 		newRewindCommand(env), newPruneCommand(env))
 }
 
-// backupJSON is a backup as -o json prints it.
+// backupJSON is the JSON output for a backup.
 type backupJSON struct {
 	Path      string      `json:"path"`
 	Tenant    string      `json:"tenant,omitempty"`
@@ -43,13 +43,13 @@ type backupJSON struct {
 	Error     string      `json:"error,omitempty"`
 }
 
-// packedJSON is how many records a packed set has: of all there is, or of what has changed since its base.
+// packedJSON counts the records in a packed set. An incremental set contains only the changed records.
 type packedJSON struct {
 	Tenants    int `json:"tenants"`
 	Namespaces int `json:"namespaces"`
 }
 
-// packedText says the same.
+// packedText is the text form of packedJSON.
 func packedText(m *backup.Manifest) string {
 	text := fmt.Sprintf("%d tenants and %d namespaces", m.Packed.Tenants, m.Packed.Namespaces)
 	if m.Base != "" {
@@ -73,7 +73,7 @@ func backupToJSON(at location, folder string, m *backup.Manifest, err error) bac
 	return result
 }
 
-// newCarrier carries backups between a cluster and a place.
+// newCarrier returns a carrier that copies between a cluster and a backup location, and shows its progress.
 func newCarrier(env *term.Env, client api.AdminClient, at location) *backup.Carrier {
 	return &backup.Carrier{
 		Cluster: client, Place: at.Place, Keys: at.keys, Limit: at.rate.Limiter(), Progress: output.NewProgressBar(env).Draw,
@@ -86,30 +86,30 @@ func NewTransfer(env *term.Env, client api.AdminClient, rate backup.Rate) *backu
 	return newCarrier(env, client, location{rate: rate})
 }
 
-// locationFlags say how to use a place where backups are kept.
+// locationFlags configures access to a backup location.
 type locationFlags struct {
 	recipients, identities []string
 	rate                   backup.Rate
 	lockFor                time.Duration
 }
 
-// bindRate is for commands that carry backups to a cluster, or from there.
+// BindRate adds --rate to a command that copies data to or from a cluster.
 func BindRate(f *pflag.FlagSet, rate *backup.Rate) {
 	f.Var(rate, "rate", "how many bytes a second to move at most, such as 20MB/s; they are counted as they are before they are compressed")
 }
 
-// bindWriting is for commands that write backups.
+// bindWriting adds the flags for writing backups.
 func (p *locationFlags) bindWriting(f *pflag.FlagSet) {
 	f.StringArrayVar(&p.recipients, "encrypt-to", nil, "encrypt to this public `key` of age, or to those in a file; may be repeated")
 	f.DurationVar(&p.lockFor, "lock-for", 0, "have nobody delete the backup for so long, such as 30d; takes a bucket of S3 with object lock")
 }
 
-// bindReading is for commands that read all of a backup.
+// bindReading adds the flags for decrypting backups.
 func (p *locationFlags) bindReading(f *pflag.FlagSet) {
 	f.StringArrayVar(&p.identities, "identity", nil, "a `file` with the private key of age that decrypts the backups; may be repeated")
 }
 
-// location is a place, where it is, and how it is used.
+// location is an open backup location.
 type location struct {
 	backup.Place
 	address backup.Address
@@ -117,10 +117,10 @@ type location struct {
 	rate    backup.Rate
 }
 
-// path is the address of a folder of it.
+// path returns the full address of a folder.
 func (l location) path(folder string) string { return l.address.Folder(folder).String() }
 
-// open opens the place at an address.
+// open opens the backup location at an address.
 func (p *locationFlags) open(ctx context.Context, text string) (at location, err error) {
 	if at.address, err = backup.ParseAddress(text); err != nil {
 		return at, exit.Usage(err)
@@ -143,7 +143,7 @@ func (p *locationFlags) openAt(ctx context.Context, address backup.Address) (at 
 	return at, err
 }
 
-// find finds the backups at an address: that of a place, or of one of them.
+// find lists the backups at an address, which is either a backup location or a single backup.
 func (p *locationFlags) find(ctx context.Context, text string) (at location, list []backup.Found, err error) {
 	address, err := backup.ParseAddress(text)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 type createOptions struct {
-	places           locationFlags
+	locations        locationFlags
 	all, incremental bool
 }
 
@@ -46,13 +46,13 @@ gs://BUCKET/PREFIX or azblob://CONTAINER/PREFIX.`,
 	}
 	cmd.Flags().BoolVar(&o.all, "all", false, "back up all tenants")
 	cmd.Flags().BoolVar(&o.incremental, "incremental", false, "leave out the history that the newest backup of a namespace there has; needs that one to be restored")
-	o.places.bindWriting(cmd.Flags())
-	BindRate(cmd.Flags(), &o.places.rate)
+	o.locations.bindWriting(cmd.Flags())
+	BindRate(cmd.Flags(), &o.locations.rate)
 	return api.LongAdminCommand(env, cmd, o.run)
 }
 
 func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
-	place, err := o.places.open(ctx, args[len(args)-1])
+	place, err := o.locations.open(ctx, args[len(args)-1])
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *ou
 		tenant, namespace, term.ShellQuote(place.path(made.Folder)), made.Keys, made.Revision, output.Bytes(float64(made.Bytes())))
 }
 
-// setArgs are those of a command that takes one argument less with --all.
+// setArgs requires two arguments, or one with --all.
 func setArgs(all *bool) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, given []string) error {
 		if *all {
@@ -90,7 +90,7 @@ func setArgs(all *bool) cobra.PositionalArgs {
 	}
 }
 
-// createSet backs up a tenant, or all if none is named.
+// createSet backs up a tenant, or the cluster if no tenant is given.
 func createSet(ctx context.Context, out *output.Printer, carrier *backup.Carrier, place location, tenant []string, incremental bool) (err error) {
 	var made *backup.Found
 	what, members, operators := "the cluster", "tenants", true

@@ -22,9 +22,9 @@ func newListCommand(env *term.Env) *cobra.Command {
 		Use: "list PLACE", Short: "List the backups in a directory or a bucket",
 		Example: "  $ flotilla backup list backups",
 	}
-	out, places := output.Bind(env, cmd), &locationFlags{}
+	out, locations := output.Bind(env, cmd), &locationFlags{}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		at, list, err := places.find(cmd.Context(), args[0])
+		at, list, err := locations.find(cmd.Context(), args[0])
 		if err != nil {
 			return err
 		}
@@ -33,14 +33,14 @@ func newListCommand(env *term.Env) *cobra.Command {
 	return cmd
 }
 
-// printBackups prints a list of backups. Those without an error are in the state that is said, if any.
+// printBackups prints a list of backups. state is shown for backups without an error.
 func printBackups(out *output.Printer, at location, list []backup.Found, state string) error {
 	items := make([]backupJSON, 0, len(list))
 	rows := make([][]string, 0, len(list))
 	for _, b := range list {
 		one := backupToJSON(at, b.Folder, b.Manifest, b.Err)
 		items = append(items, one)
-		path := term.ShellQuote(one.Path) // to be pasted
+		path := term.ShellQuote(one.Path) // ready to paste into a shell
 		row := []string{path, "", "", "", "", state}
 		if b.Manifest != nil {
 			row = []string{path, b.Time.Format(time.RFC3339), fmt.Sprint(b.Revision), fmt.Sprint(b.Keys), output.Bytes(float64(one.Bytes)), state}
@@ -57,7 +57,7 @@ func printBackups(out *output.Printer, at location, list []backup.Found, state s
 	return out.PrintEither(items, []string{"BACKUP", "TIME", "REVISION", "KEYS", "SIZE", "STATE"}, rows)
 }
 
-// stateText is the state of a backup, and what else there is to know before it is copied or restored.
+// stateText returns a backup's state, with the details that matter for copying or restoring it.
 func stateText(b backupJSON, state string) string {
 	if b.Error != "" {
 		return b.Error
@@ -79,8 +79,8 @@ func stateText(b backupJSON, state string) string {
 }
 
 type verifyOptions struct {
-	out    *output.Printer
-	places locationFlags
+	out       *output.Printer
+	locations locationFlags
 }
 
 func newVerifyCommand(env *term.Env) *cobra.Command {
@@ -92,12 +92,12 @@ func newVerifyCommand(env *term.Env) *cobra.Command {
 		Example: "  $ flotilla backup verify backups",
 	}
 	o.out = output.Bind(env, cmd)
-	o.places.bindReading(cmd.Flags())
+	o.locations.bindReading(cmd.Flags())
 	return cmdline.Command(cmd, o.run)
 }
 
 func (o *verifyOptions) run(ctx context.Context, args []string) error {
-	at, list, err := o.places.find(ctx, args[0])
+	at, list, err := o.locations.find(ctx, args[0])
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (o *verifyOptions) run(ctx context.Context, args []string) error {
 
 type pruneOptions struct {
 	out         *output.Printer
-	places      locationFlags
+	locations   locationFlags
 	rules       backup.Rules
 	yes, dryRun bool
 }
@@ -155,7 +155,7 @@ It shows first what becomes of each backup, and asks on a terminal, unless --yes
 }
 
 func (o *pruneOptions) run(ctx context.Context, args []string) error {
-	at, err := o.places.open(ctx, args[0])
+	at, err := o.locations.open(ctx, args[0])
 	if err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func (o *pruneOptions) run(ctx context.Context, args []string) error {
 	return nil
 }
 
-// printPlan prints what becomes of each backup.
+// printPlan shows whether each backup is kept or deleted.
 func printPlan(out *output.Printer, at location, plan []backup.Fate) error {
 	type fate struct {
 		backupJSON

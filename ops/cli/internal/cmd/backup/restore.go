@@ -21,16 +21,16 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// restoreOptions is what was asked to be restored, and how.
+// restoreOptions holds the flags of `backup restore`.
 type restoreOptions struct {
-	env     *term.Env
-	admin   *api.AdminOptions
-	places  locationFlags
-	at      cmdline.PastTime
-	from    string
-	all     bool
-	apiKeys string
-	yes     bool
+	env       *term.Env
+	admin     *api.AdminOptions
+	locations locationFlags
+	at        cmdline.PastTime
+	from      string
+	all       bool
+	apiKeys   string
+	yes       bool
 }
 
 func newRestoreCommand(env *term.Env) *cobra.Command {
@@ -64,8 +64,8 @@ run it again: it goes on with what is missing. It takes an owner's credential.`,
 	cmd.Flags().BoolVar(&r.yes, "yes", false, "replace tenants that have no data without asking")
 	cmd.MarkFlagsMutuallyExclusive("all", "at")
 	cmd.MarkFlagsMutuallyExclusive("all", "from")
-	r.places.bindReading(cmd.Flags())
-	BindRate(cmd.Flags(), &r.places.rate)
+	r.locations.bindReading(cmd.Flags())
+	BindRate(cmd.Flags(), &r.locations.rate)
 	return cmdline.Command(cmd, r.run)
 }
 
@@ -80,13 +80,13 @@ func (r *restoreOptions) run(ctx context.Context, args []string) error {
 	}
 }
 
-// namespace makes a namespace from a backup at an address.
+// namespace restores a single namespace.
 func (r *restoreOptions) namespace(ctx context.Context, address, name string) error {
 	tenant, namespace, err := cmdline.ParseNamespace(name)
 	if err != nil {
 		return err
 	}
-	place, list, err := r.places.find(ctx, address)
+	place, list, err := r.locations.find(ctx, address)
 	if err != nil {
 		return err
 	}
@@ -116,12 +116,12 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 		return err
 	}
 	return r.admin.Out.PrintResult(output.Object{
-		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"time", &point.Time}, // to the nanosecond
+		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"time", &point.Time}, // a pointer keeps the nanoseconds
 	}, "%s is as %s/%s was at %s, and goes on at revision %d\n",
 		name, point.Before.Tenant, point.Before.Namespace, point.Time.Format(time.RFC3339), revision)
 }
 
-// fromSets has a list name the backups of a namespace that only its sets have: those in packs, or that of its only set.
+// fromSets finds a namespace's backups inside tenant or cluster backups, if those are packed or list has only one.
 func (r *restoreOptions) fromSets(ctx context.Context, place location, list []backup.Found, from string) ([]backup.Found, error) {
 	packed := slices.ContainsFunc(list, func(b backup.Found) bool { return b.Err == nil && b.Packed != nil })
 	if oneSet := len(list) == 1 && list[0].Manifest != nil && list[0].IsSet(); !packed && !oneSet {
@@ -149,7 +149,7 @@ func (r *restoreOptions) fromSets(ctx context.Context, place location, list []ba
 	return found, nil
 }
 
-// choosePoint is what to restore of the backups at a path: the newest one of a namespace, or its keys at a time.
+// choosePoint selects a namespace's latest backup, or the backups that cover the given time.
 func choosePoint(list []backup.Found, path, namespace string, at time.Time) (backup.Point, error) {
 	list = slices.DeleteFunc(list, func(b backup.Found) bool { return b.Err == nil && b.IsSet() })
 	if len(list) == 1 && list[0].Err != nil {
@@ -187,8 +187,7 @@ func choosePoint(list []backup.Found, path, namespace string, at time.Time) (bac
 	return point, nil
 }
 
-// findSet finds a set at an address: the newest one of a tenant in a place, or the one that it names. That of the cluster has the
-// tenant "".
+// findSet returns the set at address or, for a backup location, the tenant's latest set. Tenant "" means the cluster.
 func (p *locationFlags) findSet(ctx context.Context, env *term.Env, address, tenant string) (at location, set *backup.Found, err error) {
 	if at, err = p.open(ctx, address); err != nil {
 		return at, nil, err
@@ -230,13 +229,13 @@ func (p *locationFlags) findSet(ctx context.Context, env *term.Env, address, ten
 }
 
 var (
-	// errNotRestored says that somebody has thought better of it.
+	// errNotRestored means that the user declined the prompt.
 	errNotRestored = errors.New("nothing was restored")
-	// errRestoredBefore says that an earlier run has done all.
+	// errRestoredBefore means that an earlier run completed the restore.
 	errRestoredBefore = errors.New("all of it was restored from this backup before, and is used since: what is to be as it was then has to be deleted first")
 )
 
-// tenants makes a tenant from its set at an address, or all of a cluster if it is "".
+// tenants restores one tenant, or all tenants if tenant is "".
 func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) error {
 	switch {
 	case r.apiKeys != "keep" && r.apiKeys != "new":
@@ -245,7 +244,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 		return exit.Usagef("--at is for a single namespace: write TENANT/NAMESPACE")
 	}
 	newKeys := r.apiKeys == "new"
-	place, set, err := r.places.findSet(ctx, r.env, address, cmp.Or(r.from, tenant))
+	place, set, err := r.locations.findSet(ctx, r.env, address, cmp.Or(r.from, tenant))
 	if err != nil {
 		return err
 	}
@@ -295,10 +294,10 @@ func planRestore(ctx context.Context, carrier *backup.Carrier, set *backup.Found
 	return []*backup.TenantPlan{plan}, err
 }
 
-// plansShown is how many tenants are told of before they are restored. Those that replace one all are.
+// plansShown limits the tenants listed before a restore. Tenants that replace an existing one are always listed.
 const plansShown = 20
 
-// printPlans says what will be made, and returns how many tenants are replaced.
+// printPlans lists the tenants to restore, and returns how many replace an existing tenant.
 func printPlans(env *term.Env, plans []*backup.TenantPlan) (replaced int) {
 	shown := 0
 	for _, plan := range plans {
@@ -323,12 +322,12 @@ func printPlans(env *term.Env, plans []*backup.TenantPlan) (replaced int) {
 	return replaced
 }
 
-// restoredList prints tenants as they are let in: if the command dies, there are the new keys of all that are.
+// restoredList prints each tenant as soon as it is restored, so that its new key is not lost if the command dies.
 type restoredList struct {
 	env    *term.Env
 	bar    *output.ProgressBar
 	asJSON bool
-	// widest is how long the longest name is.
+	// widest is the length of the longest name.
 	widest, shown int
 	times         map[string]time.Time
 	err           error
@@ -345,7 +344,7 @@ func newRestoredList(env *term.Env, asJSON, newKeys bool, plans []*backup.Tenant
 	return l
 }
 
-// add prints one.
+// add prints a restored tenant.
 func (l *restoredList) add(t backup.RestoredTenant) {
 	l.bar.Detach()
 	l.shown++
@@ -365,7 +364,7 @@ func (l *restoredList) add(t backup.RestoredTenant) {
 	l.write(fmt.Sprintf("%-*s  %-10d  %s\n", l.widest, t.Tenant, t.Namespaces, cmp.Or(t.APIKey, "as before")))
 }
 
-// end ends the list.
+// end closes the JSON array, and returns any write errors.
 func (l *restoredList) end() error {
 	if l.asJSON {
 		l.write(map[bool]string{true: "[]\n", false: "]\n"}[l.shown == 0])

@@ -21,12 +21,12 @@ import (
 )
 
 type rewindOptions struct {
-	env    *term.Env
-	places locationFlags
-	rewind backup.Rewind
-	at     cmdline.PastTime
-	admin  *api.AdminOptions
-	yes    *bool
+	env       *term.Env
+	locations locationFlags
+	rewind    backup.Rewind
+	at        cmdline.PastTime
+	admin     *api.AdminOptions
+	yes       *bool
 }
 
 func newRewindCommand(env *term.Env) *cobra.Command {
@@ -56,8 +56,8 @@ either nothing or everything has changed: run it again. A repeated --at or
 	cmd.Flags().BoolVar(&o.rewind.Again, "again", false, "rewind even if the last rewind was to the same moment")
 	config.OnCommandLine(cmd.Flags(), "again")
 	cmd.MarkFlagsMutuallyExclusive("at", "revision")
-	o.places.bindReading(cmd.Flags())
-	BindRate(cmd.Flags(), &o.places.rate)
+	o.locations.bindReading(cmd.Flags())
+	BindRate(cmd.Flags(), &o.locations.rate)
 	return cmdline.Command(cmd, o.run)
 }
 
@@ -66,7 +66,7 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 	var place location
 	switch w.At, w.Ago = o.at.Time, o.at.Ago; {
 	case len(args) == 2:
-		if place, w.Backups, err = backupsOf(ctx, o.env, &o.places, args[1], &w); err != nil {
+		if place, w.Backups, err = backupsOf(ctx, o.env, &o.locations, args[1], &w); err != nil {
 			return err
 		}
 	case w.At.IsZero() && w.Revision == 0:
@@ -100,7 +100,7 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 	return out.PrintResult(response, "%s has its keys of revision %d from %s, and goes on at revision %d\n", args[0], done.Was, source, done.GoesOn)
 }
 
-// describeRewind names the moment and the source of a rewind, and what will be lost.
+// describeRewind describes the target time and the source of a rewind, and what will be lost.
 func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
 	when, source, lost := output.Time(w.At), "its own history", "all later changes to keys"
 	if p := plan.Point; p != nil {
@@ -143,12 +143,12 @@ func revivesStaleTokens(ctx context.Context, client api.AdminClient) bool {
 	return response.GetStatus().GetLevel() < machine.LevelReconcile
 }
 
-// backupsOf finds the backups at an address of the namespace to rewind.
-func backupsOf(ctx context.Context, env *term.Env, places *locationFlags, address string, w *backup.Rewind) (location, []backup.Found, error) {
+// backupsOf finds the backups at address that contain the namespace to rewind.
+func backupsOf(ctx context.Context, env *term.Env, locations *locationFlags, address string, w *backup.Rewind) (location, []backup.Found, error) {
 	tenant, namespace := w.Tenant, w.Namespace
-	place, list, err := places.find(ctx, address)
-	if asked, wrong := backup.ParseAddress(address); wrong == nil && len(list) == 1 {
-		_, folder := asked.Split()
+	place, list, err := locations.find(ctx, address)
+	if parsed, invalid := backup.ParseAddress(address); invalid == nil && len(list) == 1 {
+		_, folder := parsed.Split()
 		w.Named = folder == list[0].Folder
 	}
 	switch {

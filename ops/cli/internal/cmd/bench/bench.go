@@ -75,7 +75,7 @@ refused are counted apart. It ends with 1 if any failed, or none succeeded.`,
 	return api.ClientCommand(env, cmd, o.run)
 }
 
-// workloadsOf finds workloads by their names; all if there are none.
+// workloadsOf looks up workloads by name. Without names, it returns all of them.
 func workloadsOf(names []string) (chosen []bench.Workload, err error) {
 	all := bench.Workloads()
 	if len(names) == 0 {
@@ -93,7 +93,7 @@ func workloadsOf(names []string) (chosen []bench.Workload, err error) {
 
 func (o *benchOptions) run(ctx context.Context, client *flotilla.Client, cfg flotilla.Config, _ []string) error {
 	env := o.out.Env
-	if _, _, err := client.Limits(ctx); err != nil { // so nothing is created where nobody answers
+	if _, _, err := client.Limits(ctx); err != nil { // check the connection before creating anything
 		return err
 	}
 	cfg.AttemptsMax = 1
@@ -116,7 +116,7 @@ func (o *benchOptions) run(ctx context.Context, client *flotilla.Client, cfg flo
 	})
 }
 
-// measure returns the results that it has, also with an error.
+// measure returns the completed results even if it fails.
 func (o *benchOptions) measure(ctx context.Context, env *term.Env, b *bench.Bench, workloads []bench.Workload) (results []workloadResult, err error) {
 	if slices.ContainsFunc(workloads, func(w bench.Workload) bool { return w.Reads }) {
 		if err := o.load(ctx, env, b); err != nil {
@@ -157,7 +157,7 @@ func (o *benchOptions) load(ctx context.Context, env *term.Env, b *bench.Bench) 
 	return err
 }
 
-// milliseconds is a latency as it is shown.
+// milliseconds converts a latency for display.
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 func (o *benchOptions) print(env *term.Env, results []workloadResult) error {
@@ -212,7 +212,7 @@ func (o *benchOptions) print(env *term.Env, results []workloadResult) error {
 	return nil
 }
 
-// A benchPlot is a workload over the last minute.
+// A benchPlot charts the last minute of a workload.
 type benchPlot struct {
 	title             string
 	elapsed, duration time.Duration
@@ -232,7 +232,7 @@ func (p *benchPlot) line() string {
 		p.last.Rate(), milliseconds(p.last.P50), milliseconds(p.last.P99), p.last.Refused, p.last.Failed)
 }
 
-// draw draws it in the place of what a terminal shows, as large as that has room for.
+// draw clears the terminal, and fills it with the chart.
 func (p *benchPlot) draw(out io.Writer) {
 	const textRows, axisColumns = 13, 14
 	columns, rows := term.Size(out, 80, 24)

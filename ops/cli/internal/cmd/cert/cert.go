@@ -85,7 +85,7 @@ there again: the node takes it up without a restart.`,
 				return printFiles(env)(authority.Node(args[0], opts.hosts, opts.valid))
 			}
 			if !cmd.Flags().Changed(hostFlag) {
-				opts.hosts = nil // those that it has
+				opts.hosts = nil // keep the existing hosts
 			}
 			return printFiles(env)(authority.RenewNode(args[0], opts.hosts, opts.valid))
 		}),
@@ -122,7 +122,7 @@ func runRenew(env *term.Env, opts *certOptions, authority *cert.Authority) error
 		return fmt.Errorf("%s has no certificate of a node: name another --dir, or make one with 'flotilla cert node'", opts.dir)
 	}
 	var errs []error
-	for _, name := range names { // one that cannot be renewed does not let the others expire
+	for _, name := range names { // continue after a failure, so that the others do not expire
 		files, err := authority.RenewNode(name, nil, opts.valid)
 		if err == nil {
 			err = env.Println(files.Cert)

@@ -26,7 +26,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 		newDiffCommand(env), newRollbackCommand(env), newRolloutCommand(env), newWatchCommand(env), newRunCommand(env), newDeleteCommand(env))
 }
 
-// versionJSON is a version as commands print it in JSON.
+// versionJSON returns the JSON output for a version.
 func versionJSON(v *flotilla.ConfigVersion) output.Object {
 	return output.Object{
 		{"name", v.Name},
@@ -41,7 +41,7 @@ func versionJSON(v *flotilla.ConfigVersion) output.Object {
 	}
 }
 
-// printVersion prints a version as it was published, or in JSON with what is known of it.
+// printVersion prints a version's body. The JSON output includes its metadata.
 func printVersion(out *output.Printer, v *flotilla.ConfigVersion) error {
 	if out.JSON {
 		return out.PrintJSON(versionJSON(v))
@@ -49,7 +49,7 @@ func printVersion(out *output.Printer, v *flotilla.ConfigVersion) error {
 	return output.Value(out.Env, v.Body)
 }
 
-// extensionOf is the end of a file's name by which editors know a content type.
+// extensionOf returns the file extension that editors expect for a content type.
 func extensionOf(contentType string) string {
 	for _, kind := range []string{"json", "yaml", "toml"} {
 		if strings.HasSuffix(strings.Split(contentType, ";")[0], kind) {
@@ -168,14 +168,14 @@ func newDiffCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-// printDiff prints changes for people who judge them. What commands a terminal is escaped in files, too: it could hide
-// lines from those who read them there.
+// printDiff escapes control characters even if stdout is not a terminal, because they could hide lines from a
+// reviewer.
 func printDiff(env *term.Env, diff string) error {
 	_, err := env.Out.Write(term.Escape([]byte(diff)))
 	return err
 }
 
-// withPlainTitle has the two lines above the changes of a document be two, whatever its name is.
+// withPlainTitle escapes the document name in the diff header, so that the header is always two lines.
 func withPlainTitle(diff, name string) string {
 	shown := term.EscapeLine(name)
 	if shown == name {

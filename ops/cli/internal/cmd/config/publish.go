@@ -104,13 +104,13 @@ func bindReplacing(f *pflag.FlagSet, publish *flotilla.PublishOptions) {
 
 // warnAbout prints the warnings about a document.
 func warnAbout(env *term.Env, contentType string, body []byte) {
-	contentType, _ = document.TypeOf(contentType) // the server rejects an invalid one
+	contentType, _ = document.TypeOf(contentType) // the server rejects an invalid type
 	for _, warning := range document.Warnings(contentType, body) {
 		env.Note("warning:", warning)
 	}
 }
 
-// typeOfFile is the content type that the name of a file says, "" if it says none.
+// typeOfFile returns the content type for a file's extension, or "" if it has no extension.
 func typeOfFile(name string) string {
 	switch strings.ToLower(filepath.Ext(name)) {
 	case ".json":
@@ -166,11 +166,11 @@ func (o *rollbackOptions) run(ctx context.Context, ns *flotilla.Namespace, args 
 	return publication{o.env, ns.Configs, args[0], o.publish}.rollback(ctx, o.version)
 }
 
-// formerVersion is the version to go back to. A rollback's is the one before what it repeats: what it has replaced was bad.
+// formerVersion returns the default target of a rollback. It skips versions that earlier rollbacks replaced.
 func formerVersion(ctx context.Context, c *flotilla.Configs, name string, info *flotilla.ConfigInfo) (uint64, error) {
 	repeated := info.Current
 history:
-	for v, err := range c.History(ctx, name) { // the newest first
+	for v, err := range c.History(ctx, name) { // newest first
 		switch {
 		case err != nil:
 			return 0, err
@@ -206,7 +206,7 @@ new one reaches the same callers.`,
 	return api.NamespaceCommand(env, cmd, e.run)
 }
 
-// A configEdit is one call of `flotilla config edit`.
+// configEdit holds the state of `config edit`.
 type configEdit struct {
 	env     *term.Env
 	configs *flotilla.Configs
@@ -290,16 +290,16 @@ func (e *configEdit) publish(ctx context.Context, body []byte) (uint64, error) {
 	return e.configs.Publish(ctx, e.name, body, e.opts)
 }
 
-// editorOf is the editor that the person has chosen, "" if none.
+// editorOf returns the user's editor, or "" if none is set.
 func editorOf(env *term.Env) string {
 	visual, _ := env.LookupEnv("VISUAL")
 	editor, _ := env.LookupEnv("EDITOR")
 	return cmp.Or(visual, editor)
 }
 
-// openEditor returns once the person's editor has ended.
+// openEditor runs the editor, and waits for it to exit.
 func openEditor(ctx context.Context, env *term.Env, file string) error {
-	command := exec.CommandContext(ctx, "sh", "-c", cmp.Or(editorOf(env), "vi")+` "$1"`, "sh", file) //nolint:gosec // it is what the user wants
+	command := exec.CommandContext(ctx, "sh", "-c", cmp.Or(editorOf(env), "vi")+` "$1"`, "sh", file) //nolint:gosec // the user chooses the command
 	command.Stdin, command.Stdout, command.Stderr = env.In, env.Out, env.Err
 	if err := command.Run(); err != nil {
 		return fmt.Errorf("the editor has failed, and nothing was published; the document is in %s: %w", file, err)

@@ -57,12 +57,12 @@ type restartGate struct {
 
 	env     *term.Env
 	locks   *flotilla.Locks
-	timeout time.Duration // of one run of --ready
+	timeout time.Duration // limits one run of --ready
 
 	lock *flotilla.Lock
 	// unready is set from a restart until the program is ready.
 	unready bool
-	// stopWaiting cancels the wait for that.
+	// stopWaiting cancels the wait for readiness.
 	stopWaiting context.CancelFunc
 	waiting     sync.WaitGroup
 }
@@ -105,7 +105,7 @@ func (g *restartGate) leave(ctx context.Context, applied bool, variables []strin
 	})
 }
 
-// awaitReady returns false if the context ends first.
+// awaitReady returns false if ctx is canceled first.
 func (g *restartGate) awaitReady(ctx context.Context, variables []string) bool {
 	for pause, reported := g.hold, false; api.Sleep(ctx, pause); pause = readyEvery {
 		if g.ready == "" {
@@ -135,7 +135,7 @@ func (g *restartGate) release(ctx context.Context) {
 	if g.lock != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restartReleaseMax)
 		defer cancel()
-		_ = g.lock.Release(ctx) // or it expires
+		_ = g.lock.Release(ctx) // on failure, the lock expires
 	}
 	g.lock, g.unready = nil, false
 }

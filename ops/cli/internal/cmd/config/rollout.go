@@ -59,7 +59,7 @@ func (o *rolloutOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 	return o.env.Println(rolloutText(info.Rollout))
 }
 
-// rolloutFlags say whom a rollout reaches.
+// rolloutFlags selects the audience of a rollout.
 type rolloutFlags struct {
 	flags   *pflag.FlagSet
 	percent float64
@@ -107,7 +107,7 @@ func (r *rolloutFlags) replacing(ctx context.Context, configs *flotilla.Configs,
 	return rollout, nil
 }
 
-// percentOf is whom a rollout reaches of those with its labels.
+// percentOf returns the percentage of matching clients that a rollout reaches.
 func percentOf(r *flotilla.Rollout) float64 {
 	if r.Percent == nil {
 		return 100

@@ -29,15 +29,15 @@ import (
 )
 
 const (
-	// configFileVariable has the path of the document with --as-file.
+	// configFileVariable holds the document's path with --as-file.
 	configFileVariable = "CONFIG_FILE"
-	// earlierVersionsMax is how many earlier versions are tried when the one that is served is rejected at the start.
+	// earlierVersionsMax limits the earlier versions to try if the served version is rejected at startup.
 	earlierVersionsMax = 10
-	// observeAgainAfter is the pause before documents are watched again after the watch has ended.
+	// observeAgainAfter is the delay before a failed watch is restarted.
 	observeAgainAfter = 10 * time.Second
 )
 
-// configRunOptions are those of `flotilla config run`.
+// configRunOptions holds the flags of `config run`.
 type configRunOptions struct {
 	template.ChangeFlags
 	restart                   restartFlags
@@ -113,35 +113,35 @@ func (o *configRunOptions) validate() (err error) {
 	return errors.Join(o.restart.validate(), render.ValidatePrefix(o.prefix), render.ValidateTimes(o.Quiet, o.DelayMax, o.Timeout))
 }
 
-// A configRun is one call of `flotilla config run`.
+// configRun holds the state of `config run`.
 type configRun struct {
 	*configRunOptions
 
 	env     *term.Env
 	configs *flotilla.Configs
 	gate    *restartGate
-	// served holds the newest answer of the server.
+	// served holds the latest response from the server.
 	served  chan servedDocuments
 	signals chan os.Signal
 	// dir is the private directory of the file, and path the file; both are empty without --as-file.
 	dir, path string
-	// current is what the program has.
+	// current is the configuration that the program is using.
 	current *programConfig
 	program *child.Process
-	// skipped is what was served at the start, and refusal why the program got an earlier version; nil if it did not.
+	// If the program started with an earlier version, skipped is the served version and rejection is the reason.
 	skipped   servedDocuments
 	rejection error
 }
 
-// servedDocuments are documents by name, or why they are not watched.
+// servedDocuments holds documents by name, or the error of the watch.
 type servedDocuments struct {
 	documents map[string]*flotilla.ConfigVersion
 	err       error
 }
 
-// A programConfig is documents in the form in which the program gets them.
+// A programConfig holds documents converted for the program.
 type programConfig struct {
-	// versions names them for people.
+	// versions describes the documents in messages.
 	versions  string
 	variables []string
 	content   []byte
@@ -150,12 +150,12 @@ type programConfig struct {
 func (r *configRun) run(ctx context.Context) error {
 	r.signals = child.CatchSignals(append(child.Signals(), syscall.SIGUSR1, syscall.SIGUSR2)...)
 	defer signal.Stop(r.signals)
-	lasting, stop := context.WithCancel(context.WithoutCancel(ctx)) // signals are looked at here
+	lasting, stop := context.WithCancel(context.WithoutCancel(ctx)) // signals are handled explicitly
 	var observing sync.WaitGroup
 	defer observing.Wait()
 	defer stop()
 	observing.Go(func() { r.observe(lasting) })
-	defer func() { _ = os.RemoveAll(r.dir) }() // the exit status is the command's
+	defer func() { _ = os.RemoveAll(r.dir) }() // a failure must not change the exit status
 	came, err := child.UntilSignal(ctx, r.signals, r.prepareFirst)
 	if came, ok := came.(syscall.Signal); ok {
 		return child.ExitError(syscall.WaitStatus(came))
@@ -172,7 +172,7 @@ func (r *configRun) run(ctx context.Context) error {
 	return r.supervise(lasting)
 }
 
-// observe keeps the newest answer in served. With --once there is only one.
+// observe keeps the latest response in served. With --once, it stops after the first.
 func (r *configRun) observe(ctx context.Context) {
 	serve := r.ServeOptions()
 	for {
@@ -192,7 +192,7 @@ func (r *configRun) observe(ctx context.Context) {
 	}
 }
 
-// prepareFirst waits for the documents. If a single one is rejected, it takes the newest version before it that is not.
+// prepareFirst waits for the documents. If the only document is rejected, it falls back to the latest valid version.
 func (r *configRun) prepareFirst(ctx context.Context) (err error) {
 	var first servedDocuments
 	select {
@@ -230,7 +230,7 @@ func (r *configRun) prepareFirst(ctx context.Context) (err error) {
 	return rejected
 }
 
-// prepare converts and checks documents, and writes the file. It returns nil if the program has the same already.
+// prepare converts and checks documents, and writes the file. It returns nil if nothing has changed.
 func (r *configRun) prepare(ctx context.Context, served servedDocuments) (next *programConfig, err error) {
 	if served.err != nil {
 		return nil, served.err
@@ -285,7 +285,7 @@ func (r *configRun) install(ctx context.Context, next *programConfig) error {
 	return staged.Commit()
 }
 
-// start starts the program in the process group of this process, so that a terminal treats both as it treats the program alone.
+// start runs the program in this process's group, so that the terminal treats it as if it were started directly.
 func (r *configRun) start() (err error) {
 	args := slices.Clone(r.command)
 	for i := 1; i < len(args) && r.asFile; i++ {
@@ -306,8 +306,8 @@ type preparation struct {
 	err  error
 }
 
-// supervise passes signals and changes on to the program, and returns how it has ended. Checks run beside it, so
-// that one that hangs holds up no signal.
+// supervise forwards signals and changes to the program, and returns its result. Checks run concurrently, so that a
+// hung check does not delay signals.
 func (r *configRun) supervise(ctx context.Context) error {
 	timer := render.NewTimer(r.Quiet, r.DelayMax)
 	checking, stopChecking := context.WithCancel(ctx)
@@ -319,11 +319,11 @@ func (r *configRun) supervise(ctx context.Context) error {
 	defer stopChecking()
 	entered, prepared := make(chan error, 1), make(chan preparation, 1)
 	newest, problem := r.skipped, ""
-	if r.rejection != nil && !r.once { // the check may have failed for a passing reason
+	if r.rejection != nil && !r.once { // the failure may be temporary
 		problem = exit.Describe(r.rejection)
 		timer.Done(true)
 	}
-	// A change waits at the gate; it is being applied; the program is ended for it; it was asked to end for good.
+	// In order: a change waits at the gate, a change is being applied, the program exits to restart, or exits for good.
 	var entering, busy, restarting, ending bool
 	for {
 		served, due := r.served, timer.C
@@ -334,7 +334,7 @@ func (r *configRun) supervise(ctx context.Context) error {
 			due = nil
 		}
 		select {
-		case newest = <-served: // also at the gate, where a rollback may overtake the change
+		case newest = <-served: // even at the gate, where a rollback may supersede the change
 			timer.Changed()
 		case <-due:
 			entering = true
@@ -349,7 +349,7 @@ func (r *configRun) supervise(ctx context.Context) error {
 				prepared <- p
 			})
 		case p := <-prepared:
-			child.ReapExited() // the orphans of checks come to this process
+			child.ReapExited() // this process adopts the orphans of checks
 			timer.Done(p.err != nil)
 			problem = r.reportProblem(problem, p.err)
 			restarting = p.next != nil && !ending && r.apply(p.next)
@@ -357,7 +357,7 @@ func (r *configRun) supervise(ctx context.Context) error {
 				r.gate.leave(checking, p.next != nil, r.current.variables)
 			}
 		case s := <-r.signals:
-			// SIGQUIT does not end every program, but during a restart there is none to decide.
+			// Some programs survive SIGQUIT, but during a restart no program can handle it.
 			ending = ending || s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT && restarting
 			r.program.Forward(s)
 		case report, ok := <-r.program.Reports:
@@ -378,7 +378,7 @@ func (r *configRun) supervise(ctx context.Context) error {
 	}
 }
 
-// reportProblem says why the documents are not applied, unless that is the problem from before, and returns it.
+// reportProblem prints why the documents were not applied, unless the message equals before. It returns the message.
 func (r *configRun) reportProblem(before string, err error) string {
 	if err == nil {
 		return ""
@@ -389,7 +389,7 @@ func (r *configRun) reportProblem(before string, err error) string {
 	return exit.Describe(err)
 }
 
-// apply signals the program, or has it ended for a restart.
+// apply signals the program, or stops it for a restart.
 func (r *configRun) apply(next *programConfig) (restarts bool) {
 	r.current = next
 	if r.signal != 0 {
@@ -402,7 +402,7 @@ func (r *configRun) apply(next *programConfig) (restarts bool) {
 	return true
 }
 
-// endLeftovers waits for the guard, and ends what the program has left behind. No check may be running.
+// endLeftovers waits for the supervisor, and terminates the program's remaining descendants. No check may be running.
 func (r *configRun) endLeftovers() {
 	if r.program == nil {
 		return

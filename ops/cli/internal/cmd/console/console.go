@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// readOnlyActions are the actions that show all that the console has, and change nothing.
+// readOnlyActions allows viewing everything in the console.
 const readOnlyActions = tenancy.ActionRead | tenancy.ActionInspect | tenancy.ActionServiceResolve | tenancy.ActionConfigRead
 
 // NewCommand returns `flotilla console`.
@@ -49,7 +49,7 @@ link may do what the key does, for 15 minutes. Operators have 'flotilla operator
 	})
 }
 
-// readOnlyPermissions is what the client's credential allows of looking.
+// readOnlyPermissions returns the read-only subset of the client's permissions.
 func readOnlyPermissions(ctx context.Context, env *term.Env, client *flotilla.Client) ([]*flotilla.Permission, error) {
 	me, err := client.WhoAmI(ctx)
 	if err != nil {
@@ -60,7 +60,7 @@ func readOnlyPermissions(ctx context.Context, env *term.Env, client *flotilla.Cl
 		return nil, err
 	}
 	part := allowed.Limited(readOnlyActions)
-	if len(part) == 0 { // a token that names none would allow all
+	if len(part) == 0 { // a token without permissions would inherit all of them
 		return nil, errNoReadAccess
 	}
 	if !slices.ContainsFunc(part, func(p tenancy.Permission) bool { return p.Actions&tenancy.ActionInspect != 0 }) {

@@ -45,7 +45,7 @@ func newSetCommand() *cobra.Command {
 	f.StringVarP(&named.Namespace, "namespace", "n", "", "namespace, where a command names none")
 	f.StringVar(&named.OpsURL, "ops-url", "", "base URL of the operators' port of a node")
 	f.StringVar(&named.OperatorTokenFile, "operator-token-file", "", "file with an operator's credential")
-	f.VisitAll(func(f *pflag.Flag) { config.OnCommandLine(cmd.Flags(), f.Name) }) // the environment's are of another one
+	f.VisitAll(func(f *pflag.Flag) { config.OnCommandLine(cmd.Flags(), f.Name) }) // the environment may refer to a different cluster
 	return cmd
 }
 

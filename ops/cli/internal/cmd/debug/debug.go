@@ -133,10 +133,10 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *term.Env, path string) erro
 	return env.Println(path)
 }
 
-// source is the ports to ask; none if a data directory is all that is known.
+// source returns the ports to query. There are none if only a data directory is known.
 func (o *bundleOptions) source(cmd *cobra.Command, env *term.Env, b *bundle.Bundle) (s bundle.Source, err error) {
 	if o.DataDir != "" && (!target.DevNodeRuns(o.DataDir) || !target.IsPrivateFile(filepath.Join(o.DataDir, target.DevFile))) {
-		o.DataDir, cmd.Flags().Lookup("data-dir").Changed = "", false // it names no node to ask
+		o.DataDir, cmd.Flags().Lookup("data-dir").Changed = "", false // it does not select a running node
 		if o.URL == "" && o.Context == "" {
 			b.Lacks("what nodes tell: none was asked, as there is no --ops-url")
 			return s, nil

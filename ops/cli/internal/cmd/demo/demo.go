@@ -40,18 +40,18 @@ It uses free ports and a temporary directory, reads no settings or contexts, and
 leaves nothing behind. For a node that keeps its data, see 'flotilla dev'.`,
 		Example: `  $ flotilla demo
   $ flotilla demo </dev/null   # plays without waiting for Enter`,
-		// No setting applies to the demo, so there is none to read or to warn of.
+		// The demo has no settings, so skip reading and checking them.
 		PersistentPreRunE: func(*cobra.Command, []string) error { return nil },
 		RunE:              func(cmd *cobra.Command, _ []string) error { return runDemo(cmd.Context(), env, embedded) },
 	}
 }
 
-// runDemo turns every way to end the demo into a return, so that its directory is removed.
+// runDemo returns normally on every signal, so that the temporary directory is always removed.
 func runDemo(ctx context.Context, env *term.Env, embedded *node.System) error {
 	signal.Ignore(syscall.SIGPIPE)
-	caught := child.CatchSignals(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // a second one must not cut the removal short
+	caught := child.CatchSignals(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // a second signal must not interrupt the cleanup
 	defer signal.Stop(caught)
-	// The end of ctx does not say which signal it was.
+	// ctx does not report which signal canceled it.
 	playing, stop := context.WithCancel(ctx)
 	defer stop()
 	signaled := make(chan os.Signal, 1)
@@ -93,7 +93,7 @@ func runDemo(ctx context.Context, env *term.Env, embedded *node.System) error {
 
 // playDemo plays the demo on nodes that keep their data in dir.
 func playDemo(ctx context.Context, env *term.Env, embedded *node.System, dir string) error {
-	// Neither the screen nor the user's collector of traces is to get anything from these nodes.
+	// These nodes must not write to the screen or send traces to the user's collector.
 	log.SetOutput(io.Discard)
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	if err := os.Setenv("OTEL_SDK_DISABLED", "true"); err != nil {

@@ -60,7 +60,7 @@ fencing token in FLOTILLA_FENCING_TOKEN.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			signals := child.CatchSignals(child.Signals()...)
 			defer signal.Stop(signals)
-			for ctx := cmd.Context(); ; ctx = context.WithoutCancel(ctx) { // the command had what ended it
+			for ctx := cmd.Context(); ; ctx = context.WithoutCancel(ctx) { // the signal that canceled ctx went to the command
 				err := runCampaign(ctx, env, signals, opts, []byte(value))
 				if !errors.Is(err, exit.ErrLost) || once {
 					return err
@@ -106,7 +106,7 @@ itself: its fencing token and its value, or "nobody". It goes on until it is end
 	})
 }
 
-// printLeader prints who leads; in JSON the token is 0 if nobody does.
+// printLeader prints the leader. In JSON, token 0 means that there is none.
 func printLeader(out *output.Printer, l flotilla.Leader) error {
 	if l.Token == 0 {
 		return out.PrintResult(output.Object{{"token", l.Token}, {"value?", l.Value}}, "nobody\n")

@@ -97,7 +97,7 @@ func (o *restoreOptions) run(ctx context.Context, args []string) error {
 		args[1], found.Keys, found.Leases, args[0], found.Revision, revision)
 }
 
-// mirrorOptions are those of commands that look at an etcd and a namespace.
+// mirrorOptions holds the flags of `etcd mirror` and `etcd compare`.
 type mirrorOptions struct {
 	client *api.ClientOptions
 	out    *output.Printer
@@ -114,11 +114,11 @@ func (o *mirrorOptions) bind(env *term.Env, cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.back, "back", false, "the other way: the etcd is the one that follows")
 }
 
-// aboutEtcd says how ETCD is reached.
+// aboutEtcd is the help text for the ETCD argument.
 const aboutEtcd = `ETCD is the URL of a member, or those of several, by comma. Its user and certificates are those of etcdctl: ETCDCTL_USER, ETCDCTL_PASSWORD,
 ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.`
 
-// connect makes a mirror of both sides.
+// withMirror connects to both sides, and calls run.
 func (o *mirrorOptions) withMirror(ctx context.Context, endpoints string, run func(context.Context, *mirror.Mirror) error) (err error) {
 	variable := func(name string) string {
 		value, _ := o.out.LookupEnv("ETCDCTL_" + name)
@@ -145,7 +145,7 @@ func (o *mirrorOptions) withMirror(ctx context.Context, endpoints string, run fu
 	})
 }
 
-// An etcdError is what is in the way of a mirror, without the words of gRPC.
+// An etcdError removes the gRPC prefix from an error, and adds a hint about credentials.
 type etcdError struct{ error }
 
 var grpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
@@ -160,7 +160,7 @@ func (e etcdError) Error() string {
 
 func (e etcdError) Unwrap() error { return e.error }
 
-// compareProgress tells how far a comparison is that takes longer than a second.
+// compareProgress shows the progress of a comparison that takes longer than a second.
 func compareProgress(env *term.Env) func(keys uint64) {
 	var count *output.Counter
 	return func(keys uint64) {
@@ -171,9 +171,9 @@ func compareProgress(env *term.Env) func(keys uint64) {
 	}
 }
 
-// etcdTLS trusts the authority of a file, or this machine's, and shows a certificate if there is one.
+// etcdTLS trusts the given CA or the system CAs, and presents a client certificate if one is given.
 func etcdTLS(authorityFile, certFile, keyFile string) (*tls.Config, error) {
-	cfg := &tls.Config{MinVersion: tls.VersionTLS12} // as etcd 3.4 has it
+	cfg := &tls.Config{MinVersion: tls.VersionTLS12} // required by etcd 3.4
 	if authorityFile != "" {
 		authority, err := textfile.Read(authorityFile)
 		if err != nil {
@@ -193,7 +193,7 @@ func etcdTLS(authorityFile, certFile, keyFile string) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// sides are what people call the side that is followed, and the other one.
+// sides describes the source and the destination.
 func (o *mirrorOptions) sides() (from, to string) {
 	from, to = "the etcd", "namespace "+o.client.Namespace
 	if o.back {
@@ -280,13 +280,13 @@ func (o *mirrorOptions) runCompare(ctx context.Context, m *mirror.Mirror) error 
 	return o.printComparison(found)
 }
 
-// differenceJSON is a key that differs, as -o json prints it.
+// differenceJSON is the JSON output for a key that differs.
 type differenceJSON struct {
 	Key string `json:"key"`
 	Why string `json:"why"`
 }
 
-// printComparison prints what differs, which is an error.
+// printComparison prints the differences, and returns an error if there are any.
 func (o *mirrorOptions) printComparison(c mirror.Comparison) error {
 	from, to := o.sides()
 	differences := make([]differenceJSON, 0, len(c.Different))

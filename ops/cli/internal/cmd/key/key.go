@@ -31,14 +31,14 @@ func NewCommand(env *term.Env) *cobra.Command {
 		newCreateCommand(env), newListCommand(env), newRotateCommand(env), newRevokeCommand(env), newTokenCommand(env))
 }
 
-// allowFlag is what a credential shall allow.
+// allowFlag is --allow, which lists a credential's permissions.
 type allowFlag struct{ texts []string }
 
 func (a *allowFlag) bind(f *pflag.FlagSet) {
 	f.StringArrayVar(&a.texts, "allow", nil, "what it allows, as `ACTIONS[:NAMESPACE[:PREFIX]]`, such as read,watch:default:config/; can be given more often (default: everything). Actions are "+actionNames())
 }
 
-// actionNames are the actions that --allow takes.
+// actionNames lists the actions that --allow accepts.
 func actionNames() string {
 	return strings.ReplaceAll((tenancy.AllActions | tenancy.ActionInspect).String(), "|", ", ")
 }
@@ -95,7 +95,7 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 
 const awsUsage = "print the key as a pair for clients of SQS: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 
-// keyResponse is the answer that has a new key.
+// keyResponse is a response that contains a new key.
 type keyResponse interface {
 	proto.Message
 	GetApiKey() *flotillav1.APIKey
@@ -103,7 +103,7 @@ type keyResponse interface {
 	GetAws() *flotillav1.AWSPair
 }
 
-// printKey prints a new key, or its pair.
+// printKey prints a new API key or its AWS access key.
 func printKey(out *output.Printer, made keyResponse, aws bool) error {
 	pair := made.GetAws()
 	switch {
@@ -118,8 +118,8 @@ func printKey(out *output.Printer, made keyResponse, aws bool) error {
 	return out.Println("AWS_SECRET_ACCESS_KEY=" + pair.GetSecretAccessKey())
 }
 
-// warnUnknownNamespaces tells of permissions in namespaces that there are not: they may be misspelt. Who may not list
-// them is told nothing.
+// warnUnknownNamespaces warns about permissions for namespaces that do not exist, which may be typos. It stays silent
+// if the caller cannot list namespaces.
 func warnUnknownNamespaces(ctx context.Context, env *term.Env, tenant api.TenantClient, permissions []*flotillav1.Permission) {
 	if !slices.ContainsFunc(permissions, func(p *flotillav1.Permission) bool { return p.GetNamespace() != "" }) {
 		return
@@ -154,7 +154,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-// allowsText is what a key allows, in a table.
+// allowsText formats a key's permissions for a table.
 func allowsText(key *flotillav1.APIKey) string {
 	text := permissionsText(key.GetPermissions())
 	permissions, err := tenancy.ParsePermissions(key.GetPermissions())
@@ -164,7 +164,7 @@ func allowsText(key *flotillav1.APIKey) string {
 	return text
 }
 
-// permissionsText is permissions in a table, spelled as --allow takes them.
+// permissionsText formats permissions in the syntax of --allow.
 func permissionsText(list []*flotillav1.Permission) string {
 	permissions, err := tenancy.ParsePermissions(list)
 	if err != nil {

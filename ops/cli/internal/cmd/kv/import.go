@@ -40,7 +40,7 @@ kv import has it stay.`,
 				return err
 			}
 			line := keyJSON(found)
-			if utf8.Valid(found.Value) { // it is there also if it is empty
+			if utf8.Valid(found.Value) { // include empty values
 				line = append(slices.DeleteFunc(line, func(m output.Member) bool { return m.Name == "value?" }), output.Member{"value", found.Value})
 			}
 			if err := output.JSON(env.Out, line); err != nil {
@@ -78,13 +78,13 @@ had a lease stay. If it fails in the middle it can be run again.`,
 }
 
 const (
-	// importConcurrency is how many keys are on their way at the same time.
+	// importConcurrency is the maximum number of concurrent writes.
 	importConcurrency = 256
-	// lineBytesMax is the longest line of an import: more than the largest value takes.
+	// lineBytesMax is the maximum line length, which is enough for the largest value.
 	lineBytesMax = 32 << 20
 )
 
-// importKeys writes keys in the order of their lines: of one that comes twice the last value stays.
+// importKeys writes the keys from in. If a key appears twice, the last value wins.
 func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reader) (written int, err error) {
 	if err := checkLines(in); err != nil {
 		return 0, err
@@ -119,7 +119,7 @@ func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reade
 		}
 		return nil
 	})
-	if err == nil || exit.IsUsage(err) { // what comes before the line is written
+	if err == nil || exit.IsUsage(err) { // write the keys before an invalid line
 		err = errors.Join(write(), err)
 	}
 	if err == nil && leased > 0 {
@@ -128,8 +128,8 @@ func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reade
 	return written, err
 }
 
-// checkLines looks through a file first, so that a line that is refused leaves none of it written. What can be read
-// only once is checked as it comes.
+// checkLines validates a regular file in advance, so that an invalid line prevents all writes. Streams are validated
+// during the import instead.
 func checkLines(in io.Reader) error {
 	file, ok := in.(*os.File)
 	if !ok {
@@ -149,7 +149,7 @@ func checkLines(in io.Reader) error {
 	return err
 }
 
-// eachLine calls do with the keys of an import, until it fails.
+// eachLine calls do for each key, and stops at the first error.
 func eachLine(in io.Reader, do func(*importedKey) error) error {
 	lines := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(transform.Nop)))
 	lines.Buffer(nil, lineBytesMax)
@@ -171,18 +171,18 @@ func eachLine(in io.Reader, do func(*importedKey) error) error {
 	return lines.Err()
 }
 
-// importedKey is what import reads of a key that export has printed.
+// importedKey holds the fields that an import reads from a line.
 type importedKey struct {
 	Key         *string `json:"key"`
 	KeyBase64   []byte  `json:"key_base64"`
 	Value       *string `json:"value"`
 	ValueBase64 []byte  `json:"value_base64"`
-	// Lease is its id, which other programs write as a number.
+	// Lease is the lease ID, which other programs may encode as a number.
 	Lease any `json:"lease"`
 }
 
 func parseLine(text []byte) (*importedKey, error) {
-	if !utf8.Valid(text) { // the decoder would put other characters there
+	if !utf8.Valid(text) { // the decoder would substitute replacement characters
 		return nil, errors.New("is not in UTF-8: save the file as UTF-8, or give bytes as \"value_base64\"")
 	}
 	line := &importedKey{}

@@ -24,7 +24,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 		newRangeCommand(env), newTxnCommand(env), newWatchCommand(env), newCompactCommand(env), newExportCommand(env), newImportCommand(env))
 }
 
-// keyJSON is a key as commands print it in JSON, nil if there is none.
+// keyJSON returns the JSON output for a key, or nil if kv is nil.
 func keyJSON(kv *flotilla.KeyValue) output.Object {
 	if kv == nil {
 		return nil
@@ -108,7 +108,7 @@ func newRangeCommand(env *term.Env) *cobra.Command {
 
 func (o *rangeOptions) run(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 	if o.after != "" {
-		o.keys.Start = max(o.keys.Start, o.after+"\x00") // the next one that there can be
+		o.keys.Start = max(o.keys.Start, o.after+"\x00") // the next possible key
 	}
 	if o.count {
 		n, err := ns.KV.Count(ctx, o.keys, &flotilla.GetOptions{Revision: o.read.Revision, Serializable: o.read.Serializable})
@@ -136,7 +136,7 @@ func (o *rangeOptions) run(ctx context.Context, ns *flotilla.Namespace, _ []stri
 	}
 	goOn := ": go on with " + next + " " + term.ShellQuote(last)
 	if strings.Contains(last, "\x00") {
-		goOn = "" // no command line can have it
+		goOn = "" // arguments cannot contain NUL
 	}
 	return term.Fprintf(o.out.Err, "%d keys shown, as --limit says; there may be more%s\n", shown, goOn)
 }

@@ -84,7 +84,7 @@ func parseTxn(txn *flotilla.Txn, ifs, then, other []string) error {
 	return errors.Join(errs...)
 }
 
-// parseCondition reads FIELD(KEY) RELATION VALUE, exists(KEY) or absent(KEY).
+// parseCondition parses FIELD(KEY) RELATION VALUE, exists(KEY) or absent(KEY).
 func parseCondition(text string) (flotilla.Condition, error) {
 	bad := func(why string) (flotilla.Condition, error) {
 		return flotilla.Condition{}, fmt.Errorf("--if %q: %s", text, why)
@@ -148,7 +148,7 @@ func cutRelation(text string) (flotilla.Relation, string, bool) {
 	return 0, "", false
 }
 
-// parseOp reads an operation.
+// parseOp parses the value of --then or --else.
 func parseOp(text string) (flotilla.Op, error) {
 	verb, rest, _ := strings.Cut(strings.TrimSpace(text), " ")
 	key, value, hasValue, err := cutWord(strings.TrimSpace(rest))
@@ -178,7 +178,7 @@ func parseOp(text string) (flotilla.Op, error) {
 	}
 }
 
-// parseCall reads an operation that adds to a number, or is about something else than keys. It is false for others.
+// parseCall parses add, and the operations on resources other than keys. ok is false for other verbs.
 func parseCall(verb, name, rest string) (op flotilla.Op, ok bool, err error) {
 	switch verb {
 	case "add":
@@ -246,7 +246,7 @@ func printTxn(out *output.Printer, result *flotilla.TxnResult) error {
 	return out.PrintTable([]string{"OPERATION", "KEY", "REVISION", "VALUE"}, rows)
 }
 
-// formatResult is what an operation has done, in JSON and as rows of a table.
+// formatResult returns an operation's result as JSON and as table rows.
 func formatResult(r *flotilla.OpResult) (shown output.Object, rows [][]string) {
 	switch {
 	case r.Put != nil:
@@ -274,14 +274,12 @@ func keyRow(operation string, kv *flotilla.KeyValue) []string {
 	return []string{operation, term.Quote(kv.Key), output.Int(kv.ModRevision), term.Quote(kv.Value)}
 }
 
-// Words that a command splits itself, such as those of an operation of kv txn, may stand
-// in quotes, which hold them together: 'put "my key" "x y"'. Only a word that begins with
-// a quote is a quoted one, so it's and {"a": 1} are what they look like.
+// Words in conditions and operations can be quoted, as in 'put "my key" "x y"'. A quote is special only at the start
+// of a word, so it's and {"a": 1} are literal.
 
 var errQuotes = errors.New("has a quote without its end, or more behind it: in double quotes, \\\" is a quote and \\\\ a backslash; in single quotes all is as it is")
 
-// cutQuoted cuts a quoted word off the beginning of a text. It reports whether there is
-// one.
+// cutQuoted removes a quoted word from the start of text, and reports whether it found one.
 func cutQuoted(text string) (word, rest string, quoted bool, err error) {
 	if text == "" || text[0] != '"' && text[0] != '\'' {
 		return "", text, false, nil
@@ -301,8 +299,7 @@ func cutQuoted(text string) (word, rest string, quoted bool, err error) {
 	return "", text, true, errQuotes
 }
 
-// cutWord cuts the first word off a text: a quoted one, or up to the first space. more
-// reports whether there was a space behind it.
+// cutWord removes the first word, which is quoted or ends at a space. more reports whether a space follows it.
 func cutWord(text string) (word, rest string, more bool, err error) {
 	word, rest, quoted, err := cutQuoted(text)
 	if err != nil || !quoted {
@@ -316,7 +313,7 @@ func cutWord(text string) (word, rest string, more bool, err error) {
 	return word, after, more, nil
 }
 
-// unquoted is a text that may be one quoted word.
+// unquoted removes the quotes if text is a single quoted word.
 func unquoted(text string) (string, error) {
 	word, rest, quoted, err := cutQuoted(strings.TrimSpace(text))
 	switch {

@@ -26,7 +26,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 		newGetCommand(env), newListCommand(env))
 }
 
-// leaseID reads the id of a lease as commands print it.
+// leaseID parses a decimal lease ID.
 func leaseID(text string) (int64, error) {
 	id, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || id <= 0 {
@@ -47,7 +47,7 @@ as 30s or 1h, in whole seconds; a plain number is seconds.`,
 		Example: `  $ flotilla lease grant 30s
   $ flotilla kv put workers/7 10.0.0.7:80 --lease "$(flotilla lease grant 30s)"`,
 		PreRunE: func(_ *cobra.Command, args []string) (err error) {
-			if ttl, err = timespan.Parse(args[0]); err != nil { // plain seconds are as etcdctl takes them
+			if ttl, err = timespan.Parse(args[0]); err != nil { // accepts plain seconds, like etcdctl
 				return exit.Usagef("the TTL: %w", err)
 			}
 			return nil
@@ -115,11 +115,11 @@ func (o *keepAliveOptions) run(ctx context.Context, ns *flotilla.Namespace, _ []
 	if err := <-lost; ctx.Err() == nil {
 		return err
 	}
-	return nil // it was interrupted
+	return nil // interrupted by the user
 }
 
-// keepAlive returns when the server says that a lease has ended. The SDK gives a lease up once it could not be renewed for
-// its TTL, as an owner must; but the server may still have it.
+// keepAlive returns when the server reports that the lease is gone. The SDK considers a lease lost after one TTL
+// without renewal, as a lease holder must, but the server may still have it.
 func keepAlive(ctx context.Context, leases *flotilla.Leases, lease *flotilla.Lease) (err error) {
 	for err == nil {
 		select {
@@ -135,7 +135,7 @@ func keepAlive(ctx context.Context, leases *flotilla.Leases, lease *flotilla.Lea
 // resumePauseFirst and resumePauseMax bound the pauses between attempts to resume a lease.
 const resumePauseFirst, resumePauseMax = 100 * time.Millisecond, 10 * time.Second
 
-// resumeLease holds a lost lease again, over any outage and refusal that may pass.
+// resumeLease resumes a lost lease, and retries through outages and temporary errors.
 func resumeLease(ctx context.Context, leases *flotilla.Leases, lost *flotilla.Lease) (*flotilla.Lease, error) {
 	var policy api.RetryPolicy
 	longest := min(lost.TTL()/3, resumePauseMax) // so that it is renewed in time once the server is back

@@ -54,7 +54,7 @@ lost. A lock whose name is that of a subcommand stands behind the dashes:
 			if err := opts.Parse(cmd, args); err != nil {
 				return err
 			}
-			if how.AtLeast > opts.TTL && !cmd.Flags().Changed("ttl") { // others are kept out by the lease, once this process has ended
+			if how.AtLeast > opts.TTL && !cmd.Flags().Changed("ttl") { // the lease holds the lock after this process exits
 				opts.TTL = how.AtLeast.Truncate(time.Second) + time.Second
 			}
 			return runLock(cmd.Context(), env, opts, how)
@@ -68,7 +68,7 @@ lost. A lock whose name is that of a subcommand stands behind the dashes:
 	cmd.AddCommand(newGetCommand(env), newListCommand(env), newForceReleaseCommand(env))
 	for _, sub := range cmd.Commands() {
 		sub.Args = func(cmd *cobra.Command, args []string) error {
-			if cmd.ArgsLenAtDash() == 0 && (len(args) != 1 || !strings.HasPrefix(args[0], "-")) { // a lock's name may begin with a dash, and no command does
+			if cmd.ArgsLenAtDash() == 0 && (len(args) != 1 || !strings.HasPrefix(args[0], "-")) { // a lock name can start with a dash, but a command cannot
 				return exit.Usagef("to run a command under the lock %q, name it behind the dashes: flotilla lock -- %s COMMAND", cmd.Name(), cmd.Name())
 			}
 			return cmdline.ArgsFromUse(cmd.Use)(cmd, args)
@@ -77,7 +77,7 @@ lost. A lock whose name is that of a subcommand stands behind the dashes:
 	return cmd
 }
 
-// printClaims prints the holders of a lock and the callers in line for it.
+// printClaims prints a lock's holders and waiters.
 func printClaims(env *term.Env, l *flotilla.LockInfo) error {
 	var rows [][]string
 	for i, c := range slices.Concat(l.Holders, l.Waiters) {
@@ -93,7 +93,7 @@ func printClaims(env *term.Env, l *flotilla.LockInfo) error {
 	return output.Table(env.Out, []string{"STATE", "TOKEN", "LEASE", "SINCE"}, rows)
 }
 
-// lockKind says in a word or two what a lock is.
+// lockKind returns the value of the KIND column.
 func lockKind(l *flotilla.LockInfo) string {
 	switch {
 	case l.Election:
@@ -196,12 +196,12 @@ from then on. It takes the permission admin.`,
 	})
 }
 
-// HoldOptions are those of commands that run another one while they hold something.
+// HoldOptions configures a command that runs a child process while it holds a lock or leadership.
 type HoldOptions struct {
 	client *api.ClientOptions
 	TTL    time.Duration
 	wait   time.Duration
-	// limited says that wait holds.
+	// limited is set if --wait was given.
 	limited bool
 	Name    string
 	Command []string
@@ -215,7 +215,7 @@ func (o *HoldOptions) Bind(env *term.Env, cmd *cobra.Command) {
 	f.DurationVar(&o.wait, "wait", 0, "how long to wait at most; 0 is not at all (default: for as long as it takes)")
 }
 
-// Parse takes "NAME -- COMMAND [ARG]..." apart, or "-- NAME COMMAND [ARG]...".
+// Parse accepts "NAME -- COMMAND [ARG]..." and "-- NAME COMMAND [ARG]...".
 func (o *HoldOptions) Parse(cmd *cobra.Command, args []string) error {
 	dash := cmd.ArgsLenAtDash()
 	if dash < 0 || dash > 1 || len(args) < 2 {
@@ -231,17 +231,16 @@ func (o *HoldOptions) Parse(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// Notice is how long before others can go on the command is told to end.
+// Notice returns how long before the claim can expire the command is asked to exit.
 func (o *HoldOptions) Notice() time.Duration { return o.TTL / 3 }
 
-// NoWait says that it is not waited for.
+// NoWait reports whether --wait is 0.
 func (o *HoldOptions) NoWait() bool { return o.limited && o.wait == 0 }
 
-// reportWaitingAfter is how long nothing is said of waiting.
+// reportWaitingAfter is the delay before the "waiting" message.
 const reportWaitingAfter = time.Second
 
-// Run takes something, and runs the command while it is held. A signal ends the wait for it, or
-// is for the command.
+// Run acquires a claim, runs the command, and releases the claim. A signal cancels the wait or goes to the command.
 func (o *HoldOptions) Run(ctx context.Context, env *term.Env, signals <-chan os.Signal, what string, acquire func(context.Context, *flotilla.Namespace) (child.Claim, error), release func(context.Context) error) error {
 	return o.client.WithNamespace(func(ns *flotilla.Namespace) error { return o.hold(ctx, env, ns, signals, what, acquire, release) })
 }
@@ -269,7 +268,7 @@ func (o *HoldOptions) hold(ctx context.Context, env *term.Env, ns *flotilla.Name
 	switch {
 	case came == syscall.SIGINT:
 		return exit.ErrInterrupted
-	case errors.Is(err, flotilla.ErrLeaseNotFound): // an administrator has put it out of the line
+	case errors.Is(err, flotilla.ErrLeaseNotFound): // an administrator removed it from the wait queue
 		return fmt.Errorf("%w: %w", exit.ErrNotRun, err)
 	case err != nil:
 		return err
@@ -280,12 +279,12 @@ func (o *HoldOptions) hold(ctx context.Context, env *term.Env, ns *flotilla.Name
 	}
 	err = command.Run(env, held, signals)
 	if errors.Is(err, exit.ErrLost) {
-		o.release(ctx, &term.Env{Err: io.Discard}, what, release) // the user knows already that the lock was lost
+		o.release(ctx, &term.Env{Err: io.Discard}, what, release) // the loss is already reported
 		return err
 	}
 	o.release(ctx, env, what, release)
 	select {
-	case s := <-signals: // the command has ended, so the signal is for us
+	case s := <-signals: // the command has exited, so the signal is for this process
 		if s == syscall.SIGINT {
 			return exit.ErrInterrupted
 		}
@@ -294,7 +293,7 @@ func (o *HoldOptions) hold(ctx context.Context, env *term.Env, ns *flotilla.Name
 	return err
 }
 
-// reportWaiting says that it takes time, and if it is so that the server is away.
+// reportWaiting prints that the command is waiting, and the error if the server is unavailable.
 func (o *HoldOptions) reportWaiting(ctx context.Context, env *term.Env, ns *flotilla.Namespace, what string) {
 	env.Notef("waiting for %s", what)
 	if o.NoWait() {

@@ -255,7 +255,8 @@ func runMove(ctx context.Context, out *output.Printer, move *backup.Move) error 
 	}, "%s/%s has moved%s\n", move.Tenant, move.Namespace, how)
 }
 
-// otherCluster is the flags that name a second cluster. Nothing of it is taken from the context in use, or from the credential of the first.
+// otherCluster holds the flags for the destination. It inherits nothing from the current context or the source's
+// credential.
 type otherCluster struct{ context, opsURL, tokenFile, caFile string }
 
 func (o otherCluster) connect(env *term.Env) (api.AdminClient, error) {

@@ -65,7 +65,7 @@ func printNodes(out *output.Printer, status *node.Status) error {
 		}
 		leads := output.Int(led[n.NodeID])
 		if len(status.Shards) == 0 {
-			leads = "-" // the node that is asked has no replica that would know
+			leads = "-" // the queried node has no replicas, so it knows no leaders
 		}
 		if n.ClockSkewSeconds != nil {
 			skew = fmt.Sprintf("%+.3fs", *n.ClockSkewSeconds)
@@ -132,7 +132,7 @@ func (o *readyOptions) run(ctx context.Context, _ []string) error {
 	return o.ops.Out.PrintDone("the node is ready")
 }
 
-// awaitReady asks until the node is ready or the time is over, and tells each new reason why it is not.
+// awaitReady polls until the node is ready or wait has passed, and prints the reason whenever it changes.
 func awaitReady(env *term.Env, client *api.HTTPClient, request *http.Request, wait time.Duration) error {
 	const pause = 200 * time.Millisecond
 	ctx, cancel := context.WithTimeout(request.Context(), wait)
@@ -176,7 +176,7 @@ func checkReady(client *api.HTTPClient, request *http.Request) error {
 	}
 }
 
-// A scaleOptions makes a set of numbered nodes smaller or larger.
+// scaleOptions holds the arguments and flags of `node scale`.
 type scaleOptions struct {
 	set                string
 	size               uint64
@@ -212,7 +212,7 @@ cluster. It starts and stops no node, and can be run again at any time.`,
 	return api.LongAdminCommand(env, cmd, s.run)
 }
 
-// run takes steps until nothing is left. It outlasts nodes that restart meanwhile.
+// run repeats step until it is done, and tolerates node restarts.
 func (s *scaleOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 	progress, before := time.Now(), ""
 	for {
@@ -241,7 +241,7 @@ func (s *scaleOptions) run(ctx context.Context, client api.AdminClient, out *out
 	}
 }
 
-// step does what can be done now, and says what is left; "" if nothing is.
+// step makes all changes that are possible now, and describes the remaining work. It returns "" when done.
 func (s *scaleOptions) step(ctx context.Context, client api.AdminClient) (left string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, api.OpsTimeout)
 	defer cancel()
@@ -261,7 +261,7 @@ func (s *scaleOptions) step(ctx context.Context, client api.AdminClient) (left s
 		}
 	}
 	if began, err := s.drain(ctx, client, going); err != nil || len(began) > 0 {
-		return "draining " + strings.Join(began, ", "), err // they may have got replicas since they were counted
+		return "draining " + strings.Join(began, ", "), err // they may have received replicas since the count
 	}
 	var waits []string
 	for _, n := range going {
@@ -284,7 +284,7 @@ func (s *scaleOptions) step(ctx context.Context, client api.AdminClient) (left s
 	return strings.Join(waits, "; "), nil
 }
 
-// divide picks the nodes of the set.
+// divide splits the set's nodes into those to keep and those to drain.
 func (s *scaleOptions) divide(nodes []*adminv1.PlacementNode) (staying, going []*adminv1.PlacementNode) {
 	for _, n := range nodes {
 		suffix, ok := strings.CutPrefix(n.GetName(), s.set+"-")
@@ -299,7 +299,7 @@ func (s *scaleOptions) divide(nodes []*adminv1.PlacementNode) (staying, going []
 	return staying, going
 }
 
-// drain begins the drains that are missing, or none of them if one is refused.
+// drain starts the missing drains, and undoes them if one is rejected.
 func (s *scaleOptions) drain(ctx context.Context, client api.AdminClient, going []*adminv1.PlacementNode) (began []string, err error) {
 	for _, n := range going {
 		if n.GetDrain() != nil {

@@ -55,7 +55,7 @@ func (o *planOptions) run(ctx context.Context, client api.AdminClient, out *outp
 	if len(response.GetWaits()) == 0 {
 		return err
 	}
-	placement, err := client.GetPlacement(ctx, &adminv1.GetPlacementRequest{}) // for the names of nodes
+	placement, err := client.GetPlacement(ctx, &adminv1.GetPlacementRequest{}) // for the node names
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func runOperations(ctx context.Context, client api.AdminClient, out *output.Prin
 		Since time.Time `json:"since"`
 		Done  int       `json:"done"`
 		All   int       `json:"all"`
-		// Waits says what it waits for.
+		// Waits lists what blocks the operation.
 		Waits []string `json:"waits,omitempty"`
 	}
 	list := []operation{}

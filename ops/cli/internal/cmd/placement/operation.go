@@ -17,10 +17,10 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// PollInterval is how often a command that waits or watches looks.
+// PollInterval is the time between requests for --wait and --watch.
 const PollInterval = time.Second
 
-// StallTimeout is for how long a command waits without seeing anything happen.
+// StallTimeout is how long a command waits without progress.
 const StallTimeout = 5 * time.Minute
 
 // An Operation is a placement change that continues in the background. Its functions receive the command's arguments.
@@ -61,7 +61,7 @@ func (op *Operation) run(ctx context.Context, client api.AdminClient, out *outpu
 	return out.PrintDone(done)
 }
 
-// await shows how far something is until it is done, and what it waits for.
+// await shows the operation's progress and blockers until it completes.
 func (op *Operation) await(ctx context.Context, env *term.Env, client api.AdminClient, args []string) error {
 	screen := output.NewScreen(env.Err)
 	progress, before := time.Now(), -1
@@ -90,10 +90,10 @@ func (op *Operation) await(ctx context.Context, env *term.Env, client api.AdminC
 	}
 }
 
-// waitsMax is how many replicas that wait are shown with the progress of a command.
+// waitsMax limits the lines about blocked replicas in a progress display.
 const waitsMax = 5
 
-// WaitsOn are the waits that concern the node or the shard that a command names first, or all if it names none.
+// WaitsOn describes the blocked replicas of the node or shard in args[0], or all of them if args is empty.
 func WaitsOn(placement *adminv1.GetPlacementResponse, args []string) []string {
 	var about []*adminv1.PlacementWait
 	for _, w := range placement.GetWaits() {
@@ -108,7 +108,7 @@ func WaitsOn(placement *adminv1.GetPlacementResponse, args []string) []string {
 	return lines
 }
 
-// waitTexts says which replicas wait, and for what: a line for all that wait for the same.
+// waitTexts describes blocked replicas, with one line per node and reason.
 func waitTexts(placement *adminv1.GetPlacementResponse, waits []*adminv1.PlacementWait) []string {
 	type same struct{ node, reason string }
 	var order []same
@@ -137,7 +137,7 @@ func waitTexts(placement *adminv1.GetPlacementResponse, waits []*adminv1.Placeme
 	return lines
 }
 
-// FindShard is a shard that an answer tells of, nil if it does not.
+// FindShard returns the shard with the given number, or nil.
 func FindShard(placement *adminv1.GetPlacementResponse, id string) *adminv1.PlacementShard {
 	for _, s := range placement.GetShards() {
 		if output.Int(s.GetId()) == id {
@@ -147,7 +147,7 @@ func FindShard(placement *adminv1.GetPlacementResponse, id string) *adminv1.Plac
 	return nil
 }
 
-// nameOf is what people call a node.
+// nameOf returns a node's name, or its ID if the node is unknown.
 func nameOf(placement *adminv1.GetPlacementResponse, id string) string {
 	for _, n := range placement.GetNodes() {
 		if n.GetId() == id {

@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/timespan"
 )
 
-// simulateOptions are the flags of placement simulate.
+// simulateOptions holds the flags of `placement simulate`.
 type simulateOptions struct {
 	shape        simulate.Shape
 	from, svg    string
@@ -82,7 +82,7 @@ Nodes of a cluster that is made up are n1, n2 ..., in turn in the zones z1, z2 .
 func (o *simulateOptions) run(cmd *cobra.Command, env *term.Env) error {
 	config := simulate.Config{
 		Policy: plan.Policy{ReplaceAfter: o.replaceAfter}, Duration: o.duration, ShardBytes: uint64(o.shardSize), BytesPerSecond: uint64(o.rate),
-		Draw: rand.New(rand.NewPCG(o.seed, 0)).IntN, //nolint:gosec // the same chance again, not secrecy
+		Draw: rand.New(rand.NewPCG(o.seed, 0)).IntN, //nolint:gosec // must be reproducible
 	}
 	if o.duration < 0 || o.replaceAfter <= 0 {
 		return exit.Usagef("--duration and --replace-after take times above 0")
@@ -120,13 +120,13 @@ func (o *simulateOptions) run(cmd *cobra.Command, env *term.Env) error {
 	if err != nil || o.svg == "" {
 		return err
 	}
-	if err := os.WriteFile(o.svg, []byte(result.Plot(title)), 0o644); err != nil { //nolint:gosec // it is a picture for all to see
+	if err := os.WriteFile(o.svg, []byte(result.Plot(title)), 0o644); err != nil { //nolint:gosec // the chart is not secret
 		return fmt.Errorf("draw it: %w", err)
 	}
 	return nil
 }
 
-// parseEvent reads an event with its time, such as 10m:kill=3.
+// parseEvent parses TIME:EVENT, such as 10m:kill=3.
 func parseEvent(text string) (simulate.Event, error) {
 	at, what, ok := strings.Cut(text, ":")
 	if !ok {
@@ -139,7 +139,7 @@ func parseEvent(text string) (simulate.Event, error) {
 	return simulate.ParseEvent(when, what)
 }
 
-// cluster is the one that was recorded, or one that is made up.
+// cluster returns the recorded or synthetic cluster.
 func (o *simulateOptions) cluster(cmd *cobra.Command, env *term.Env, draw func(int) int) (plan.View, error) {
 	if o.from == "" {
 		return simulate.Make(o.shape, draw)
@@ -207,7 +207,7 @@ func printSimulated(out io.Writer, title string, result *simulate.Result) error 
 	return nil
 }
 
-// spanText is a time to the second, or to the tenth of one if it is short.
+// spanText rounds a duration to seconds, or to tenths of a second if it is short.
 func spanText(d time.Duration) string {
 	if d < 10*time.Second {
 		return d.Round(100 * time.Millisecond).String()
@@ -224,7 +224,7 @@ func spanText(d time.Duration) string {
 type simulatedPhaseJSON struct {
 	AtSeconds       float64  `json:"at_seconds"`
 	Events          []string `json:"events"`
-	RestSeconds     *float64 `json:"rest_after_seconds"` // null if it did not come to rest
+	RestSeconds     *float64 `json:"rest_after_seconds"` // null if the cluster did not settle
 	ReplicasAdded   int      `json:"replicas_added"`
 	BytesCopied     uint64   `json:"bytes_copied"`
 	ReplicasDiffer  int      `json:"replicas_differ"`
@@ -253,7 +253,7 @@ func simulatedJSON(result *simulate.Result) any {
 	}{result.Duration.Seconds(), phases, result.End.String(), result.NoQuorum, append([]string{}, result.Notes...)}
 }
 
-// simulationProgress shows on a terminal how far a simulation is, once it takes longer than a second.
+// simulationProgress shows progress on a terminal if a simulation takes longer than a second.
 type simulationProgress struct {
 	screen   *output.Screen
 	duration time.Duration

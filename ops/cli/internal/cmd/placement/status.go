@@ -50,10 +50,10 @@ func showPlacement(ctx context.Context, out *output.Printer, client api.AdminCli
 	return screen.Err
 }
 
-// shardsByLine is how many shards a map has beside each other.
+// shardsByLine is the number of shard columns in the map.
 const shardsByLine = 20
 
-// drawPlacement draws the map of a cluster, with what its nodes bear and what to know.
+// drawPlacement renders the cluster map, with load and warnings.
 func drawPlacement(p *adminv1.GetPlacementResponse) string {
 	var text strings.Builder
 	if pause := p.GetPause(); pause != nil {
@@ -103,7 +103,7 @@ func drawPlacement(p *adminv1.GetPlacementResponse) string {
 	return text.String()
 }
 
-// movesInProgress tells of the namespaces that move, and of the shards that are taken away.
+// movesInProgress describes ongoing namespace moves and shard removals.
 func movesInProgress(p *adminv1.GetPlacementResponse) (lines []string) {
 	for _, s := range p.GetShards() {
 		if r := s.GetRemoval(); r != nil {
@@ -149,7 +149,7 @@ func drawShards(text *strings.Builder, nodes []*adminv1.PlacementNode, list []*a
 	drawShardLoads(text, list, widest)
 }
 
-// markOf is how a map shows what a node has of a shard.
+// markOf returns the map symbol for a node's replica of a shard.
 func markOf(s *adminv1.PlacementShard, node string) string {
 	for _, r := range s.GetReplicas() {
 		switch {
@@ -167,10 +167,10 @@ func markOf(s *adminv1.PlacementShard, node string) string {
 	return " "
 }
 
-// levelCells is the width of a bar that shows a part.
+// levelCells is the width of a utilization bar.
 const levelCells = 10
 
-// drawNodeLoads draws how much nodes use of their processors, memory and disks, as far as they say.
+// drawNodeLoads renders the CPU, memory and disk usage of the nodes that report it.
 func drawNodeLoads(text *strings.Builder, nodes []*adminv1.PlacementNode, widest int) {
 	const head = levelCells + len("100 % ")
 	titled := false
@@ -188,13 +188,13 @@ func drawNodeLoads(text *strings.Builder, nodes []*adminv1.PlacementNode, widest
 	}
 }
 
-// level draws a part of something.
+// level renders a fraction as a percentage and a bar.
 func level(part float64) string {
 	filled := min(max(int(part*levelCells+0.5), 0), levelCells)
 	return fmt.Sprintf("%3.0f %% %s%s", 100*part, strings.Repeat("█", filled), strings.Repeat("░", levelCells-filled))
 }
 
-// drawShardLoads draws what is asked of shards, below their replicas.
+// drawShardLoads renders the request rates below the map.
 func drawShardLoads(text *strings.Builder, list []*adminv1.PlacementShard, widest int) {
 	for _, row := range []struct {
 		name string
@@ -216,13 +216,13 @@ func drawShardLoads(text *strings.Builder, list []*adminv1.PlacementShard, wides
 	}
 }
 
-// writesRow is the longest name of a row of theirs.
+// writesRow is the longest label of those rows.
 const writesRow = "writes/s"
 
-// lagShown is from how many entries on a replica's lag is drawn: it is never 0 while a shard is written to.
+// lagShown is the smallest lag to display, in log entries. A shard that receives writes always has some lag.
 const lagShown = 100
 
-// lagOf is how far a node's replica of a shard is behind, as a map shows it.
+// lagOf formats a replica's lag for the map.
 func lagOf(s *adminv1.PlacementShard, node string) string {
 	for _, r := range s.GetReplicas() {
 		if behind := r.GetLoad().GetBehind(); r.GetNodeId() == node && behind >= lagShown {

@@ -23,7 +23,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// deadStatusMax is the highest exit status that shells leave to a command.
+// deadStatusMax is the highest exit status that shells do not reserve.
 const deadStatusMax = 125
 
 func newConsumeCommand(env *term.Env) *cobra.Command {
@@ -69,32 +69,32 @@ message is a dead letter at once.`,
 	consume.OnError = func(m *flotilla.Message, err error) { env.Notef("message %d: %v", m.ID, err) }
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		command := &messageCommand{env: env, args: args[1:], ending: ctx, grace: child.GraceDefault, deadStatus: exit.StatusError(deadStatus)}
-		if consume.Visibility > 0 { // it has ended before others have the message
+		if consume.Visibility > 0 { // the command must exit before the message is redelivered
 			command.grace = min(command.grace, consume.Visibility/3)
 		}
 		return ns.Queue(args[0]).Consume(ctx, command.run, &consume)
 	})
 }
 
-// forEnvironment is a text that anybody may have chosen as a command's environment can have it: with a NUL in
-// it no command would start. The character in its place keeps it from being taken for another text.
+// forEnvironment makes untrusted text safe for an environment variable, where a NUL would keep the command from
+// starting. It replaces each NUL, because removing it could turn the text into a different valid value.
 func forEnvironment(text string) string { return strings.ReplaceAll(text, "\x00", "\uFFFD") }
 
 // A messageCommand is what `queue consume` runs for each message.
 type messageCommand struct {
 	env  *term.Env
 	args []string
-	// ending ends when no more messages are received, as this process is to end.
-	ending context.Context //nolint:containedctx // it is that of all messages
+	// ending is canceled when the consumer starts to shut down.
+	ending context.Context //nolint:containedctx // shared by all messages
 	grace  time.Duration
-	// deadStatus is the exit status that makes a dead letter of the message; 0 is none.
+	// deadStatus is the exit status that dead-letters the message, or 0 for none.
 	deadStatus exit.StatusError
 }
 
-// run runs the command for a message, and ends it when ctx ends.
+// run runs the command for a message, and terminates it if ctx is canceled.
 func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
 	env := &term.Env{In: bytes.NewReader(m.Body), Out: c.env.Out, Err: c.env.Err}
-	// Ctrl-C ends the consumer, and not what it has begun: so that has a process group of its own.
+	// The command has its own process group, so that Ctrl-C stops the consumer but not the work in progress.
 	command, err := child.Start(env, c.args, messageVariables(m), c.grace, true)
 	if err != nil {
 		return err
@@ -113,11 +113,12 @@ func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
 	}
 }
 
-// interruptedWithin is how long after the end of a command by a signal the same signal may reach this process.
+// interruptedWithin is how long to wait for a signal that killed the command to also reach this process.
 const interruptedWithin = time.Second
 
-// settle gives a message back at once that a deployment has interrupted, and does not count the delivery. What ends this
-// process ends the command, too, perhaps a moment before: systemd signals all processes of a service.
+// settle decides the outcome of a message. If a shutdown interrupted the command, it returns the message without
+// counting the delivery. systemd signals all processes of a service, so the command may exit just before the shutdown
+// begins.
 func (c *messageCommand) settle(ctx context.Context, m *flotilla.Message, failed error) error {
 	if failed == nil || ctx.Err() != nil {
 		return failed
@@ -145,12 +146,11 @@ func (c *messageCommand) settle(ctx context.Context, m *flotilla.Message, failed
 	return nil
 }
 
-// messageVariables are what a command finds in its environment about a message. The context of a trace is there as
-// OpenTelemetry has it, and the run of a schedule by its name and due time.
+// messageVariables returns the environment variables for a message. The trace context uses the OpenTelemetry names.
 func messageVariables(m *flotilla.Message) []string {
 	attributes := []byte("{}")
 	if len(m.Attributes) > 0 {
-		attributes, _ = json.Marshal(m.Attributes) // texts can be encoded
+		attributes, _ = json.Marshal(m.Attributes) // cannot fail for strings
 	}
 	variables := []string{
 		"FLOTILLA_MESSAGE_ID=" + output.Int(m.ID), "FLOTILLA_MESSAGE_GROUP=" + forEnvironment(m.Group),

@@ -54,7 +54,7 @@ func queueJSON(q *flotilla.QueueInfo) output.Object {
 	}
 }
 
-// ageOf is how long the oldest message waits; "" if none does.
+// ageOf returns the age of the oldest ready message, or "" if there is none.
 func ageOf(q *flotilla.QueueInfo) string {
 	if q.OldestAt.IsZero() {
 		return ""
@@ -164,14 +164,14 @@ many are sent and acknowledged; where there is no terminal it prints a line each
 	})
 }
 
-// statsEvery is how often a queue is looked at that is watched.
+// statsEvery is the refresh interval of --watch.
 const statsEvery = time.Second
 
 func watchQueue(ctx context.Context, out *output.Printer, q *flotilla.Queue, outages *api.OutageLog) error {
 	var shown queuePlot
-	var policy *api.RetryPolicy // nil until the queue was shown once
+	var policy *api.RetryPolicy // nil until the first success
 	for range clock.Every(ctx, statsEvery) {
-		asked := time.Now()
+		start := time.Now()
 		info, err := q.Info(ctx)
 		if err == nil {
 			policy = &api.RetryPolicy{}
@@ -179,9 +179,9 @@ func watchQueue(ctx context.Context, out *output.Printer, q *flotilla.Queue, out
 		}
 		switch {
 		case ctx.Err() != nil:
-			return nil // the person who ended it knows
+			return nil // interrupted by the user
 		case err != nil && policy != nil && policy.ShouldRetry(err):
-			outages.Begin(asked, err)
+			outages.Begin(start, err)
 			continue
 		case err != nil:
 			return err
@@ -201,7 +201,7 @@ func watchQueue(ctx context.Context, out *output.Printer, q *flotilla.Queue, out
 	return nil
 }
 
-// A queuePlot is a queue over the last minute.
+// A queuePlot charts the last minute of a queue.
 type queuePlot struct {
 	last               *flotilla.QueueInfo
 	at                 time.Time
@@ -210,7 +210,7 @@ type queuePlot struct {
 
 func (p *queuePlot) add(info *flotilla.QueueInfo, now time.Time) *queuePlot {
 	rate := func(now, before uint64, during time.Duration) float64 {
-		if now < before { // the queue was forgotten meanwhile, and counts anew
+		if now < before { // the queue was recreated, which resets its counters
 			before = 0
 		}
 		return float64(now-before) / during.Seconds()
@@ -227,7 +227,7 @@ func (p *queuePlot) add(info *flotilla.QueueInfo, now time.Time) *queuePlot {
 	return p
 }
 
-// rates are those of the last second.
+// rates returns the most recent rates.
 func (p *queuePlot) rates() (sent, acked float64) {
 	if len(p.sent) == 0 {
 		return 0, 0
@@ -235,7 +235,7 @@ func (p *queuePlot) rates() (sent, acked float64) {
 	return p.sent[len(p.sent)-1], p.acked[len(p.acked)-1]
 }
 
-// draw draws it in the place of what a terminal shows.
+// draw clears the terminal, and draws the chart.
 func (p *queuePlot) draw(out io.Writer) error {
 	sent, acked := p.rates()
 	text := fmt.Sprintf("\x1b[H\x1b[2J%s: %d ready, %d in flight, %d delayed, %d dead\n\n%s\n", term.Quote(p.last.Name),

@@ -62,7 +62,7 @@ right away with --ack.`,
 		if err := printMessages(out, messages); err != nil || !ack {
 			return err
 		}
-		for _, m := range messages { // once they are printed
+		for _, m := range messages { // only after they were printed
 			err = errors.Join(err, m.Ack(ctx))
 		}
 		return err
@@ -77,7 +77,7 @@ func receiveWithin(ctx context.Context, q *flotilla.Queue, receive *flotilla.Rec
 	defer cancel()
 	messages, err := q.Receive(waiting, receive)
 	if err != nil && waiting.Err() != nil && ctx.Err() == nil {
-		return nil, nil // there was none
+		return nil, nil // no message arrived in time
 	}
 	return messages, err
 }
@@ -197,7 +197,7 @@ func newGetCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-// messageNumber reads the number of a message.
+// messageNumber parses a message ID.
 func messageNumber(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || id == 0 {

@@ -92,30 +92,30 @@ func printSent(out *output.Printer, sent *flotilla.SendResult) error {
 	return out.PrintResult(shown, "%s\n", text)
 }
 
-// What goes with one request at most, of the lines of an input.
+// The limits of one request with --lines.
 const (
 	batchLinesMax = 1000
 	batchBytesMax = 256 << 10
 )
 
-// unsentLines tells what is left to send after an error. Of lines that go together each one has its own answer.
+// unsentLines describes the lines that were not sent after an error. Each line in a batch has its own result.
 func unsentLines(before, count int, results []*flotilla.SendResult) string {
 	if len(results) != count {
 		return fmt.Sprintf("lines %d to %d", before+1, before+count)
 	}
-	var refused []int
+	var rejected []int
 	for i, result := range results {
 		if result == nil {
-			refused = append(refused, before+i+1)
+			rejected = append(rejected, before+i+1)
 		}
 	}
-	if first := refused[0]; before+count-first+1 == len(refused) {
+	if first := rejected[0]; before+count-first+1 == len(rejected) {
 		return fmt.Sprintf("nothing is sent from line %d on", first)
 	}
-	return fmt.Sprintf("lines %s are refused, and nothing is sent behind line %d", output.Ranges(refused), before+count)
+	return fmt.Sprintf("lines %s are refused, and nothing is sent behind line %d", output.Ranges(rejected), before+count)
 }
 
-// firstRejection is the first one of several, which are mostly the same.
+// firstRejection returns the first error of a batch. The others are usually the same.
 func firstRejection(err error) error {
 	if first, ok := errors.AsType[*flotilla.Error](err); ok {
 		return first
@@ -123,7 +123,7 @@ func firstRejection(err error) error {
 	return err
 }
 
-// sendLines sends each line of the input, in their order, and tells how many there were.
+// sendLines sends the lines of stdin in order, and prints their count.
 func sendLines(ctx context.Context, env *term.Env, q *flotilla.Queue, send *flotilla.SendOptions) error {
 	sent, bytes := 0, 0
 	var together []flotilla.NewMessage
@@ -144,7 +144,7 @@ func sendLines(ctx context.Context, env *term.Env, q *flotilla.Queue, send *flot
 	for lines.Scan() {
 		body := strings.TrimSuffix(lines.Text(), "\r")
 		if sent+len(together) == 0 {
-			body = strings.TrimPrefix(body, "\ufeff") // editors write it before the first line
+			body = strings.TrimPrefix(body, "\ufeff") // some editors add a byte order mark
 		}
 		if bytes+len(body) > batchBytesMax || len(together) == batchLinesMax {
 			if err := flush(); err != nil {

@@ -86,7 +86,7 @@ func runDeleteSetAside(ctx context.Context, env *term.Env, opts *recoverOptions)
 	return opts.out.PrintDone("deleted " + r.Path)
 }
 
-// mentionSetAside tells the operator about set-aside replicas, which a recovery does not use.
+// mentionSetAside warns about set-aside replicas, which a recovery does not use.
 func mentionSetAside(env *term.Env, dataDir string) {
 	replicas, _ := setaside.List(dataDir) // the recovery reports an unreadable data directory
 	for _, r := range replicas {

@@ -26,7 +26,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// recoverOptions are the flags of recover.
+// recoverOptions holds the flags of `recover`.
 type recoverOptions struct {
 	dataDir     string
 	with        []string
@@ -152,7 +152,7 @@ func runRecover(ctx context.Context, env *term.Env, opts *recoverOptions) (err e
 	return printRecovered(env.Out, report, cfg.After != nil)
 }
 
-// readReport reads what the command has told on another node.
+// readReport reads another node's recovery report.
 func readReport(file string) (*recovery.Report, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -165,12 +165,12 @@ func readReport(file string) (*recovery.Report, error) {
 	return report, nil
 }
 
-// printRecovery tells people what is there, and what would be lost. Obstacles are told if there is to be
-// no error that does.
+// printRecovery shows the surviving data and what would be lost. Set obstacles to list blockers if no error will
+// report them.
 func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 	names := map[string]string{r.NodeID: r.Node}
 	var lost []string
-	chosen := false // there was something to choose
+	chosen := false // whether any shard has a source other than this node
 	for _, other := range r.Others {
 		names[other.NodeID] = other.Name
 		if !other.Left {
@@ -229,7 +229,7 @@ of enough of them can be saved, do not go on: start them, and nothing is lost.
 	return err
 }
 
-// printDamaged says which shards may have lost writes on this node.
+// printDamaged lists the shards that may have lost writes on this node.
 func printDamaged(w io.Writer, r *recovery.Report) {
 	var damaged []string
 	for _, s := range r.Shards {
@@ -256,7 +256,7 @@ func shardName(id uint64) string {
 	return output.Int(id)
 }
 
-// printRecovered tells what to do next.
+// printRecovered prints the next steps.
 func printRecovered(w io.Writer, r *recovery.Report, followed bool) error {
 	term.Writef(w, "\nNode %s is of cluster %s now. Start it as always, and new nodes with empty\ndata directories and --join.\n", r.Node, r.Recovered)
 	needed := make(map[string]bool)

@@ -48,7 +48,7 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-// actionCommand makes a command that does one thing to a schedule.
+// actionCommand returns a command whose only argument is a schedule name.
 func actionCommand(env *term.Env, verb, short string, do func(*flotilla.Schedules, context.Context, string) error) *cobra.Command {
 	return api.NamespaceCommand(env, &cobra.Command{
 		Use: verb + " NAME", Short: short, Example: "  $ flotilla schedule " + verb + " nightly",
@@ -128,7 +128,7 @@ if its time is left out, and the first time if it comes twice. One for every hou
 	})
 }
 
-// inZone is a moment as people of a time zone read it.
+// inZone formats a time in the given time zone.
 func inZone(at time.Time, zone string) string {
 	location, err := time.LoadLocation(zone)
 	if err != nil {
@@ -175,7 +175,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 		header := []string{"NAME", "WHEN", "QUEUE", "NEXT"}
 		return output.List(out, ns.Schedules.List(ctx, *prefix), header, func(info *flotilla.ScheduleInfo) (any, []string) {
-			if info.Queue == "" { // the credential may not send to it
+			if info.Queue == "" { // hidden, because the credential cannot send to the queue
 				return map[string]any{"name": info.Name, "paused": info.Paused}, []string{term.Quote(info.Name), "-", "-", "-"}
 			}
 			shown := map[string]any{"name": info.Name, "when": whenText(info), "zone": cmp.Or(info.Zone, "UTC"), "queue": info.Queue, "paused": info.Paused}
@@ -195,7 +195,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-// whenText says when a schedule is due.
+// whenText returns the value of the WHEN column.
 func whenText(s *flotilla.ScheduleInfo) string {
 	switch {
 	case s.Cron != "":

@@ -28,23 +28,22 @@ import (
 const devTenant tenancy.TenantID = "dev"
 
 const (
-	// headerFile has the header by which curl is let in: others on the machine can see
-	// its command line, and not this file.
+	// headerFile holds the Authorization header for curl. Other local users can see command lines, but not this file.
 	headerFile = "auth.header"
-	// DevShards is how many shards hold namespaces on dev nodes.
+	// DevShards is the default number of data shards on dev nodes.
 	DevShards     = 4
 	devClusterMax = 9
-	// listenEtcdFlag is also asked whether it was set.
+	// These flag names are used in several places.
 	listenEtcdFlag = "listen-etcd"
 	dataShardsFlag = "data-shards"
 )
 
-// devOptions are the flags of dev.
+// devOptions holds the flags of `dev`.
 type devOptions struct {
 	nodeOptions
 	config node.Config
 	nodes  int
-	// others are where the second node listens, and those after it.
+	// others holds the addresses of all nodes after the first.
 	others []node.Addresses
 }
 
@@ -83,13 +82,12 @@ Every flag can also be set in the environment (FLOTILLA_LISTEN_API for
 	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "shards that hold namespaces: more than there are adds some, fewer is refused (default 4 in a new directory, else those there are)")
 	bindAddresses(f, &opts.config.Addresses)
 	bindEtcdTLS(f, &opts.config.TLS)
-	opts.config.AllowOrigins = []string{"tenants"} // else 'flotilla origin set' does nothing here
+	opts.config.AllowOrigins = []string{"tenants"} // makes 'flotilla origin set' take effect
 	opts.bind(f, &opts.config, slog.LevelWarn)
 	return cmd
 }
 
-// checkNodes refuses another number of nodes than the directory has, and chooses
-// how many shards a new one has.
+// checkNodes checks that --nodes matches an existing data directory, and sets the shard count for a new one.
 func (o *devOptions) checkNodes() error {
 	if o.nodes < 1 || o.nodes > devClusterMax {
 		return fmt.Errorf("--nodes is %d, and takes 1 to %d", o.nodes, devClusterMax)
@@ -116,7 +114,7 @@ func (o *devOptions) checkNodes() error {
 	return nil
 }
 
-// divideAddresses gives each node its own of the addresses that are separated by commas.
+// divideAddresses distributes the comma-separated listen addresses among the nodes.
 func (o *devOptions) divideAddresses() error {
 	if o.nodes > 1 && o.nodes <= devClusterMax {
 		o.others = make([]node.Addresses, o.nodes-1)
@@ -173,7 +171,7 @@ func runDev(ctx context.Context, env *term.Env, opts *devOptions) error {
 	return err
 }
 
-// devReady makes the tenant, and tells how to use it.
+// devReady creates the dev tenant, and prints how to connect.
 func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node.Node) error {
 	file := filepath.Join(dataDir, target.DevFile)
 	info, err := prepareTenant(ctx, nodes[0], devTenant, file)
@@ -211,14 +209,14 @@ func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node
 
 func printDev(env *term.Env, info target.TenantFile, dataDir, header string) error {
 	key := info.APIKey
-	if !env.Terminal { // others may read logs
+	if !env.Terminal { // keep the key out of logs
 		key = "$(cut -d ' ' -f 3 " + term.ShellQuote(header) + ")"
 	}
 	apis, etcds := info.APIURL, info.EtcdURL
 	if len(info.APIURLs) > 0 {
 		apis, etcds = strings.Join(info.APIURLs, ","), strings.Join(info.EtcdURLs, ",")
 	}
-	var sqs string // a part of the format
+	var sqs string // part of the format string
 	if len(info.SQSURLs) > 0 {
 		sqs = "  SQS        %[11]s   ('key create --aws' gives a pair)\n"
 	}
@@ -249,8 +247,7 @@ Ctrl-C stops it.
 	return err
 }
 
-// runDevCluster runs several nodes in this process, as others would run them in
-// one process each. The first one listens where the configuration says.
+// runDevCluster runs several independent nodes in this process. The first uses the addresses in cfg.
 func runDevCluster(ctx context.Context, env *term.Env, cfg node.Config, others []node.Addresses) error {
 	count := len(others) + 1
 	ctx, stop := context.WithCancel(ctx)
@@ -274,7 +271,7 @@ func runDevCluster(ctx context.Context, env *term.Env, cfg node.Config, others [
 				return nil
 			})
 			if errs[i] != nil {
-				stop() // one that fails ends them all
+				stop() // if one node fails, stop all of them
 			}
 		})
 	}
@@ -290,8 +287,7 @@ func runDevCluster(ctx context.Context, env *term.Env, cfg node.Config, others [
 	return errors.Join(errors.Join(errs...), ready)
 }
 
-// untilStop lets errors alone through once the nodes stop: they do so together, and
-// each would warn that it does not reach the others any more.
+// untilStop logs only errors during shutdown. Otherwise, each node would warn that the others are unreachable.
 type untilStop struct {
 	slog.Handler
 
@@ -318,8 +314,7 @@ func (h untilStop) WithGroup(name string) slog.Handler {
 	return untilStop{h.Handler.WithGroup(name), h.stops}
 }
 
-// devConfigs are the configurations of the nodes. All know of each other's peer
-// ports, which may be other ones than at an earlier start.
+// devConfigs returns a configuration for each node. The peer ports can differ from those of an earlier start.
 func devConfigs(ctx context.Context, cfg node.Config, others []node.Addresses) ([]node.Config, error) {
 	count := len(others) + 1
 	ports, err := freePorts(ctx, 2*count)
@@ -343,21 +338,20 @@ func devConfigs(ctx context.Context, cfg node.Config, others []node.Addresses) (
 	return configs, nil
 }
 
-// Ports are chosen below those that systems give to connections: until a node listens on its
-// own, another one's connection could take it.
+// The ports are below the ephemeral range, so that an outgoing connection cannot take one before its node listens.
 const (
 	devPortsFrom = 10_000
 	devPortsTo   = 20_000
-	// devPortsTried bounds how many ports are tried that are taken.
+	// devPortsTried limits the attempts that find a port in use.
 	devPortsTried = 1000
 )
 
-// freePorts finds loopback addresses that nobody listens on.
+// freePorts finds unused loopback addresses.
 func freePorts(ctx context.Context, count int) ([]string, error) {
 	var addresses []string
 	var lc net.ListenConfig
 	for taken := 0; len(addresses) < count; {
-		port := devPortsFrom + rand.N(devPortsTo-devPortsFrom) //nolint:gosec // chance, not secrecy
+		port := devPortsFrom + rand.N(devPortsTo-devPortsFrom) //nolint:gosec // not security-sensitive
 		listener, err := lc.Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		if err != nil {
 			if taken++; taken == devPortsTried {
@@ -365,7 +359,7 @@ func freePorts(ctx context.Context, count int) ([]string, error) {
 			}
 			continue
 		}
-		defer listener.Close() // all at the end, so that they differ
+		defer listener.Close() // keep all open until the end, so that the ports are distinct
 		addresses = append(addresses, listener.Addr().String())
 	}
 	return addresses, nil

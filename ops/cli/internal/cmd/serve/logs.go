@@ -22,16 +22,14 @@ import (
 	"github.com/flotillakv/flotilla/ops/node"
 )
 
-// withLogging runs a command that serves others, who must not feel it when nobody reads what
-// the command prints: a log collector that is stopped closes the pipe, which would end
-// the process by SIGPIPE, or leaves it full, and the log of a full disk cannot be written.
-// The access log goes the same way; it is nil if there is to be none.
+// withLogging sets up the log and the access log in cfg, and calls run with output that never blocks. Clients must
+// not be affected if a log collector stops reading, a closed pipe raises SIGPIPE, or the log's disk is full.
 func withLogging(env *term.Env, o *nodeOptions, cfg *node.Config, run func(*term.Env) error) error {
 	out, errs := lossy.New(env.Out, o.logFormat.lostLines), lossy.New(env.Err, o.logFormat.lostLines)
 	defer closeAll(out, errs)
 	if o.embedded == nil {
 		signal.Ignore(syscall.SIGPIPE)
-		// What libraries print by themselves goes the same way.
+		// Redirect the logs of libraries as well.
 		log.SetOutput(o.logFormat.library(errs))
 		if o.logFormat == formatJSON {
 			log.SetFlags(0)
@@ -57,7 +55,7 @@ func withLogging(env *term.Env, o *nodeOptions, cfg *node.Config, run func(*term
 	return run(&nonblocking)
 }
 
-// closeAll waits for last lines, of all writers together no longer than of one.
+// closeAll flushes the writers concurrently, so that their timeouts do not add up.
 func closeAll(writers ...*lossy.Writer) {
 	var closing sync.WaitGroup
 	for _, w := range writers {
@@ -66,7 +64,7 @@ func closeAll(writers ...*lossy.Writer) {
 	closing.Wait()
 }
 
-// logFormat is --log-format; empty is text.
+// logFormat is the value of --log-format. The zero value means text.
 type logFormat string
 
 const (
@@ -93,7 +91,7 @@ func (f *logFormat) Set(name string) error {
 // Type implements pflag.Value.
 func (*logFormat) Type() string { return "format" }
 
-// handler writes log lines in the format.
+// handler returns a log handler for the format.
 func (f logFormat) handler(to io.Writer, least slog.Level) slog.Handler {
 	options := &slog.HandlerOptions{Level: least}
 	if f == formatJSON {
@@ -102,26 +100,26 @@ func (f logFormat) handler(to io.Writer, least slog.Level) slog.Handler {
 	return slog.NewTextHandler(to, options)
 }
 
-// jsonLines writes JSON in which nothing commands a terminal that shows it.
+// jsonLines escapes terminal control characters in JSON.
 type jsonLines struct{ to io.Writer }
 
 // Write implements io.Writer.
 func (l jsonLines) Write(lines []byte) (int, error) {
 	if _, err := l.to.Write(term.EscapeJSON(lines)); err != nil {
-		return 0, err //nolint:wrapcheck // it is the writer's
+		return 0, err //nolint:wrapcheck // a transparent wrapper
 	}
 	return len(lines), nil
 }
 
-// lostLines is the log line that tells how many others are missing.
+// lostLines returns a log line that reports how many lines were dropped.
 func (f logFormat) lostLines(lines int) []byte {
 	var line bytes.Buffer
 	slog.New(f.handler(&line, slog.LevelWarn)).Warn("lines are missing here: nobody read them, or there was no room", "lines", lines)
 	return line.Bytes()
 }
 
-// library is where libraries print by themselves: as text, or each line as one in JSON, so that
-// what reads the log understands all of it.
+// library returns the writer for the logs of libraries. In JSON format, it wraps each line so that the log stays
+// parsable.
 func (f logFormat) library(to io.Writer) io.Writer {
 	if f != formatJSON {
 		return to
@@ -139,19 +137,18 @@ func (l libraryLines) Write(lines []byte) (int, error) {
 	return len(lines), nil
 }
 
-// rotationCheckInterval is how often a log file is looked for under its name, at most.
+// rotationCheckInterval is the minimum time between checks for log rotation.
 const rotationCheckInterval = time.Second
 
-// logFile is a file that is made anew when it was moved away, as those do who rotate logs. One
-// goroutine writes it.
+// logFile is a file that is recreated after log rotation moves it. It is not safe for concurrent use.
 type logFile struct {
 	path    string
-	file    *os.File // nil if it could not be made anew
+	file    *os.File // nil if reopening failed
 	checked time.Time
 }
 
 func openLogFile(path string) (*logFile, error) {
-	if strings.HasPrefix(path, "--") { // it was taken for the value of the flag before it, and would be missing
+	if strings.HasPrefix(path, "--") { // the value was omitted, so the next flag was consumed instead
 		return nil, exit.Usagef("%q is a flag and no file: name the file first, or write ./%s if it is called so", path, path)
 	}
 	l := &logFile{path: path}
@@ -167,7 +164,7 @@ func (l *logFile) open() (err error) {
 	return nil
 }
 
-// isCurrent reports whether the file is still the one of its name.
+// isCurrent reports whether the path still refers to the open file.
 func (l *logFile) isCurrent() bool {
 	if l.file == nil {
 		return false
@@ -190,7 +187,7 @@ func (l *logFile) Write(lines []byte) (int, error) {
 			}
 		}
 	}
-	return l.file.Write(lines) //nolint:wrapcheck // its writer counts what is lost
+	return l.file.Write(lines) //nolint:wrapcheck // the caller only counts the dropped lines
 }
 
 // Close implements io.Closer.
@@ -200,5 +197,5 @@ func (l *logFile) Close() error {
 	}
 	err := l.file.Close()
 	l.file = nil
-	return err //nolint:wrapcheck // it names the file
+	return err //nolint:wrapcheck // the error includes the path
 }

@@ -11,29 +11,22 @@ import (
 	"github.com/flotillakv/flotilla/shards/store"
 )
 
-// ballastBytes is memory that the garbage collector counts, and that is never touched,
-// so that none is taken for it. It is worth half as many bytes of garbage before each
-// collection.
+// ballastBytes is the size of an allocation that the garbage collector counts, but that is never touched and so uses
+// no physical memory. It allows half its size in additional garbage between collections.
 const ballastBytes = 96 << 20
 
-// TuneRuntime sets Go's knobs, and the sizes of caches, as the nodes of this process need them, unless the operator
-// has chosen.
+// TuneRuntime configures the Go runtime and the cache sizes for the nodes in this process, unless the operator has
+// set them. Call the returned function after the nodes have stopped.
 //
-// It trades a little time for memory: most of a node's memory is not Go's, and what is
-// Go's is mostly requests that come and go, so garbage may take half as much as what is
-// in use. Where that is little, the collector would run ten times a second under load,
-// and keep requests waiting each time; the ballast makes that a few times.
+// GOGC=50 trades a little CPU time for memory. Most of a node's memory is outside the Go heap, which mainly holds
+// short-lived requests. With a small heap, the collector would run ten times per second under load and delay requests
+// each time. The ballast reduces that to a few times.
 //
-// And Go may run one thread more than there
-// are processors. Its scheduler lets whoever computes go on for up to 10 ms while
-// short requests wait in line, at each of the goroutines that they pass; with a thread
-// to spare the operating system decides, which is quicker to prefer the one that
-// waited. On two processors that halves what a quiet tenant notices of loud ones (its
-// p99 beside them is 2 to 2.6 times that alone, and was 5 times), and costs no throughput.
-// Twice as many threads as processors would come to 2 times, but took a tenth of the
+// GOMAXPROCS is one more than the number of CPUs. The Go scheduler lets a busy goroutine run for up to 10 ms, which
+// delays a short request at every goroutine it passes through. With a spare thread, the kernel schedules instead, and
+// favors waiting threads sooner. On two CPUs, noisy neighbors then raise a quiet tenant's p99 by 2 to 2.6 times
+// instead of 5, at no cost in throughput. Twice as many threads as CPUs achieved 2 times, but cost a tenth of the
 // throughput of three nodes on one machine.
-//
-// It is so until the function that it returns is called.
 func TuneRuntime(env *term.Env, embedded *node.System, cfg *node.Config, nodes int) (end func()) {
 	if embedded != nil {
 		cfg.System = *embedded
@@ -53,31 +46,30 @@ func TuneRuntime(env *term.Env, embedded *node.System, cfg *node.Config, nodes i
 	return func() { runtime.KeepAlive(ballast) }
 }
 
-// Parts of the memory that the process may use, such as a quarter. On a machine of 2 GiB or more the memtables and
-// the heads have their usual size.
+// Divisors of the available memory: 4 means a quarter. From 2 GiB, memtables and heads have their default sizes.
 const (
 	cachePart = 4
-	// cachePartOfGo is for a cache in Go's memory, where garbage may take half as much again.
+	// cachePartOfGo applies to a cache on the Go heap, where garbage can add another 50%.
 	cachePartOfGo = 8
 	headsPart     = 8
-	// memTablePart is for each of three.
+	// memTablePart applies to each of the three memtables.
 	memTablePart = 16
-	// reservePart is for threads, the program itself, and what is lost between the blocks of the cache.
+	// reservePart covers threads, the binary, and cache fragmentation.
 	reservePart = 8
-	// goPartMin is what Go's memory may take in any case: with less it would do little but collect garbage.
+	// goPartMin sets the minimum Go memory limit. With less, the process would mostly collect garbage.
 	goPartMin = 4
 
-	// partBytesMin is for limits that leave next to nothing.
+	// partBytesMin is the minimum size of each part under very low limits.
 	partBytesMin = 1 << 20
 )
 
-// tuneMemory has the nodes of this process use the memory that there is, and logs what they got. ballast is memory
-// that Go counts and that takes no room.
+// tuneMemory divides the available memory among the nodes in this process, and logs the result. ballast counts toward
+// the Go memory limit, but uses no physical memory.
 func tuneMemory(env *term.Env, cfg *node.Config, nodes, ballast int) {
 	limits, goLimit := memory.Find(), int64(math.MaxInt64)
 	goMemLimit, _ := env.LookupEnv("GOMEMLIMIT")
 	if goMemLimit != "" {
-		goLimit = debug.SetMemoryLimit(-1) // which leaves it as Go has read it
+		goLimit = debug.SetMemoryLimit(-1) // reads the limit without changing it
 	}
 	about := []any{"memory_bytes", limits.Least()}
 	outsideGo := int64(0)
@@ -96,8 +88,8 @@ func tuneMemory(env *term.Env, cfg *node.Config, nodes, ballast int) {
 	cfg.Log.Info("the node has its share of the memory", about...)
 }
 
-// divideMemory returns what the store of each node may take. A size of the cache that was chosen stays. goLimit is
-// GOMEMLIMIT; math.MaxInt64 if there is none.
+// divideMemory returns the store's memory settings for each node, keeping an explicit cache size. goLimit is
+// GOMEMLIMIT, or math.MaxInt64 if that is not set.
 func divideMemory(limits memory.Limits, goLimit int64, nodes int, of store.Config) store.Config {
 	least := int64(math.MaxInt64)
 	if limits.Least() > 0 {
@@ -117,8 +109,8 @@ func divideMemory(limits memory.Limits, goLimit int64, nodes int, of store.Confi
 	return of
 }
 
-// goMemory returns what Go's memory may take in a container, so that its garbage does not have the container killed:
-// what is left beside the memory that is not Go's.
+// goMemory returns the Go memory limit for a container, so that garbage does not cause an OOM kill. others is the
+// memory used outside the Go heap.
 func goMemory(limits memory.Limits, others int64) int64 {
 	all := int64(min(limits.Least(), math.MaxInt64))
 	return max(all-all/reservePart-others, all/goPartMin)

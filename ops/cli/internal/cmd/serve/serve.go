@@ -24,7 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// serveOptions are the flags of serve.
+// serveOptions holds the flags of `serve`.
 type serveOptions struct {
 	nodeOptions
 	config node.Config
@@ -172,10 +172,10 @@ func printServe(env *term.Env, n *node.Node, tenantFile string) error {
 	return err
 }
 
-// backupRate leaves most of a node's disk and network to its users.
+// backupRate leaves most of a node's disk and network bandwidth for clients.
 const backupRate = 32e6
 
-// nodeOptions are the flags that all commands have which run a node.
+// nodeOptions holds the flags that `serve` and `dev` share.
 type nodeOptions struct {
 	embedded  *node.System
 	logLevel  slog.Level
@@ -212,14 +212,14 @@ func (o *nodeOptions) bind(f *pflag.FlagSet, c *node.Config, level slog.Level) {
 	f.String(config.FileFlag, "", "YAML file with settings")
 }
 
-// apply completes the configuration with what the flags mean.
+// apply sets the fields that are derived from flags.
 func (o *nodeOptions) apply(c *node.Config) {
 	if o.reserve > 0 {
 		c.Disk = datadir.Watermark{LowBytes: o.reserve, HighBytes: o.reserve + o.reserve/4}
 	}
 }
 
-// bindAddresses are the flags of ports that clients and operators use.
+// bindAddresses adds the flags for the client and ops ports.
 func bindAddresses(f *pflag.FlagSet, a *node.Addresses) {
 	f.StringVar(&a.ListenAPI, "listen-api", "127.0.0.1:7700", "address of the API; port 0 takes a free one")
 	f.StringVar(&a.ListenOps, "listen-ops", "127.0.0.1:7703", "address of the operators' port")
@@ -229,7 +229,7 @@ func bindAddresses(f *pflag.FlagSet, a *node.Addresses) {
 	f.StringVar(&a.AdvertiseEtcd, "advertise-etcd", "", "host:port under which clients reach the etcd v3 API (default where it listens, by the host's name if that is every address)")
 }
 
-// bindTLS are the flags of all ports' certificates.
+// bindTLS adds the certificate flags for all ports.
 func bindTLS(f *pflag.FlagSet, t *node.TLS) {
 	f.StringVar(&t.Dir, "cert-dir", "", "directory with ca.crt and node-NAME.crt and .key, as 'flotilla cert' makes them, which all ports use that have no certificate of their own")
 	f.StringVar(&t.Cluster.CAFile, "cluster-ca-file", "", "authority in PEM of the nodes' certificates")
@@ -243,7 +243,7 @@ func bindTLS(f *pflag.FlagSet, t *node.TLS) {
 	bindEtcdTLS(f, t)
 }
 
-// bindEtcdTLS are the flags of the etcd v3 API's certificate.
+// bindEtcdTLS adds the certificate flags for the etcd port.
 func bindEtcdTLS(f *pflag.FlagSet, t *node.TLS) {
 	f.StringVar(&t.Etcd.CertFile, "etcd-cert-file", "", "certificate in PEM, which turns on TLS for the etcd v3 API")
 	f.StringVar(&t.Etcd.KeyFile, "etcd-key-file", "", "key of the certificate, in PEM")

@@ -13,12 +13,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// tenantTimeout is how long a node may take to make a tenant: a cluster that
-// starts has no leader at first.
+// tenantTimeout limits tenant creation. It allows time for a starting cluster to elect a leader.
 const tenantTimeout = time.Minute
 
-// prepareTenant makes a tenant, or finds the one of an earlier start, and writes
-// the file that tells how to reach it.
+// prepareTenant creates a tenant unless it exists, and writes its tenant file.
 func prepareTenant(ctx context.Context, n *node.Node, tenant tenancy.TenantID, path string) (target.TenantFile, error) {
 	ctx, cancel := context.WithTimeout(ctx, tenantTimeout)
 	defer cancel()
@@ -42,9 +40,8 @@ func prepareTenant(ctx context.Context, n *node.Node, tenant tenancy.TenantID, p
 	return info, target.WriteTenantFile(path, info)
 }
 
-// ensureNamespace makes a tenant and its default namespace. They are looked for
-// first, because an earlier start's are found also while the disk is full or the
-// tenant has all the namespaces that it may have.
+// ensureNamespace creates a tenant and its default namespace. It looks them up first, so that a restart succeeds even
+// if the disk is full or the tenant has reached its namespace limit.
 func ensureNamespace(ctx context.Context, cat *catalog.Catalog, tenant tenancy.TenantID) error {
 	_, err := cat.Route(ctx, tenant, tenancy.DefaultNamespace)
 	if !errors.Is(err, tenancy.ErrNamespaceNotFound) {
@@ -58,11 +55,11 @@ func ensureNamespace(ctx context.Context, cat *catalog.Catalog, tenant tenancy.T
 	return err
 }
 
-// usableKey is the API key of an earlier start, or "" if it is of no use.
+// usableKey returns the API key from an earlier start, or "" if there is no valid key.
 func usableKey(ctx context.Context, cat *catalog.Catalog, path string) (string, error) {
 	earlier, err := target.ReadTenantFile(path)
 	if err != nil {
-		return "", nil //nolint:nilerr // a damaged file is written anew
+		return "", nil //nolint:nilerr // a missing or damaged file is rewritten
 	}
 	key, err := auth.ParseAPIKey(earlier.APIKey)
 	if err != nil {

@@ -28,7 +28,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// registerOptions are those of `flotilla service register`.
+// registerOptions holds the flags of `service register`.
 type registerOptions struct {
 	client   *api.ClientOptions
 	instance flotilla.Instance
@@ -87,7 +87,7 @@ register it.`,
 	return cmd
 }
 
-// deregisterMax is how long a command that is asked to end is held up by removing its instance.
+// deregisterMax limits how long deregistration can delay a shutdown.
 const deregisterMax = 2 * time.Second
 
 func (o *registerOptions) run(ctx context.Context, env *term.Env, client *flotilla.Client, apiURL string) (err error) {
@@ -98,13 +98,13 @@ func (o *registerOptions) run(ctx context.Context, env *term.Env, client *flotil
 	}
 	signals := child.CatchSignals(child.Signals()...)
 	defer signal.Stop(signals)
-	ctx = context.WithoutCancel(ctx) // signals are looked at here
+	ctx = context.WithoutCancel(ctx) // signals are handled explicitly
 	if o.check.any() {
 		o.instance.Health, o.instance.HealthNote = flotilla.HealthCritical, "was not checked yet"
 	}
 	var command *child.Process // nil if there is none
 	if len(o.command) > 0 {
-		// It belongs to the process group of this process, so that a terminal treats both as it treats the command alone.
+		// Share this process's group, so that the terminal treats the command as if it were started directly.
 		if command, err = child.Start(env, o.command, nil, child.GraceDefault, false); err != nil {
 			return err
 		}
@@ -113,16 +113,16 @@ func (o *registerOptions) run(ctx context.Context, env *term.Env, client *flotil
 	return o.serve(ctx, env, client.Namespace(o.client.Namespace).Registry, command, signals)
 }
 
-// serve keeps the instance registered until its command ends or, if that is nil, until a signal comes.
+// serve keeps the instance registered until the command exits or, without a command, until a signal arrives.
 func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *flotilla.Registry, command *child.Process, signals <-chan os.Signal) error {
 	var reports <-chan child.Report
 	if command != nil {
 		reports = command.Reports
 	}
-	wanted, stop := context.WithCancel(ctx) // ends when the instance is to go
+	wanted, stop := context.WithCancel(ctx) // canceled to deregister
 	defer stop()
-	var registration *flotilla.Registration // may be read once registering has answered
-	registering := make(chan error, 1)      // nil from then on
+	var registration *flotilla.Registration // valid after a receive from registering
+	registering := make(chan error, 1)      // nil after that receive
 	go func(response chan<- error) {
 		var err error
 		registration, err = registry.Register(wanted, o.instance, &flotilla.RegisterOptions{TTL: o.ttl, Wait: true})
@@ -132,7 +132,7 @@ func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *fl
 	remove := func() {
 		stop()
 		if registering != nil {
-			<-registering //nolint:errcheck // it was given up, and only its success needs undoing
+			<-registering //nolint:errcheck // it was canceled, and only a success needs to be undone
 		}
 		registering, gone = nil, nil
 		o.deregister(ctx, env, registration)
@@ -165,10 +165,10 @@ func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *fl
 			if !ended {
 				continue
 			}
-			if registering != nil { // a mistake is reported however soon the command ends
+			if registering != nil { // report a rejected registration even if the command exits immediately
 				select {
-				case refused := <-registering:
-					registering, err = nil, cmp.Or(refused, err)
+				case rejected := <-registering:
+					registering, err = nil, cmp.Or(rejected, err)
 				case <-time.After(deregisterMax):
 				}
 			}
@@ -176,7 +176,7 @@ func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *fl
 			return err
 		case <-gone:
 			gone = nil
-			stop() // there is nothing to say of it any more
+			stop() // stop the health check
 			env.Notef("the instance is not registered any more: %s", exit.Describe(registration.Err()))
 			if command == nil {
 				return registration.Err()
@@ -197,7 +197,7 @@ func (o *registerOptions) deregister(ctx context.Context, env *term.Env, registr
 	}
 }
 
-// ownAddress is the address of this machine that a node of the API sees.
+// ownAddress returns the local address that is used to reach the API.
 func ownAddress(ctx context.Context, apiURL string) (string, error) {
 	to, err := url.Parse(apiURL)
 	if err != nil {
@@ -213,14 +213,14 @@ func ownAddress(ctx context.Context, apiURL string) (string, error) {
 	return host, err
 }
 
-// healthCheck finds out whether an instance works.
+// healthCheck probes an instance over TCP or HTTP, or with a command.
 type healthCheck struct {
 	tcp            bool
 	http, command  string
 	every, timeout time.Duration
 }
 
-// startingEvery is how often it is looked whether an instance works that never has yet.
+// startingEvery is the check interval until the first success.
 const startingEvery = 250 * time.Millisecond
 
 func (c *healthCheck) bind(f *pflag.FlagSet) {
@@ -233,10 +233,10 @@ func (c *healthCheck) bind(f *pflag.FlagSet) {
 
 func (c *healthCheck) any() bool { return c.tcp || c.http != "" || c.command != "" }
 
-// noteMax is how long a note may be, in bytes.
+// noteMax is the maximum length of a health note, in bytes.
 const noteMax = 1000
 
-// run checks an instance again and again, and has say tell callers how it is whenever that changes.
+// run checks the instance periodically, and calls setHealth when the result changes.
 func (c *healthCheck) run(ctx context.Context, env *term.Env, instance flotilla.Instance, setHealth func(context.Context, flotilla.Health, string) error) {
 	stored, worked, failed := instance.HealthNote, false, ""
 	for next := time.NewTimer(0); ; {
@@ -258,7 +258,7 @@ func (c *healthCheck) run(ctx context.Context, env *term.Env, instance flotilla.
 				if worked {
 					env.Notef("%s is %s %s", instance.Service, healthText(health), term.Quote(note))
 				}
-			case exit.Describe(err) != failed: // once, and not with each check
+			case exit.Describe(err) != failed: // report each error only once
 				failed = exit.Describe(err)
 				env.Notef("callers do not know that %s is %s: %s", instance.Service, healthText(health), failed)
 			}
@@ -271,13 +271,13 @@ func (c *healthCheck) run(ctx context.Context, env *term.Env, instance flotilla.
 	}
 }
 
-// noteOf is the error of a check as the registry takes it: a text, which is cut between two characters.
+// noteOf converts an error to a health note, which must be valid UTF-8 and at most noteMax bytes.
 func noteOf(err error) string {
 	note := strings.ToValidUTF8(err.Error(), "?")
 	return strings.ToValidUTF8(note[:min(len(note), noteMax)], "")
 }
 
-// once checks an instance.
+// once runs a single check.
 func (c *healthCheck) once(ctx context.Context, i *flotilla.Instance) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -291,7 +291,7 @@ func (c *healthCheck) once(ctx context.Context, i *flotilla.Instance) error {
 		}
 		return conn.Close()
 	case c.command != "":
-		command := exec.CommandContext(ctx, "sh", "-c", c.command) //nolint:gosec // it is what the user wants
+		command := exec.CommandContext(ctx, "sh", "-c", c.command) //nolint:gosec // the user chooses the command
 		var output prefixBuffer
 		command.Stdout, command.Stderr = &output, &output
 		command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -324,7 +324,7 @@ func (c *healthCheck) once(ctx context.Context, i *flotilla.Instance) error {
 	return nil
 }
 
-// prefixBuffer keeps the beginning of what is written, however much that is.
+// prefixBuffer keeps the start of its input, and discards the rest.
 type prefixBuffer []byte
 
 // Write implements io.Writer.

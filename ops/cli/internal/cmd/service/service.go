@@ -31,7 +31,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 		newHealthCommand(env), newDeregisterCommand(env), newSetCommand(env), newDNSCommand(env))
 }
 
-// healthText spells a health as people type it.
+// healthText formats a health status in the syntax of the command line.
 func healthText(h flotilla.Health) string {
 	return strings.ToLower(strings.TrimPrefix(h.String(), "HEALTH_"))
 }
@@ -182,7 +182,7 @@ their leases within a minute: then the network is more likely at fault than they
 	})
 }
 
-// dnsTTLMax is for how long an answer may be kept at most.
+// dnsTTLMax is the maximum of --ttl.
 const dnsTTLMax = 24 * time.Hour
 
 type dnsOptions struct {

@@ -114,7 +114,7 @@ shard away when it is empty. It goes on if this command ends, and while nodes fa
 			if s == nil {
 				return 0, 1
 			}
-			r := s.GetRemoval() // the shard itself is the last to go
+			r := s.GetRemoval() // removing the shard itself counts as the last step
 			return int(r.GetLeft()) + 1, int(max(r.GetNamespaces(), r.GetLeft())) + 1
 		},
 	})

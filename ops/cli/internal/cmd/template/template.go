@@ -31,10 +31,10 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// templateOptions are those of `flotilla template`.
+// templateOptions holds the flags of `template`.
 type templateOptions struct {
 	ChangeFlags
-	// all has the flags that hold for all files.
+	// all holds the flags that apply to every file.
 	all          templateEntry
 	list         string
 	once, dryRun bool
@@ -78,7 +78,7 @@ templates read again. docs/use/templates.md lists the functions.`,
 	})
 }
 
-// ChangeFlags are those of the commands that apply changes to other programs.
+// ChangeFlags holds the flags that `template` and `config run` share.
 type ChangeFlags struct {
 	serve                    flotilla.ServeOptions
 	Quiet, DelayMax, Timeout time.Duration
@@ -95,11 +95,11 @@ func (c *ChangeFlags) Bind(f *pflag.FlagSet) {
 
 // ServeOptions returns the identity that rollouts use to select a version.
 func (c *ChangeFlags) ServeOptions() flotilla.ServeOptions {
-	host, _ := os.Hostname() // without one only complete rollouts arrive
+	host, _ := os.Hostname() // without a subject, only complete rollouts apply
 	return flotilla.ServeOptions{Subject: cmp.Or(c.serve.Subject, host), Labels: c.serve.Labels}
 }
 
-// readFiles makes the files of the arguments and of --templates.
+// readFiles builds the file list from the arguments and --templates.
 func (o *templateOptions) readFiles(args []string) error {
 	entries, err := readTemplateList(o.list)
 	if err != nil {
@@ -173,7 +173,7 @@ func keepRendering(ctx context.Context, renderer *render.Renderer) error {
 	}
 }
 
-// A templateEntry is an item of --templates. What it leaves out comes from the flags.
+// A templateEntry is an item of --templates. Omitted fields default to the flags.
 type templateEntry struct {
 	Template   string `yaml:"template"`
 	File       string `yaml:"file"`
@@ -185,7 +185,7 @@ type templateEntry struct {
 	AllowEmpty *bool  `yaml:"allow_empty"`
 }
 
-// unknownField matches how the YAML library reports one.
+// unknownField matches the YAML library's error for an unknown field.
 var unknownField = regexp.MustCompile(`field (\S+) not found in type \S+`)
 
 func readTemplateList(path string) (entries []templateEntry, err error) {

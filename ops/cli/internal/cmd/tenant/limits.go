@@ -108,7 +108,7 @@ func confirmShorterHistory(ctx context.Context, env *term.Env, client api.AdminC
 	return nil
 }
 
-// limitFlags are limits of a tenant's own, as --limit name=value.
+// limitFlags holds custom limits, given as --limit name=value.
 type limitFlags struct{ given []string }
 
 func (l *limitFlags) bind(f *pflag.FlagSet) {
@@ -116,16 +116,16 @@ func (l *limitFlags) bind(f *pflag.FlagSet) {
 	config.OnCommandLine(f, "limit")
 }
 
-// parse is the limits that were given; nil if none was.
+// parse returns the given limits, or nil if there are none.
 func (l *limitFlags) parse() (*flotillav1.Limits, error) {
 	if len(l.given) == 0 {
-		return nil, nil //nolint:nilnil // none
+		return nil, nil //nolint:nilnil // nil means not set
 	}
 	limits := &flotillav1.Limits{}
 	return limits, l.set(limits)
 }
 
-// names are the names of the given limits.
+// names returns the names of the given limits.
 func (l *limitFlags) names() (names []string) {
 	for _, text := range l.given {
 		name, _, _ := strings.Cut(text, "=")
@@ -134,7 +134,8 @@ func (l *limitFlags) names() (names []string) {
 	return names
 }
 
-// merge is the tenant's own limits with those that were given over them. Servers up to 0.2.0 ignore limit_names, and need all of them.
+// merge applies the given limits to the tenant's custom limits. Servers up to 0.2.0 ignore limit_names, and need the
+// full set.
 func (l *limitFlags) merge(ctx context.Context, client api.AdminClient, tenant string, clear bool) (*flotillav1.Limits, error) {
 	limits := &flotillav1.Limits{}
 	if !clear {
@@ -168,7 +169,7 @@ func (l *limitFlags) set(limits *flotillav1.Limits) error {
 	return nil
 }
 
-// reportPlanLimits tells of limits that were given as 0, which for a rate looks like none at all, what the plan says.
+// reportPlanLimits prints the effective value of each limit that was reset, because 0 could be mistaken for no limit.
 func (l *limitFlags) reportPlanLimits(env *term.Env, tenant *adminv1.Tenant) {
 	holds := tenant.GetLimits().ProtoReflect()
 	for _, text := range l.given {

@@ -86,7 +86,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 		}
 		bar, listed := output.NewProgressBar(out.Env), 0
 		list, err := api.AllPages(func(token string) ([]*adminv1.Tenant, string, error) {
-			ctx, cancel := context.WithTimeout(cmd.Context(), api.CallTimeout) // for each page: there may be millions
+			ctx, cancel := context.WithTimeout(cmd.Context(), api.CallTimeout) // per page, because there can be millions of tenants
 			defer cancel()
 			page, err := client.ListTenants(ctx, &adminv1.ListTenantsRequest{PageToken: token})
 			listed += len(page.GetTenants())
@@ -145,7 +145,7 @@ func newGetCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-// printTenant prints a tenant, its limits a line each; * marks those of its own.
+// printTenant prints a tenant with one limit per line. * marks custom limits.
 func printTenant(out *output.Printer, t *adminv1.Tenant) error {
 	if out.JSON {
 		return out.PrintJSON(t)
@@ -214,7 +214,7 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 	return cmd
 }
 
-// stateCommand makes a command that does one thing to one tenant.
+// stateCommand returns a command that changes a tenant's state.
 func stateCommand(env *term.Env, use, short, done string, do func(context.Context, api.AdminClient, string) (*adminv1.Tenant, error)) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short}
 	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
@@ -222,12 +222,12 @@ func stateCommand(env *term.Env, use, short, done string, do func(context.Contex
 		if err != nil {
 			return err
 		}
-		if tenant.GetPurgeTime() != nil { // until when it can be resumed, which only the state tells
+		if tenant.GetPurgeTime() != nil { // the state includes the deadline for resuming
 			done += ": " + tenantState(tenant)
 		}
 		return out.PrintResult(tenant, "%s %s\n", tenant.GetName(), done)
 	})
 }
 
-// shortGrace is the longest delay of a deletion that still requires confirmation.
+// shortGrace is the longest grace period that requires confirmation.
 const shortGrace = time.Hour

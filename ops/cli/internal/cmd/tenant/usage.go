@@ -101,7 +101,7 @@ func usageCells(what string, u *flotillav1.Usage) []string {
 	}
 }
 
-// byteHoursText is how much was stored for how long; what is not 0 does not read as 0.
+// byteHoursText formats storage usage. It never rounds a nonzero value to 0.
 func byteHoursText(byteSeconds uint64) string {
 	const hour = 3600
 	if byteSeconds > 0 && byteSeconds < hour {
@@ -110,7 +110,7 @@ func byteHoursText(byteSeconds uint64) string {
 	return output.Bytes(float64(byteSeconds)/hour) + "h"
 }
 
-// billTries is how often a page of a bill is asked for, while namespaces move or a node is away.
+// billTries limits the attempts per page while namespaces are moving or a node is unavailable.
 const billTries = 10
 
 type billOptions struct {
@@ -167,7 +167,7 @@ func (o *billOptions) run(ctx context.Context, client api.AdminClient, out *outp
 	})
 }
 
-// monthOf is the hours of a month.
+// monthOf returns a request for the hours of a month.
 func monthOf(text string, now time.Time) (*flotillav1.GetUsageRequest, error) {
 	start, err := time.Parse("2006-1", text)
 	if err != nil || start.Unix() < 0 || start.After(now) {
@@ -198,10 +198,10 @@ func printBillCSV(ctx context.Context, env *term.Env, client api.AdminClient, wh
 	return w.Error()
 }
 
-// eachBilled goes through the tenants that have used anything. One that is removed meanwhile comes only once.
+// eachBilled visits each tenant with usage once, even if the tenant is removed during the listing.
 func eachBilled(ctx context.Context, env *term.Env, client api.AdminClient, when *flotillav1.GetUsageRequest, visit func(*adminv1.TenantUsage) error) error {
 	work, ctx := errgroup.WithContext(ctx)
-	pages := make(chan []*adminv1.TenantUsage) // the cluster sums up the next one while one is printed
+	pages := make(chan []*adminv1.TenantUsage) // fetch the next page while this one is printed
 	work.Go(func() error {
 		defer close(pages)
 		for token, more := "", true; more; more = token != "" {
@@ -237,7 +237,7 @@ func eachBilled(ctx context.Context, env *term.Env, client api.AdminClient, when
 	return work.Wait()
 }
 
-// billPage asks for a page, up to billTries times.
+// billPage fetches a page, with up to billTries attempts.
 func billPage(ctx context.Context, client api.AdminClient, req *adminv1.ListUsageRequest) (*adminv1.ListUsageResponse, error) {
 	for tries := 1; ; tries++ {
 		limited, cancel := context.WithTimeout(ctx, api.CallTimeout)

@@ -22,7 +22,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// checkerBytes is how much memory verify may hold before its checker gives up.
+// checkerBytes is the memory limit at which the checker gives up.
 const checkerBytes = 512 << 20
 
 type verifyOptions struct {
@@ -84,7 +84,7 @@ func (o *verifyOptions) run(ctx context.Context, client *flotilla.Client, cfg fl
 		o.Rate = min(o.Rate, allowed/2)
 	}
 	if o.Seed == 0 {
-		o.Seed = rand.Uint64() >> 1 //nolint:gosec // it chooses calls, and guards nothing
+		o.Seed = rand.Uint64() >> 1 //nolint:gosec // not security-sensitive
 	}
 	line := &output.ProgressLine{Env: env}
 	o.CheckBytes, o.Progress = checkerBytes, func(p verify.Progress) { line.Update(o.describe(p)) }

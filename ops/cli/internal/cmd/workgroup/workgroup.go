@@ -37,7 +37,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-// barMax is how long the bar of a worker is that has all partitions.
+// barMax is the bar width for a worker that owns all partitions.
 const barMax = 40
 
 func newShowCommand(env *term.Env) *cobra.Command {
