@@ -79,10 +79,10 @@ func TestHints(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"tenant list foo": "unknown command \"foo\" for \"flotilla tenant list\"\nUsage: flotilla tenant list [flags]\n",
-		"dev extra":       "Usage: flotilla dev [flags]\n", "-n default get a": "do you mean 'flotilla kv get'", "get a": "do you mean 'flotilla kv get'",
-		"set a b": "do you mean 'flotilla kv put'", "kv set a b": "do you mean 'flotilla kv put'", "kv range a'b": "  flotilla kv range --prefix 'a'\\''b'\n",
-		"kv get a --outptu json": "unknown flag: --outptu: do you mean --output?", "kv get a --nonsense": "put -- before it",
-		"nonsense": "'flotilla --help' has those that there are",
+		"dev extra":       "Usage: flotilla dev [flags]\n", "-n default get a": "did you mean 'flotilla kv get'", "get a": "did you mean 'flotilla kv get'",
+		"set a b": "did you mean 'flotilla kv put'", "kv set a b": "did you mean 'flotilla kv put'", "kv range a'b": "  flotilla kv range --prefix 'a'\\''b'\n",
+		"kv get a --outptu json": "unknown flag: --outptu: did you mean --output?", "kv get a --nonsense": "put -- before it",
+		"nonsense": "run 'flotilla --help' for a list of commands",
 	} {
 		code, _, told := run(t, strings.Fields(line)...)
 		require.Equal(t, exit.BadUsage, code, line)

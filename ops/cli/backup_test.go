@@ -45,7 +45,7 @@ func TestPrune(t *testing.T) {
 	require.Contains(t, told, "such as --keep-daily 7")
 	code, out, told := run(t, "backup", "prune", dir, "--keep-last", "1", "--dry-run")
 	require.Equal(t, exit.OK, code, told)
-	require.Contains(t, told, "nothing is deleted; it would be 2 of 3 backups")
+	require.Contains(t, told, "nothing was deleted; the rules would delete 2 of 3 backups")
 	require.Regexp(t, `acme.live.20261219T120000Z +2026-12-19T12:00:00Z +0 B +delete\n`, out)
 	require.Regexp(t, `acme.live.20261220T120000Z +2026-12-20T12:00:00Z +0 B +keep: last\n`, out)
 	code, out, told = run(t, "backup", "prune", dir, "--keep-within", "1d", "--yes", "-o", "json")

@@ -36,7 +36,7 @@ func TestCertificatesAreMadeAndRenewed(t *testing.T) {
 	first := node()
 	code, _, says = cert("node", "n1")
 	require.Equal(t, 1, code)
-	require.Contains(t, says, "renew a node's with --renew")
+	require.Contains(t, says, "renew a node certificate with --renew")
 	code, out, _ = cert("node", "n1", "--renew")
 	require.Zero(t, code)
 	require.Contains(t, out, "node-n1.crt\n")
@@ -62,7 +62,7 @@ func TestOneCommandRenewsAllNodes(t *testing.T) {
 	}
 	cert(0, "ca")
 	_, says := cert(1, "renew")
-	require.Contains(t, says, "has no certificate of a node")
+	require.Contains(t, says, "no node certificates found")
 	for _, name := range []string{"n1", "n2", "n3"} {
 		cert(0, "node", name, "--host", name+".example", "--valid", "1h")
 	}

@@ -96,11 +96,11 @@ func suggestCommand(root *cobra.Command, args []string, err error) error {
 	const some = 3
 	switch {
 	case len(meant) == 0:
-		return exit.Usagef("%s: '%s --help' has those that there are", first, found.CommandPath())
+		return exit.Usagef("%s: run '%s --help' for a list of commands", first, found.CommandPath())
 	case len(meant) > some:
 		meant = append(meant[:some], "others")
 	}
-	return exit.Usagef("%s: do you mean '%s'?", first, strings.Join(meant, "', '"))
+	return exit.Usagef("%s: did you mean '%s'?", first, strings.Join(meant, "', '"))
 }
 
 // ignoredVariables matches variables that are not settings. Kubernetes sets some for a service named flotilla, `lock`
@@ -119,7 +119,7 @@ func warnUnknownVariables(env *Env, root *cobra.Command) {
 	for _, variable := range env.Environ() {
 		name, _, _ := strings.Cut(variable, "=")
 		if strings.HasPrefix(name, "FLOTILLA_") && !known[name] && !ignoredVariables.MatchString(name) {
-			term.Writef(env.Err, "flotilla: %s is no setting, and is ignored\n", name)
+			term.Writef(env.Err, "flotilla: ignoring unknown setting %s\n", name)
 		}
 	}
 }
@@ -142,12 +142,12 @@ func suggestFlag(cmd *cobra.Command, typed string) string {
 func flagError(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedShortnames() == "" {
 		if meant := suggestFlag(cmd, unknown.GetSpecifiedName()); meant != "" {
-			return exit.Usagef("%w: do you mean --%s?", err, meant)
+			return exit.Usagef("%w: did you mean --%s?", err, meant)
 		}
 	}
 	takesArguments := strings.Contains(cmd.Use, " ")
 	if takesArguments && (strings.HasPrefix(err.Error(), "unknown shorthand flag") || strings.HasPrefix(err.Error(), "unknown flag")) {
-		err = fmt.Errorf("%w: if it is no flag, put -- before it, as in '%s -- %s'", err, cmd.CommandPath(), strings.SplitN(cmd.Use, " ", 2)[1])
+		err = fmt.Errorf("%w: if this is an argument, put -- before it, as in '%s -- %s'", err, cmd.CommandPath(), strings.SplitN(cmd.Use, " ", 2)[1])
 	}
 	return exit.Usage(err)
 }

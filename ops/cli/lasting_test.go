@@ -145,8 +145,8 @@ func (s *moodyServer) begin(t *testing.T, line string, command ...string) *runni
 }
 
 const (
-	saysInterrupted = "flotilla: interrupted, and trying again: "
-	saysGoingOn     = "flotilla: going on after "
+	saysInterrupted = "flotilla: interrupted, retrying: "
+	saysGoingOn     = "flotilla: resumed after "
 )
 
 // TestLastingCommandsSayWhenTheyAreInterrupted, and why, once.

@@ -36,7 +36,7 @@ func TestMomentsAsPeopleTypeThem(t *testing.T) {
 		}
 		for _, text := range []string{"", "soon", "-2h", "20.12.2026", "11:42", "2026-13-01"} {
 			var m cmdline.PastTime
-			require.ErrorContains(t, m.Set(text), "is no time", text)
+			require.ErrorContains(t, m.Set(text), "invalid time", text)
 		}
 	})
 }

@@ -43,5 +43,5 @@ func TestNodeReadySaysWhyNotAndWaits(t *testing.T) {
 	node.Close()
 	code, told = ready(node.URL, "--wait", "1ms")
 	require.Equal(t, exit.TryAgain, code)
-	require.Contains(t, told, "the node does not answer")
+	require.Contains(t, told, "the node is not responding")
 }

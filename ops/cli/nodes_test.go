@@ -40,7 +40,7 @@ func TestNodesThatAreAwayAreNotWaitedFor(t *testing.T) {
 	require.ErrorContains(t, err, "connection refused")
 
 	_, _, err = api.WithFailover("http://n1:7703,n2:7703", nil)
-	require.ErrorContains(t, err, `"n2:7703" is no URL`)
+	require.ErrorContains(t, err, `invalid URL "n2:7703"`)
 	base, _, err = api.WithFailover("http://n1:7703/", nil)
 	require.NoError(t, err)
 	require.Equal(t, "http://n1:7703", base)

@@ -88,6 +88,6 @@ func TestCredentialsStayWhereTheirNodeIs(t *testing.T) {
 			return "given", name == api.OperatorTokenVariable
 		}}
 		require.Equal(t, exit.BadUsage, Main(t.Context(), env, strings.Fields(line)))
-		require.Contains(t, told.String(), "the context live has no operators' port")
+		require.Contains(t, told.String(), "the context live has no ops URL")
 	}
 }

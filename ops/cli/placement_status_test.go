@@ -49,7 +49,7 @@ n1       ◆    ◆
 n2       ●    +
 n3            -
 
-◆ leads  ● votes  + comes  - goes
+◆ leader  ● voter  + joining  - leaving
 … the replicas of shards 1, 12 on n3 wait: n1 has no room
 … shard 12 waits for a replica: n2 does not answer
 ! n2 is dead
@@ -114,7 +114,7 @@ n3          ●
 writes/s       12k
 reads/s          0
 
-◆ leads  ● votes  + comes  - goes  2k● is 2,000 log entries behind
+◆ leader  ● voter  + joining  - leaving  2k● is 2,000 log entries behind
 ! n2 uses 95 % of its memory
 `, "\n"), drawn)
 }

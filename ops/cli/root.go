@@ -79,18 +79,18 @@ func New(env *Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "flotilla",
 		Short: "A multi-tenant key-value coordination platform",
-		Long: `Flotilla gives every tenant what an etcd cluster gives, as a hosted API.
+		Long: `Flotilla is a hosted API that gives every tenant the features of an etcd cluster.
 
-Start a node on this machine, and talk to it from another terminal:
+Start a local node, and use it from another terminal:
 
   $ flotilla dev
   $ flotilla kv put greeting hello
   $ flotilla kv get greeting
 
-Or watch what it can do: flotilla demo
+For a tour of the features, run 'flotilla demo'.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 not allowed,
-5 try again, 6 verify has found a broken promise.`,
+Exit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 permission denied,
+5 temporary failure, 6 'flotilla verify' found a violated guarantee.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {

@@ -79,7 +79,7 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		c.WaitCaughtUp(t, tenantShard, outageMax)
 		last, lost := c.Nodes[2], c.Nodes[:2]
 		refused := c.Home.Run(t, "recover", "--data-dir", last.DataDir)
-		require.Contains(t, refused.Stderr, "runs on the data directory")
+		require.Contains(t, refused.Stderr, "is using the data directory")
 		last.Kill(t)
 		seen := issue(t, c.Client(t, 0).Namespace(c.Info.Namespace), "lost")
 		found := look(t, c, 2)
@@ -104,12 +104,12 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		}
 		asked := c.Home.Run(t, "recover", "--data-dir", last.DataDir)
 		require.NotZero(t, asked.Code)
-		require.Contains(t, asked.Stderr, "nothing was changed: --yes goes on")
+		require.Contains(t, asked.Stderr, "nothing was changed: use --yes to confirm")
 		require.Equal(t, found, look(t, c, 2), "nothing was changed")
 
 		recovered := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
 		require.Zero(t, recovered.Code, recovered.Stderr)
-		require.Contains(t, recovered.Stdout, "Start it as always")
+		require.Contains(t, recovered.Stdout, "Start it as usual")
 		again := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
 		require.NotZero(t, again.Code)
 		require.Contains(t, again.Stderr, "node n3 needs nobody else for a quorum: start it as always")

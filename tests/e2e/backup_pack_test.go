@@ -151,11 +151,11 @@ func TestBillHasEveryTenantThatUsedAnything(t *testing.T) {
 		require.Equal(t, want, billed)
 		require.Contains(t, run("tenant bill"), "left (number ")
 		require.Equal(t, "[]\n", run("tenant bill --month 2020-2 -o json"))
-		require.Contains(t, node.Home.Run(t, "tenant", "bill", "--csv", "-o", "json").Stderr, "two formats")
+		require.Contains(t, node.Home.Run(t, "tenant", "bill", "--csv", "-o", "json").Stderr, "cannot be combined")
 		for _, wrong := range []string{"", "11/2026", "2026-13", "9999-01", "1969-12"} {
 			result := node.Home.Run(t, "tenant", "bill", "--month", wrong)
 			require.Equal(t, usage, result.Code)
-			require.Contains(t, result.Stderr, "give the current month or an earlier one")
+			require.Contains(t, result.Stderr, "expected the current month or an earlier one")
 		}
 	})
 }

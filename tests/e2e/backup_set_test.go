@@ -143,7 +143,7 @@ func TestTenantIsBackedUp(t *testing.T) {
 		for _, act := range []string{"BeginTenantRestore", "EndTenantRestore", "RestoreOperators"} {
 			require.Contains(t, seen.Stdout, `"act":"AdminService.`+act+`"`)
 		}
-		run(other, failed, "was restored from this backup before", "backup restore "+place+" --all")
+		run(other, failed, "this backup was already restored", "backup restore "+place+" --all")
 		run(node, failed, "acme/default already exists", "backup restore "+place+" --all")
 		run(node, done, "whole", "backup verify "+place)
 
@@ -153,9 +153,9 @@ func TestTenantIsBackedUp(t *testing.T) {
 			{"backup restore " + place + " nobody", "it has no backup of the whole tenant nobody"},
 			{"backup restore " + place + " nobody/live --from nobody/live", "none of nobody/live"},
 			{"backup restore " + made.Path + " --all", "it has no backup of the whole cluster"},
-			{"backup restore " + made.Path + " acme/more --from acme/nothing", "name one that it has with --from"},
-			{"backup restore " + place + " acme --api-keys old", "takes keep or new"},
-			{"backup restore " + place + " acme --at 1h", "write TENANT/NAMESPACE"},
+			{"backup restore " + made.Path + " acme/more --from acme/nothing", "use --from to select a namespace"},
+			{"backup restore " + place + " acme --api-keys old", "expected keep or new"},
+			{"backup restore " + place + " acme --at 1h", "specify TENANT/NAMESPACE"},
 			{"backup restore " + place + " --all --from acme", "none of the others can be"},
 		} {
 			run(node, usage, tt.want, tt.args)

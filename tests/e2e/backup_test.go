@@ -132,7 +132,7 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 			{args: "backup restore nowhere test/other", code: usage, want: "there is no directory nowhere"},
 			{args: "backup create test/nothing backups", code: notFound, want: "namespace"},
 			{args: "backup create test/copy backups", want: "test/copy is in backups"},
-			{args: "backup restore backups test/other", code: usage, want: "name one, or its namespace with --from"},
+			{args: "backup restore backups test/other", code: usage, want: "specify a backup, or select a namespace with --from"},
 			{args: "placement operations", want: "OPERATION"},
 		} {
 			result := run(tt.args)
@@ -200,7 +200,7 @@ func TestBackupsOutliveKills(t *testing.T) {
 	operator := []string{"--ops-url", c.OpsURL(0), "--operator-token-file", filepath.Join(c.Nodes[0].DataDir, "operator.token")}
 	random := rand.New(rand.NewPCG(process.Seed(t), 0))
 	disturbed := func(latest time.Duration, args ...string) (result process.Result) {
-		for result.Stderr == "" || strings.Contains(result.Stderr, "nobody serves there") { // it had not begun
+		for result.Stderr == "" || strings.Contains(result.Stderr, "no server is listening there") { // it had not begun
 			end := c.Home.Begin(t, "", append(args, operator...)...)
 			<-time.After(time.Duration(random.Int64N(int64(latest)))) // any moment
 			c.Nodes[0].Kill(t)

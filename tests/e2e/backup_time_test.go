@@ -114,12 +114,12 @@ func TestNamespaceAsItWas(t *testing.T) {
 	for args, want := range map[string]string{
 		"backup restore backups test/other --at 2020-01-01":                     "the oldest one, test.default.",
 		"backup restore backups test/other --at 2100-01-01":                     "restore that, or make another one",
-		"backup restore backups test/other --at yesterday":                      "is no time",
+		"backup restore backups test/other --at yesterday":                      "invalid time",
 		"backup fork test/default test/other --revision 99999":                  "and has had no 99999 yet",
 		"backup fork test/default test/other --at 2020-01-01":                   "test/default has no history from 2020-01-01T00:00:00Z: it goes back to 20",
 		"backup rewind test/default --at 2100-01-01 --yes":                      "is still to come",
 		"backup rewind test/default backups --at 2100-01-01 --or-earlier --yes": "is still to come",
-		"backup fork test/default test/default":                                 "needs a name of its own",
+		"backup fork test/default test/default":                                 "needs a different name",
 		"backup fork test/default test/forked":                                  "restore under another name, or delete it first",
 		"backup fork test/nothing test/other":                                   "namespace",
 	} {

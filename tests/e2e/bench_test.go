@@ -43,5 +43,5 @@ func TestBenchAndVerifyLeaveNothingBehind(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(run("key create --allow read,write -o json").Stdout), &made))
 	result = run("verify --api-key " + made.Secret)
 	require.Equal(t, 4, result.Code, result.Stderr)
-	require.Contains(t, result.Stderr, "needs a key that may do everything")
+	require.Contains(t, result.Stderr, "requires an API key with full access")
 }

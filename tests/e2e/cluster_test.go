@@ -221,7 +221,7 @@ func TestDevCluster(t *testing.T) {
 		dev.Stop(t)
 		refused := dev.Home.Run(t, "dev", "--data-dir", dev.DataDir, "--listen-api", "127.0.0.1:0")
 		require.Equal(t, 2, refused.Code)
-		require.Contains(t, refused.Stderr, "say --nodes 3")
+		require.Contains(t, refused.Stderr, "use --nodes 3")
 
 		dev.Start(t, "--nodes", "3", "--data-shards", "3")
 		get := dev.Home.Run(t, "kv", "get", "greeting")

@@ -39,9 +39,9 @@ func TestConfigRunRestartsItsProgram(t *testing.T) {
 	publishYAML(t, home, "app", "path: /nowhere")
 	run.Await(t, `the field "path" cannot be the variable "PATH"`)
 	require.Zero(t, home.Run(t, "config", "delete", "app").Code)
-	run.Await(t, `there is no configuration document "app"`)
+	run.Await(t, `configuration document "app" not found`)
 	node.Kill(t)
-	run.Await(t, "interrupted, and trying again")
+	run.Await(t, "interrupted, retrying")
 	node.Start(t, "--listen-api", api)
 	require.True(t, runs(child))
 

@@ -92,7 +92,7 @@ func TestConfigCommands(t *testing.T) {
 		require.Contains(t, run(2, "publish", "limits", file("bad.json", "{")).Stderr, "is not JSON: line 1")
 		require.Contains(t, run(2, "publish", "limits", first, "--percent", "130").Stderr, "must be 0 to 100")
 		run(2, "publish", "limits", "no-such-file")
-		require.Contains(t, run(2, "publish", "limits", first, "--schema", file("empty.json", "\ufeff\n")).Stderr, "--no-schema forgets")
+		require.Contains(t, run(2, "publish", "limits", first, "--schema", file("empty.json", "\ufeff\n")).Stderr, "use --no-schema to remove")
 		require.Contains(t, run(2, "publish", "limits", file("empty.yaml", "# nothing yet\n")).Stderr, "is empty")
 
 		require.Equal(t, "3\n", run(0, "publish", "limits", file("more.toml", "max = 20"), "--percent", "10").Stdout)
@@ -126,7 +126,7 @@ func TestConfigCommands(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "max = 100", string(text), "no work is lost")
 		require.NotZero(t, home.With("EDITOR=false").Run(t, "config", "edit", "limits").Code)
-		require.Contains(t, run(2, "edit", "limits").Stderr, "there is no terminal for an editor")
+		require.Contains(t, run(2, "edit", "limits").Stderr, "cannot open an editor without a terminal")
 
 		// What is being rolled out is edited only by who says so, for the same callers. Back is to what was served.
 		require.Equal(t, "5\n", run(0, "publish", "limits", file("more.toml", "max = 16"), "--percent", "0").Stdout)

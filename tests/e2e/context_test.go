@@ -47,8 +47,8 @@ func TestCommandsGoToTheNodeOfTheirDirectory(t *testing.T) {
 
 		require.Empty(t, shop.Run(t, "kv", "put", "other", "1").Stderr, "it is plain where that goes")
 		far := in(t, account, "elsewhere").Run(t, "kv", "delete", "other").Stderr
-		require.Contains(t, far, "this goes to the dev node of "+filepath.Join(game.Dir, "data")+", tenant dev")
-		require.Contains(t, in(t, account, "elsewhere").Run(t, "tenant", "create", "acme").Stderr, "this goes to the dev node of "+game.Dir)
+		require.Contains(t, far, "using the dev node in "+filepath.Join(game.Dir, "data")+", tenant dev")
+		require.Contains(t, in(t, account, "elsewhere").Run(t, "tenant", "create", "acme").Stderr, "using the dev node in "+game.Dir)
 		require.Empty(t, in(t, account, "elsewhere").Run(t, "tenant", "list").Stderr)
 
 		nodes["game"].Stop(t)
@@ -67,16 +67,16 @@ func TestNodeOfTheDirectoryDoesNotRun(t *testing.T) {
 	for _, home := range []*process.Home{game, in(t, account, "game", "src")} {
 		read := home.Run(t, "kv", "get", "k")
 		require.Equal(t, "shop", read.Stdout)
-		require.Contains(t, read.Stderr, "the dev node of "+stopped.DataDir+" does not run: this goes to the dev node of "+running.DataDir)
+		require.Contains(t, read.Stderr, "the dev node in "+stopped.DataDir+" is not running: using the dev node in "+running.DataDir)
 		for _, line := range [][]string{{"kv", "put", "k", "game"}, {"tenant", "create", "acme"}, {"namespace", "create", "new", "--tenant", "dev"}} {
 			refused := home.Run(t, line...)
 			require.NotZero(t, refused.Code)
-			require.Contains(t, refused.Stderr, "nothing was changed: the dev node of "+stopped.DataDir+" does not run")
+			require.Contains(t, refused.Stderr, "nothing was changed: the dev node in "+stopped.DataDir+" is not running")
 		}
 	}
 	refused := game.Run(t, "kv", "put", "k", "game")
 	require.Equal(t, tryAgain, refused.Code, "as where a node does not answer")
-	require.Contains(t, refused.Stderr, "start it with `flotilla dev`, or name another node with --data-dir or --context")
+	require.Contains(t, refused.Stderr, "start it with `flotilla dev`, or select another node with --data-dir or --context")
 	require.Contains(t, in(t, account, "game", "src").Run(t, "kv", "put", "k", "game").Stderr, "`flotilla dev --data-dir "+stopped.DataDir+"`")
 	require.Equal(t, "shop", shop.Run(t, "kv", "get", "k").Stdout)
 
@@ -115,7 +115,7 @@ func TestKeyOfAStoppedNodeStaysHere(t *testing.T) {
 	} {
 		got := home.Run(t, line...)
 		require.Equal(t, tryAgain, got.Code, "%v: %s", line, got.Stderr)
-		require.Contains(t, got.Stderr, "does not run; start it with `flotilla dev", line)
+		require.Contains(t, got.Stderr, "is not running; start it with `flotilla dev", line)
 	}
 	require.Zero(t, asked.Load())
 	elsewhere := home.Run(t, "kv", "get", "k", "--api-url", "http://127.0.0.1:1")
@@ -147,7 +147,7 @@ func TestWhereActsGoIsSaidRightly(t *testing.T) {
 		account, other := process.NewHome(t), process.Dev(t)
 		shop, elsewhere := in(t, account, "shop"), in(t, account, "elsewhere")
 		node := shop.Dev(t, filepath.Join(shop.Dir, "flotilla-data"))
-		require.Contains(t, elsewhere.Run(t, "kv", "put", "a", "1").Stderr, "this goes to the dev node of "+node.DataDir)
+		require.Contains(t, elsewhere.Run(t, "kv", "put", "a", "1").Stderr, "using the dev node in "+node.DataDir)
 		for _, line := range [][]string{{"kv", "export"}, {"key", "token"}} {
 			got := elsewhere.Run(t, line...)
 			require.Zero(t, got.Code)
@@ -156,8 +156,8 @@ func TestWhereActsGoIsSaidRightly(t *testing.T) {
 		got := shop.Run(t, "kv", "put", "a", "1", "--api-url", other.Info.APIURL)
 		require.Equal(t, usage, got.Code)
 		require.Contains(t, got.Stderr, "no API key")
-		require.NotContains(t, got.Stderr, "this goes to")
-		require.NotContains(t, elsewhere.Run(t, "kv", "put", "a", "1", "--api-url", other.Info.APIURL).Stderr, "this goes to")
+		require.NotContains(t, got.Stderr, "using the")
+		require.NotContains(t, elsewhere.Run(t, "kv", "put", "a", "1", "--api-url", other.Info.APIURL).Stderr, "using the")
 	})
 }
 
@@ -180,7 +180,7 @@ func TestNamedContexts(t *testing.T) {
 		require.Equal(t, "other", run(0, "kv", "get", "k", "--context", "production").Stdout)
 		run(0, "context", "use", "production")
 		require.Equal(t, "other", run(0, "kv", "get", "k").Stdout)
-		require.Contains(t, run(0, "kv", "put", "k", "new").Stderr, "this goes to the context production")
+		require.Contains(t, run(0, "kv", "put", "k", "new").Stderr, "using the context production")
 		require.Equal(t, "dev", run(0, "kv", "get", "k", "--context", "dev").Stdout)
 		require.Regexp(t, `(?m)^\*\s+production\s+`+other.Info.APIURL, run(0, "context", "list").Stdout)
 		require.Equal(t, "dev", home.With("FLOTILLA_CONTEXT=dev").Run(t, "kv", "get", "k").Stdout)

@@ -38,12 +38,12 @@ func TestPeopleAreAskedAndScriptsAreNot(t *testing.T) {
 			t.Parallel()
 			s, ended := runScript(t, home, c.script)
 			if c.asks {
-				s.waitFor(t, "for good? (--yes goes on without asking) [y/N]")
+				s.waitFor(t, "permanently? (--yes skips this question) [y/N]")
 				s.press(t, "n\n")
 				s.waitFor(t, "nothing was deleted")
 			} else {
 				s.waitFor(t, "is deleted")
-				require.NotContains(t, s.text(), "for good?")
+				require.NotContains(t, s.text(), "permanently?")
 			}
 			waitEnd(t, ended)
 		})
@@ -58,7 +58,7 @@ func TestNullDeviceIsNoTerminal(t *testing.T) {
 	s, ended := runScript(t, home, `flotilla kv put a 1 >/dev/null; echo over`)
 	s.waitFor(t, "over")
 	waitEnd(t, ended)
-	require.NotContains(t, s.text(), "this goes to")
+	require.NotContains(t, s.text(), "using the")
 }
 
 // TestKeysAreForTerminals: a dev node prints its own there, to be pasted.
@@ -67,7 +67,7 @@ func TestKeysAreForTerminals(t *testing.T) {
 	home := process.NewHome(t)
 	home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
 	s, ended := runScript(t, home, `flotilla dev --data-dir other --listen-api 127.0.0.1:0 --listen-ops 127.0.0.1:0 --listen-etcd 127.0.0.1:0`)
-	s.waitFor(t, "Ctrl-C stops it.")
+	s.waitFor(t, "Press Ctrl-C to stop.")
 	require.Contains(t, s.text(), "export FLOTILLA_API_KEY=flk_")
 	s.press(t, "\x03")
 	waitEnd(t, ended)

@@ -216,7 +216,7 @@ func TestLeaseCommands(t *testing.T) {
 			{"lease grant 1h --id 7 -o json", done, `{"id":"7","ttl":"1h0m0s"}`},
 			{"lease grant 1h --id 7", failed, "exists"},
 			{"lease grant 0s", usage, "ttl"},
-			{"lease grant soon", usage, "the TTL"},
+			{"lease grant soon", usage, "invalid TTL"},
 			{"kv put k v --lease 7", done, "revision 2"},
 			{"kv put k w --keep-lease", done, "revision 3"},
 			{"kv put k w --keep-lease --lease 7", usage, "lease"},

@@ -243,7 +243,7 @@ func TestCampaignsGoOnOverAnOutage(t *testing.T) {
 	cluster.Nodes[0].Start(t)
 	got := ended()
 	require.Equal(t, 7, got.Code, got.Stderr)
-	require.Contains(t, got.Stderr, "standing again")
+	require.Contains(t, got.Stderr, "campaigning again")
 }
 
 // TestLocksByHand does what docs/use/locks.md tells who speaks to the services with curl, on a node

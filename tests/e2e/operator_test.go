@@ -26,7 +26,7 @@ func TestOperatorCommands(t *testing.T) {
 			{args: "tenant create flotilla-x", code: usage, want: "tenant"},
 			{args: "tenant create beta --plan gold", code: usage, want: "free, standard, unlimited"},
 			{args: "tenant create beta --weight 101", code: usage, want: "1 to 100"},
-			{args: "tenant create beta --limit nonsense=1", code: usage, want: "it takes batch_operations_max"},
+			{args: "tenant create beta --limit nonsense=1", code: usage, want: "expected one of batch_operations_max"},
 			{args: "tenant create beta --limit keys_max=-1", code: usage, want: "whole number"},
 			{args: "tenant create beta --without-key -o json", want: `"name":"beta"`},
 			{args: "tenant list", want: "acme"},
@@ -51,8 +51,8 @@ func TestOperatorCommands(t *testing.T) {
 			{args: "namespace delete --tenant acme live", want: "live is deleted"},
 			{args: "namespace delete --tenant acme live", code: notFound, want: "namespace"},
 			{args: "key create --tenant acme --allow read,watch:default:config/ --description reader --expires 1h", want: "flk_"},
-			{args: "key create --tenant acme --allow fly", code: usage, want: `there is no action "fly"`},
-			{args: "key create --tenant acme --expires -1h", code: usage, want: "--expires is -1h0m0s"},
+			{args: "key create --tenant acme --allow fly", code: usage, want: `unknown action "fly"`},
+			{args: "key create --tenant acme --expires -1h", code: usage, want: "invalid --expires -1h0m0s"},
 			{args: "key list --tenant acme", want: "read,watch:default:config/"},
 			{args: "key revoke --tenant acme aaaaaaaaaaaaaaaa", code: notFound, want: "no API key of this id: `flotilla key list` lists the keys of the tenant"},
 			{args: "key revoke --tenant acme nonsense", code: usage, want: "not the id of an API key: `flotilla key list`"},
@@ -65,7 +65,7 @@ func TestOperatorCommands(t *testing.T) {
 			{args: "tenant delete beta --grace 9000h", code: usage, want: "90 days"},
 			{args: "operator create eve --role viewer --expires 1h", want: "flo_eve_"},
 			{args: "operator create eve", code: failed, want: "exists already"},
-			{args: "operator create late --expires -1h", code: usage, want: "--expires is -1h0m0s"},
+			{args: "operator create late --expires -1h", code: usage, want: "invalid --expires -1h0m0s"},
 			{args: "operator create mallory --role king", code: usage, want: "viewer, operator or owner"},
 			{args: "operator list", want: "bootstrap  owner"},
 			{args: "operator delete bootstrap", code: failed, want: "last owner credential"},
@@ -76,7 +76,7 @@ func TestOperatorCommands(t *testing.T) {
 			{args: "audit list --actor operator:nobody", want: "DETAIL\n"},
 			{args: "audit list --actor nobody", code: usage, want: "begins with operator:, key:, issuer:, node:"},
 			{args: "audit list --limit 1 -o json", want: `"act":"AdminService.DeleteOperator"`},
-			{args: "audit list --since 1h --limit 0", code: usage, want: "1 or more"},
+			{args: "audit list --since 1h --limit 0", code: usage, want: "at least 1"},
 			{args: "node remove nobody", code: notFound, want: "no such node"},
 			{args: "tenant list --operator-token-file /nonexistent", code: usage, want: "no such file"},
 		} {
@@ -89,9 +89,9 @@ func TestOperatorCommands(t *testing.T) {
 			}
 		}
 		for _, tt := range []struct{ plan, limit, holds string }{
-			{"standard", "connections_max=0", "connections_max is what the plan standard says: 2000"},
-			{"standard", "connections_max=plan", "connections_max is what the plan standard says: 2000"},
-			{"unlimited", "requests_per_second=0", "requests_per_second is what the plan unlimited says: none"},
+			{"standard", "connections_max=0", "connections_max now follows the standard plan: 2000"},
+			{"standard", "connections_max=plan", "connections_max now follows the standard plan: 2000"},
+			{"unlimited", "requests_per_second=0", "requests_per_second now follows the unlimited plan: none"},
 		} {
 			result := node.Home.Run(t, "tenant", "set-limits", "acme", "--plan", tt.plan, "--limit", tt.limit)
 			require.Equal(t, "flotilla: "+tt.holds+"\n", result.Stderr)

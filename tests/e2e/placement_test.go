@@ -36,7 +36,7 @@ func TestPlacementIsSteered(t *testing.T) {
 			code int
 			want string
 		}{
-			{args: "placement status", want: "◆ leads"},
+			{args: "placement status", want: "◆ leader"},
 			{args: "placement drain nobody", code: notFound, want: "no such node"},
 			{args: "placement move-replica 99 n1 n2", code: notFound, want: "no such shard"},
 			{args: "placement move-replica 2 n1 n1", code: failed, want: "n1 has "},
@@ -122,7 +122,7 @@ func TestPlacementIsSteered(t *testing.T) {
 		require.Equal(t, failed, result.Code)
 		require.Regexp(t, `n4 +0 +0 +\S`, result.Stdout)
 		require.Contains(t, result.Stdout, "done")
-		require.Contains(t, result.Stderr, "not all replicas have done it")
+		require.Contains(t, result.Stderr, "the snapshot failed on some replicas")
 	})
 }
 

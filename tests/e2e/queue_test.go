@@ -98,8 +98,8 @@ func TestTransactionsOverEverything(t *testing.T) {
 	run(done, "ran then", "kv", "txn", "--then", "unschedule again")
 	run(notFound, "no schedule", "schedule", "next", "again")
 	run(usage, "cron", "schedule", "put", "x", "jobs", "--cron", "61 * * * *")
-	run(notFound, "no schedule", "schedule", "delete", "again")
-	run(usage, "nothing to run", "queue", "consume", "jobs", "--", "./typo")
+	run(notFound, `schedule "again" not found`, "schedule", "delete", "again")
+	run(usage, "cannot run the command", "queue", "consume", "jobs", "--", "./typo")
 	run(usage, "visibility", "queue", "receive", "jobs", "--visibility", "-1s")
 	run(usage, "QUEUE -- COMMAND", "queue", "consume", "jobs", "true")
 }
@@ -112,7 +112,7 @@ func TestLinesThatAFullQueueRefuses(t *testing.T) {
 		require.Zero(t, home.Run(t, "queue", "set", "jobs", "--messages-max", "3").Code)
 		refused := home.RunWithInput(t, "1\n2\n3\n4\n5\n", "queue", "send", "jobs", "--lines")
 		require.NotZero(t, refused.Code)
-		require.Contains(t, refused.Stderr, "nothing is sent from line 4 on: ")
+		require.Contains(t, refused.Stderr, "nothing was sent from line 4 on: ")
 		require.Equal(t, 1, strings.Count(refused.Stderr, "\n"), refused.Stderr)
 	})
 }
@@ -207,6 +207,6 @@ func TestOneMessage(t *testing.T) {
 		run(done, "cancel", "mails", number)
 		run(notFound, "get", "mails", number)
 		run(notFound, "cancel", "mails", number)
-		require.Contains(t, run(usage, "cancel", "mails", "first"), "not the number of a message")
+		require.Contains(t, run(usage, "cancel", "mails", "first"), "invalid message ID")
 	})
 }

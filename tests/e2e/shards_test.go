@@ -33,7 +33,7 @@ func TestShardsComeAndGo(t *testing.T) {
 		}{
 			{args: "shard remove 99", code: notFound, want: "no such shard"},
 			{args: "shard remove 1", code: failed, want: "cannot remove the system shard"},
-			{args: "shard remove x", code: usage, want: "no number of a shard"},
+			{args: "shard remove x", code: usage, want: "invalid shard number"},
 			{args: "shard add 0", code: usage, want: "greater than 0"},
 			{args: "shard add 2000", code: failed, want: "at most 1024"},
 			{args: "shard remove " + other + " --wait", want: "is taken away then"},

@@ -224,9 +224,9 @@ func TestIntegrationProxiesServeOverATemplate(t *testing.T) {
 			require.NoError(t, old.registration.SetHealth(ctx, flotilla.HealthPassing, ""))
 			template.Await(t, "is up to date")
 			node.Kill(t)
-			template.Await(t, "interrupted, and trying again")
+			template.Await(t, "interrupted, retrying")
 			node.Start(t, "--listen-api", api)
-			template.Await(t, "going on after")
+			template.Await(t, "resumed after")
 			replace()
 
 			require.Zero(t, template.End(t))

@@ -70,7 +70,7 @@ func TestTemplateFollowsDataOverAnOutage(t *testing.T) {
 	step("one 5 2500 0000\n", "max: 5", "config", "publish", "limits", "-", "--type", "yaml")
 
 	node.Kill(t)
-	template.Await(t, "interrupted, and trying again")
+	template.Await(t, "interrupted, retrying")
 	node.Start(t, "--listen-api", api)
 	step("one 5 2499 0001\n", "", "kv", "delete", "hosts/0000")
 	must("", "kv", "delete", "motd")
@@ -116,7 +116,7 @@ func TestTemplateRefusesByName(t *testing.T) {
 		{[]string{"new:out", "--reload", "sleep 600", "--command-timeout", "50ms"}, 1, "out is put back as it was: the reload was killed"},
 		{[]string{"new:out", "--check", "nginx -t"}, 2, "would check the old one"},
 		{[]string{"new:out", "--signal", "HUP"}, 2, "pid file"},
-		{[]string{"new:out", "--mode", "999"}, 2, "is not a mode"},
+		{[]string{"new:out", "--mode", "999"}, 2, "invalid mode"},
 		{[]string{"new", "out"}, 2, "TEMPLATE:FILE"},
 		{[]string{"new:out", "-n", "nowhere"}, 3, "the namespace does not exist"},
 		{[]string{"--templates", "typo.yaml"}, 2, "line 2: dest is unknown"},

@@ -19,10 +19,10 @@ func TestWhatPeopleType(t *testing.T) {
 	home := process.NewHome(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
 	for line, want := range map[string]string{
-		"get k": "do you mean 'flotilla kv get'", "put k v": "do you mean 'flotilla kv put'", "kv ragne": "do you mean 'flotilla kv range'",
-		"nonsense": "'flotilla --help' has those that there are", "kv range g": "flotilla kv range --prefix g\n", "kv put k -5": "'flotilla kv put -- KEY [VALUE]'",
+		"get k": "did you mean 'flotilla kv get'", "put k v": "did you mean 'flotilla kv put'", "kv ragne": "did you mean 'flotilla kv range'",
+		"nonsense": "run 'flotilla --help' for a list of commands", "kv range g": "flotilla kv range --prefix g\n", "kv put k -5": "'flotilla kv put -- KEY [VALUE]'",
 		"kv get k --api-url " + strings.Replace(node.Info.APIURL, "http:", "https:", 1) + " --api-key " + node.Info.APIKey: "write http:// in the URL",
-		"lease grant 5x": `"5x" is no time such as 30s`, "dev --log-level loud": "takes debug, info, warn or error",
+		"lease grant 5x": `"5x" is no time such as 30s`, "dev --log-level loud": "expected debug, info, warn or error",
 	} {
 		got := home.Run(t, strings.Fields(line)...)
 		require.NotZero(t, got.Code, line)
@@ -37,17 +37,17 @@ func TestWhatPeopleType(t *testing.T) {
 	require.Equal(t, home.Run(t, "version").Stdout, home.Run(t, "--version").Stdout)
 	require.Contains(t, home.Run(t, "kv", "get", "s", "-o", "json").Stdout, `"lease":`)
 	for _, verb := range []string{"create", "token"} {
-		require.Contains(t, home.Run(t, "key", verb, "--allow", "read:defalt:cfg/").Stderr, `there is no namespace "defalt"`, verb)
+		require.Contains(t, home.Run(t, "key", verb, "--allow", "read:defalt:cfg/").Stderr, `namespace "defalt" does not exist`, verb)
 	}
 	require.Zero(t, home.With("FLOTILLA_TTL=1h").Run(t, "kv", "put", "stays", "v").Code)
 	require.NotContains(t, home.Run(t, "kv", "get", "stays", "-o", "json").Stdout, `"lease"`, "the variable is that of locks")
 	require.Zero(t, home.Run(t, "kv", "put", "wild\x1b[31m", "v").Code)
 	wild := home.Run(t, "kv", "range", "--prefix", "wild", "--limit", "1")
-	require.Contains(t, wild.Stderr, `go on with --after $'wild\x1b[31m'`)
+	require.Contains(t, wild.Stderr, `continue with --after $'wild\x1b[31m'`)
 	require.Contains(t, home.Run(t, "tenant", "create", "flotilla-shop").Stderr, `names that begin with "flotilla-" are the platform's`)
 
 	misspelt := home.With("FLOTILLA_API_ULR=x", "FLOTILLA_SERVICE_HOST=10.0.0.1", "FLOTILLA_PORT_7700_TCP=x", "FLOTILLA_NAMESPACE=default")
-	require.Equal(t, "flotilla: FLOTILLA_API_ULR is no setting, and is ignored\n", misspelt.Run(t, "kv", "ls").Stderr)
+	require.Equal(t, "flotilla: ignoring unknown setting FLOTILLA_API_ULR\n", misspelt.Run(t, "kv", "ls").Stderr)
 	broken := home.With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY="+node.Info.APIKey+"\r\n")
 	require.Zero(t, broken.Run(t, "kv", "get", "s").Code, "a key that ends in a line break is one")
 	marked := home.With("FLOTILLA_API_URL="+node.Info.APIURL, "FLOTILLA_API_KEY=\ufeff"+node.Info.APIKey)
@@ -92,8 +92,8 @@ func TestExportAndImport(t *testing.T) {
 			require.Equal(t, value, string(found.Value))
 		}
 		for text, want := range map[string]string{
-			"key,value\na,1": "line 1: is no line of JSON", "{\"key\": \"a\", \"value\": \"\"}\n{\"name\": \"b\"}": `line 2: has no "key" (1 keys are written)`, `{"key": "a", "value": 5}`: "line 1", `{"key": "a"}`: `line 1: has no "value"`,
-			"{\"key\": \"g\", \"value\": \"Gr\xfc\xdfe\"}":       "line 1: is not in UTF-8: save the file as UTF-8",
+			"key,value\na,1": "line 1: invalid JSON", "{\"key\": \"a\", \"value\": \"\"}\n{\"name\": \"b\"}": `line 2: has no "key" (1 keys were written)`, `{"key": "a", "value": 5}`: "line 1", `{"key": "a"}`: `line 1: has no "value"`,
+			"{\"key\": \"g\", \"value\": \"Gr\xfc\xdfe\"}":       "line 1: invalid UTF-8: save the file as UTF-8",
 			`{"key": "a", "value": "1", "value_base64": "Mg=="}`: `line 1: has both "value" and "value_base64"`,
 			`{"key": "a", "key_base64": "YQ==", "value": "1"}`:   `line 1: has both "key" and "key_base64"`,
 		} {
@@ -114,7 +114,7 @@ func TestImportOfAFileIsRefusedWhole(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, []byte(good+"{\"key\": \"g\", \"value\": \"Gr\xfc\xdfe\"}\n"), 0o600))
 		got := home.Run(t, "kv", "import", file)
 		require.Equal(t, usage, got.Code)
-		require.Contains(t, got.Stderr, "line 2: is not in UTF-8: save the file as UTF-8")
+		require.Contains(t, got.Stderr, "line 2: invalid UTF-8: save the file as UTF-8")
 		count, err := kv.Count(t.Context(), flotilla.Prefix(""), nil)
 		require.NoError(t, err)
 		require.Zero(t, count)

@@ -99,7 +99,7 @@ func TestVerifyTellsRightFromWrong(t *testing.T) {
 	result = process.NewHome(t).With("FLOTILLA_API_KEY="+c.Info.APIKey).Run(t, "verify", "--only", "configuration", "--duration", "1s", "--patience", "3s",
 		"--api-url", c.APIURLs(0)[0]+","+nobody)
 	require.Equal(t, 5, result.Code, result.Stdout)
-	require.Contains(t, result.Stdout, nobody+" answered no call")
+	require.Contains(t, result.Stdout, nobody+" never responded")
 
 	require.Equal(t, before, namespacesOf(t, c))
 	after, err := kv.Put(t.Context(), "own", nil, nil)

@@ -29,7 +29,7 @@ import (
 const opsURLDefault = "http://127.0.0.1:7703"
 
 // OpsURLDefaultHelp describes the default of --ops-url.
-const OpsURLDefaultHelp = "(default: that of the context in use, or else " + opsURLDefault + ")"
+const OpsURLDefaultHelp = "(default: from the current context, or " + opsURLDefault + ")"
 
 // OpsTimeout limits a quick request to the ops port.
 const OpsTimeout = 10 * time.Second
@@ -50,8 +50,8 @@ type OpsOptions struct {
 func BindOps(env *term.Env, cmd *cobra.Command) *OpsOptions {
 	f := cmd.Flags()
 	o := &OpsOptions{Selector: target.Bind(env, cmd), Out: output.Bind(env, cmd), flags: f}
-	f.StringVar(&o.URL, "ops-url", "", "base URL of the operators' port of a node; of several, by comma, one that can be reached is asked "+OpsURLDefaultHelp)
-	f.StringVar(&o.caFile, "ca-file", "", "authority in PEM that the port's certificate is of (default: this machine's)")
+	f.StringVar(&o.URL, "ops-url", "", "comma-separated base URLs of ops ports; the first reachable node is used "+OpsURLDefaultHelp)
+	f.StringVar(&o.caFile, "ca-file", "", "PEM file with the CA that signed the server's certificate (default: system CAs)")
 	return o
 }
 
@@ -79,7 +79,7 @@ func (o *OpsOptions) Resolve(needed bool) (credentialFile string, err error) {
 	case err != nil:
 		return "", exit.Usage(err)
 	case !given && to.OpsURL == "":
-		return "", exit.Usagef("%s has no operators' port: give --ops-url here, or to 'flotilla context set'", cmp.Or(to.Name, "the node"))
+		return "", exit.Usagef("%s has no ops URL: pass --ops-url to this command or to 'flotilla context set'", cmp.Or(to.Name, "the node"))
 	}
 	if needed && (to.OperatorFile == "" || given && o.URL != to.OpsURL) {
 		return "", exit.Usage(ErrNoOperator) // never send one node's credential to another
@@ -115,15 +115,15 @@ func (o *OpsOptions) status(ctx context.Context, status any) error {
 	client := http.Client{Transport: transport}
 	response, err := client.Do(request)
 	if err != nil {
-		return fmt.Errorf("ask a node: %w: --ops-url takes the operators' port of one that runs, with https and --ca-file if it has a certificate", err)
+		return fmt.Errorf("get node status: %w: set --ops-url to the ops port of a running node, with https and --ca-file if it uses TLS", err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("ask a node: %s answers %s: --ops-url takes the operators' port, with https and --ca-file if it has a certificate", o.URL, response.Status)
+		return fmt.Errorf("get node status: %s returned %s: set --ops-url to the ops port, with https and --ca-file if it uses TLS", o.URL, response.Status)
 	}
 	const statusBytesMax = 64 << 20
 	if err := json.NewDecoder(io.LimitReader(response.Body, statusBytesMax)).Decode(status); err != nil {
-		return fmt.Errorf("ask a node: %s does not answer as a node does: %w", o.URL, err)
+		return fmt.Errorf("get node status: invalid response from %s: %w", o.URL, err)
 	}
 	return nil
 }
@@ -145,11 +145,11 @@ func BindAdmin(env *term.Env, cmd *cobra.Command) *AdminOptions {
 }
 
 func (o *AdminOptions) bindToken(f *pflag.FlagSet) {
-	f.StringVar(&o.tokenFile, "operator-token-file", "", "file with the operator's credential (default: what "+OperatorTokenVariable+" holds, or that of the context in use)")
+	f.StringVar(&o.tokenFile, "operator-token-file", "", "file with the operator credential (default: "+OperatorTokenVariable+" or the current context)")
 }
 
 // ErrNoOperator means that no operator credential was found.
-var ErrNoOperator = errors.New("no operator's credential: set " + OperatorTokenVariable + ", or give --operator-token-file; the first one is in operator.token in the data directory of the cluster's first node")
+var ErrNoOperator = errors.New("no operator credential: set " + OperatorTokenVariable + " or use --operator-token-file; the initial credential is in operator.token in the data directory of the cluster's first node")
 
 // Connect creates an admin client. Missing settings come from the current context.
 func (o *AdminOptions) Connect() (AdminClient, error) {
@@ -196,7 +196,7 @@ func (o *AdminOptions) Credential() (string, error) {
 	if file != "" {
 		text, err := textfile.Read(file)
 		if err != nil {
-			return "", exit.Usagef("read the operator's credential: %w", err)
+			return "", exit.Usagef("read the operator credential: %w", err)
 		}
 		token = string(text)
 	}

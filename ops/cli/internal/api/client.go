@@ -43,10 +43,10 @@ func BindNamespace(env *term.Env, cmd *cobra.Command) *ClientOptions {
 func BindClient(env *term.Env, cmd *cobra.Command) *ClientOptions {
 	f := cmd.Flags()
 	o := &ClientOptions{env: env, flags: f, selector: target.Bind(env, cmd)}
-	f.StringSliceVar(&o.apiURLs, "api-url", nil, "base URLs of the API of one or more nodes, by comma (default: those of the context in use)")
-	f.StringVar(&o.caFile, "ca-file", "", "authority in PEM that the API's certificate is of (default: this machine's)")
-	f.StringVar(&o.apiKey, "api-key", "", "API key; better given as "+target.APIKeyVariable+" or in a file, because others on the machine can see a command line")
-	f.StringVar(&o.tokenFile, "api-token-file", "", "file with the API key or a token, in the place of --api-key")
+	f.StringSliceVar(&o.apiURLs, "api-url", nil, "comma-separated base URLs of the API (default: from the current context)")
+	f.StringVar(&o.caFile, "ca-file", "", "PEM file with the CA that signed the server's certificate (default: system CAs)")
+	f.StringVar(&o.apiKey, "api-key", "", "API key; prefer "+target.APIKeyVariable+" or a file, because other local users can see command lines")
+	f.StringVar(&o.tokenFile, "api-token-file", "", "file with an API key or token, instead of --api-key")
 	return o
 }
 
@@ -122,7 +122,7 @@ func (o *ClientOptions) Config() (cfg flotilla.Config, err error) {
 		return cfg, err
 	}
 	if cfg.APIKey == "" {
-		return cfg, exit.Usagef("no API key: set " + target.APIKeyVariable + ", or give --api-token-file")
+		return cfg, exit.Usagef("no API key: set " + target.APIKeyVariable + " or use --api-token-file")
 	}
 	return cfg, nil
 }
@@ -139,7 +139,7 @@ func loadCA(caFile string) (*tls.Config, error) {
 	}
 	cfg := &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS13}
 	if !cfg.RootCAs.AppendCertsFromPEM(authority) {
-		return nil, exit.Usagef("--ca-file: %s holds no certificate in PEM", caFile)
+		return nil, exit.Usagef("--ca-file: %s contains no PEM certificate", caFile)
 	}
 	return cfg, nil
 }

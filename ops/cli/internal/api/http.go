@@ -99,7 +99,7 @@ func WithFailover(urls string, transport http.RoundTripper) (first string, _ htt
 	for _, text := range list {
 		node, err := url.Parse(text)
 		if err != nil || node.Host == "" {
-			return "", nil, exit.Usagef("--ops-url: %q is no URL such as https://n1.example.com:7703", text)
+			return "", nil, exit.Usagef("--ops-url: invalid URL %q: expected a URL such as https://n1.example.com:7703", text)
 		}
 		any.nodes = append(any.nodes, node)
 	}

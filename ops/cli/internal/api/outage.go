@@ -41,7 +41,7 @@ func (i *OutageLog) Begin(since time.Time, why error) {
 	defer i.mu.Unlock()
 	if !i.stopped && i.since.IsZero() {
 		i.since = since
-		term.Writeln(i.out, "flotilla: interrupted, and trying again:", exit.Describe(why))
+		term.Writeln(i.out, "flotilla: interrupted, retrying:", exit.Describe(why))
 	}
 }
 
@@ -50,7 +50,7 @@ func (i *OutageLog) End() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if !i.stopped && !i.since.IsZero() {
-		term.Writef(i.out, "flotilla: going on after %v\n", time.Since(i.since).Round(time.Second))
+		term.Writef(i.out, "flotilla: resumed after %v\n", time.Since(i.since).Round(time.Second))
 		i.since = time.Time{}
 	}
 }

@@ -40,16 +40,16 @@ func WithScratch(ctx context.Context, env *term.Env, client *flotilla.Client, co
 	case errors.Is(err, flotilla.ErrPermissionDenied):
 		return needsFullAccess(command, err)
 	case errors.Is(err, flotilla.ErrQuotaExceeded):
-		return exit.WithHint(err, fmt.Sprintf("flotilla %s needs room for %d more; 'flotilla namespace list' shows any that an earlier run has left: %s-...", command, len(names), command))
+		return exit.WithHint(err, fmt.Sprintf("flotilla %s needs quota for %d more; check 'flotilla namespace list' for namespaces left by earlier runs: %s-...", command, len(names), command))
 	case uncertain:
-		return exit.WithHint(err, "If its scratch namespaces were created all the same, delete them: "+remove)
+		return exit.WithHint(err, "If the scratch namespaces were created anyway, delete them: "+remove)
 	default:
 		return err
 	}
-	env.Notef("working in %s, deleted at the end", strings.Join(names, ", "))
+	env.Notef("working in %s (deleted on exit)", strings.Join(names, ", "))
 	err = do(prefix)
 	if left := deleteScratch(context.WithoutCancel(ctx), client, names); left != nil {
-		env.Notef("the scratch namespaces are left behind: %s\nDelete them with: %s", exit.Describe(left), remove)
+		env.Notef("failed to delete the scratch namespaces: %s\nDelete them with: %s", exit.Describe(left), remove)
 		err = cmp.Or(err, error(exit.StatusError(exit.Failed)))
 	}
 	if ctx.Err() != nil {
@@ -59,8 +59,8 @@ func WithScratch(ctx context.Context, env *term.Env, client *flotilla.Client, co
 }
 
 func needsFullAccess(command string, err error) error {
-	return exit.WithHint(err, fmt.Sprintf("flotilla %s works in namespaces that it creates and deletes, so it needs a key that may do everything in its tenant.\n"+
-		"To keep it apart from your data, have an operator make a tenant for it: flotilla tenant create checks", command))
+	return exit.WithHint(err, fmt.Sprintf("flotilla %s creates and deletes its own namespaces, so it requires an API key with full access to the tenant.\n"+
+		"To isolate it from your data, ask an operator for a separate tenant: flotilla tenant create checks", command))
 }
 
 // deleteScratch deletes the namespaces that still exist.

@@ -24,8 +24,8 @@ type TenantClient = flotillav1connect.TenantServiceClient
 func TenantCommand(env *term.Env, cmd *cobra.Command, run RunFunc[TenantClient]) *cobra.Command {
 	f, client := cmd.Flags(), BindClient(env, cmd)
 	admin := &AdminOptions{OpsOptions: &OpsOptions{Selector: client.selector, Out: output.Bind(env, cmd), flags: f}}
-	tenant := f.String("tenant", "", "act as an operator, on this tenant")
-	f.StringVar(&admin.URL, "ops-url", "", "base URL of the operators' port of a node, with --tenant "+OpsURLDefaultHelp)
+	tenant := f.String("tenant", "", "act on this tenant, using an operator credential")
+	f.StringVar(&admin.URL, "ops-url", "", "with --tenant: base URL of a node's ops port "+OpsURLDefaultHelp)
 	admin.bindToken(f)
 	return withClient(cmd, admin.Out, func() (TenantClient, error) {
 		if *tenant != "" {

@@ -45,7 +45,7 @@ func Start(env *term.Env, args, variables []string, grace time.Duration, ownGrou
 	return &Process{supervisorProcess: g, env: env, grace: grace, group: ownGroup}, nil
 }
 
-var errSupervisorKilled = errors.New("the command's guard was ended, and so was the command")
+var errSupervisorKilled = errors.New("the command was terminated because its supervisor process was killed")
 
 // Handle processes a value received from Reports. If the command has exited, done is true and err is its result.
 func (c *Process) Handle(report Report, ok bool) (done bool, err error) {
@@ -110,7 +110,7 @@ func (c *HeldCommand) Run(env *term.Env, held Claim, signals <-chan os.Signal) e
 		args: c.Args, variables: c.Variables, group: syscall.Getpgrp(), grace: c.Grace, until: monotonic(held.LostBy()),
 	})
 	if err != nil {
-		return fmt.Errorf("start the command's guard: %w", err)
+		return fmt.Errorf("start the command's supervisor: %w", err)
 	}
 	defer g.Close()
 	feed := time.NewTicker(c.RenewEvery)

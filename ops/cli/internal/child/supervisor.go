@@ -66,7 +66,7 @@ const forever = time.Duration(math.MaxInt64)
 
 func newSupervisor(args []string) (*supervisor, error) {
 	if len(args) < 4 {
-		return nil, errors.New("the program runs this itself, for commands that it has to end")
+		return nil, errors.New("this command is for internal use: it supervises the commands that flotilla runs")
 	}
 	group, err := strconv.Atoi(args[0])
 	grace, wrongGrace := time.ParseDuration(args[1])

@@ -62,7 +62,7 @@ func Number(bits int, invalid string) func(string) (uint64, error) {
 
 // ParseShard parses a shard number.
 func ParseShard(text string) (uint64, error) {
-	return Number(64, "%q is no number of a shard: `flotilla placement status` shows them")(text)
+	return Number(64, "invalid shard number %q: see `flotilla placement status`")(text)
 }
 
 // UsageError returns a usage error that shows the command's usage line.
@@ -80,7 +80,7 @@ func Command(cmd *cobra.Command, run func(ctx context.Context, args []string) er
 func ParseNamespace(text string) (tenant, namespace string, err error) {
 	tenant, namespace, both := strings.Cut(text, "/")
 	if !both || tenant == "" || namespace == "" {
-		return "", "", exit.Usagef("%q is not TENANT/NAMESPACE", text)
+		return "", "", exit.Usagef("invalid namespace %q: expected TENANT/NAMESPACE", text)
 	}
 	return tenant, namespace, nil
 }

@@ -43,7 +43,7 @@ func BindFence(f *pflag.FlagSet, fence **flotilla.Fence) {
 		at := strings.LastIndexByte(text, ':')
 		token, err := strconv.ParseUint(text[at+1:], 10, 64)
 		if at < 1 || err != nil {
-			return errors.New("takes a lock and its fencing token, as in reports:7")
+			return errors.New("expected a lock and its fencing token, such as reports:7")
 		}
 		*fence = &flotilla.Fence{Lock: text[:at], Token: token}
 		return nil
@@ -52,14 +52,14 @@ func BindFence(f *pflag.FlagSet, fence **flotilla.Fence) {
 
 // BindYes adds --yes to a command that prompts for confirmation.
 func BindYes(cmd *cobra.Command) *bool {
-	yes := cmd.Flags().Bool("yes", false, "go on without asking, as scripts do")
+	yes := cmd.Flags().Bool("yes", false, "skip the confirmation prompt (scripts are never prompted)")
 	config.OnCommandLine(cmd.Flags(), "yes")
 	return yes
 }
 
 // BindPrefix adds --prefix to a list command.
 func BindPrefix(cmd *cobra.Command, things string) *string {
-	prefix := cmd.Flags().String("prefix", "", "only "+things+" whose names begin with this")
+	prefix := cmd.Flags().String("prefix", "", "list only "+things+" with this name prefix")
 	config.OnCommandLine(cmd.Flags(), "prefix")
 	return prefix
 }
@@ -92,7 +92,7 @@ func (b *ByteSize) Set(text string) error {
 		i = 0
 	}
 	if err != nil || i < 0 || !(value >= 0 && value*float64(uint64(1)<<(10*i)) <= 1<<50) {
-		return errors.New("takes a number of bytes such as 300MiB or 2GiB")
+		return errors.New("expected a size such as 300MiB or 2GiB")
 	}
 	*b = ByteSize(value * float64(uint64(1)<<(10*i)))
 	return nil
@@ -168,7 +168,7 @@ func (m *PastTime) Set(text string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%q is no time: write one like 2026-12-20T11:42:00Z, or 2h for two hours ago", text)
+	return fmt.Errorf("invalid time %q: expected a time such as 2026-12-20T11:42:00Z, or 2h for two hours ago", text)
 }
 
 // ParseTime parses the RFC 3339 value of a flag. If text is empty, it leaves the time unchanged.
@@ -177,7 +177,7 @@ func ParseTime(flag, text string, to *time.Time) (err error) {
 		return nil
 	}
 	if *to, err = time.Parse(time.RFC3339, text); err != nil {
-		return exit.Usagef("--%s %q is no moment such as 2030-01-31T08:00:00Z", flag, text)
+		return exit.Usagef("invalid --%s %q: expected a time such as 2030-01-31T08:00:00Z", flag, text)
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func ParseTime(flag, text string, to *time.Time) (err error) {
 func Expiry(after time.Duration) (*timestamppb.Timestamp, error) {
 	switch {
 	case after < 0:
-		return nil, exit.Usagef("--expires is %s, and takes a time from now on, such as 720h", after)
+		return nil, exit.Usagef("invalid --expires %s: expected a positive duration such as 720h", after)
 	case after == 0:
 		return nil, nil //nolint:nilnil // nil means not set
 	}

@@ -112,12 +112,12 @@ func NotFoundf(format string, parts ...any) error {
 type StatusError int
 
 func (s StatusError) Error() string {
-	return fmt.Sprintf("the command has ended with the exit status %d", int(s))
+	return fmt.Sprintf("the command exited with status %d", int(s))
 }
 
 var (
 	// ErrLost means that a child command was terminated because its claim was lost.
-	ErrLost = errors.New("what the command was run for is lost, so it was ended")
+	ErrLost = errors.New("the command was terminated because its lock or leadership was lost")
 	// ErrNotRun means that the command never started, so it is safe to retry.
 	ErrNotRun = errors.New("the command was not run")
 	// ErrInterrupted means that Ctrl-C interrupted the command, or the wait to start it.
@@ -131,14 +131,14 @@ func Describe(err error) string {
 		text = strings.TrimPrefix(text, apiErr.Code().String()+": ")
 	}
 	if _, fromAPI := APICode(err); fromAPI && strings.Contains(text, "connection refused") && !strings.HasPrefix(text, NotReadyPrefix) {
-		text += ": nobody serves there; start a node with 'flotilla dev', or name another with --api-url or --ops-url"
+		text += ": no server is listening there; start a node with 'flotilla dev', or select another with --api-url or --ops-url"
 	}
 	switch {
 	case strings.Contains(text, "write http"): // it already contains a hint
 	case strings.Contains(text, "server gave HTTP response to HTTPS client"):
-		text += ": the port there has no TLS, and its URL begins with http://"
+		text += ": the port does not use TLS, so the URL must start with http://"
 	case strings.Contains(text, "malformed HTTP response \"\\x15\\x03"):
-		text += ": the port there has TLS, and its URL begins with https://"
+		text += ": the port uses TLS, so the URL must start with https://"
 	}
 	if flotilla.OutcomeUnknown(err) {
 		text += " (the write may have been applied)"

@@ -21,7 +21,7 @@ func JSON(w io.Writer, value any) error {
 	if message, ok := value.(proto.Message); ok {
 		text, err := protoJSON.Marshal(message)
 		if err != nil {
-			return fmt.Errorf("print an answer: %w", err)
+			return fmt.Errorf("encode the response: %w", err)
 		}
 		value = json.RawMessage(text)
 	}
@@ -41,7 +41,7 @@ func Protos[M proto.Message](w io.Writer, list []M) error {
 	for i, message := range list {
 		text, err := protoJSON.Marshal(message)
 		if err != nil {
-			return fmt.Errorf("print an answer: %w", err)
+			return fmt.Errorf("encode the response: %w", err)
 		}
 		encoded[i] = text
 	}

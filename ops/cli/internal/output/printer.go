@@ -30,10 +30,10 @@ func Bind(env *term.Env, cmd *cobra.Command) *Printer {
 	p := &Printer{Env: env}
 	cmd.Flags().VarP(cmdline.Value("format", "table", func(format string) error {
 		if p.JSON = format == "json"; !p.JSON && format != "table" {
-			return errors.New("takes table or json")
+			return errors.New("expected table or json")
 		}
 		return nil
-	}), "output", "o", "how to print: table or json")
+	}), "output", "o", "output format: table or json")
 	return p
 }
 
@@ -69,7 +69,7 @@ func (p *Printer) PrintDone(done string) error {
 // PrintSecret prints a new credential, or the whole response with -o json.
 func (p *Printer) PrintSecret(response proto.Message, secret string) error {
 	if !p.JSON {
-		term.Writeln(p.Err, "This is the only time that it is shown:")
+		term.Writeln(p.Err, "Save this credential. It is shown only once:")
 	}
 	return p.PrintResult(response, "%s\n", secret)
 }

@@ -93,7 +93,7 @@ func findDevNode(known []devNode) (Target, error) {
 			continue // its directory was removed
 		}
 		dataDir, level := filepath.Dir(n.File), levelsAbove(here, n.Directory)
-		to := Target{TenantFile: info, Name: "the dev node of " + dataDir, near: level != math.MaxInt, dataDir: dataDir}
+		to := Target{TenantFile: info, Name: "the dev node in " + dataDir, near: level != math.MaxInt, dataDir: dataDir}
 		if meant == nil {
 			meant, meantDir, meantLevel = &to, dataDir, level
 		}

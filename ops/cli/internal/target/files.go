@@ -57,7 +57,7 @@ func readSettings(name string, into any) error {
 		return err
 	}
 	if err := json.Unmarshal(data, into); err != nil {
-		return fmt.Errorf("%s: %w: mend or remove it", path, err)
+		return fmt.Errorf("%s: %w: fix or remove the file", path, err)
 	}
 	return nil
 }

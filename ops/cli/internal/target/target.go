@@ -38,8 +38,8 @@ func Bind(env *term.Env, cmd *cobra.Command) *Selector {
 	f.Var(cmdline.Value("name", "", func(name string) error {
 		c.Context = name
 		return nil
-	}), "context", "what to talk to: see 'flotilla context list' (default: the one in use)")
-	f.StringVar(&c.DataDir, "data-dir", "", "talk to the dev node of this directory")
+	}), "context", "context to use; see 'flotilla context list' (default: the current context)")
+	f.StringVar(&c.DataDir, "data-dir", "", "connect to the dev node with this data directory")
 	config.OnCommandLine(f, "data-dir") // FLOTILLA_DATA_DIR configures servers
 	return c
 }
@@ -82,7 +82,7 @@ func (t *Target) URLs() []string {
 const APIKeyVariable = "FLOTILLA_API_KEY" //nolint:gosec // the name of a variable
 
 // ErrNone means that there is neither a current context nor a known dev node.
-var ErrNone = errors.New("no node is known: start one with `flotilla dev`, or set FLOTILLA_API_URL and " + APIKeyVariable)
+var ErrNone = errors.New("no node found: start one with `flotilla dev`, or set FLOTILLA_API_URL and " + APIKeyVariable)
 
 // DevContext is the name of the built-in context that selects dev nodes.
 const DevContext = "dev"
@@ -103,7 +103,7 @@ func (c *Selector) Find() (Target, error) {
 	if name := cmp.Or(c.Context, known.Current, DevContext); name != DevContext {
 		named := known.Named[name]
 		if named == nil {
-			return Target{}, fmt.Errorf("there is no context %q: `flotilla context list` has those that there are", name)
+			return Target{}, fmt.Errorf("context %q not found: see `flotilla context list`", name)
 		}
 		to, err := named.target(name)
 		to.near = c.Context != ""
@@ -144,7 +144,7 @@ func (c *Selector) FindRunning() (Target, error) {
 		case since.IsZero() && waited > startMax:
 			return Target{}, &stoppedError{to.dataDir, c.changesTarget()}
 		case waited > readyMax:
-			return Target{}, fmt.Errorf("%w: a process has %s, and has not said where it listens: try again once the dev node is ready, or name a node with --api-url",
+			return Target{}, fmt.Errorf("%w: a process is using %s but has not written its addresses: try again when the dev node is ready, or select a node with --api-url",
 				exit.ErrNotRun, to.dataDir)
 		}
 	}
@@ -165,7 +165,7 @@ func (e *stoppedError) Error() string {
 	if e.changes {
 		what = "nothing was changed: "
 	}
-	return fmt.Sprintf("%sthe dev node of %s does not run; start it with `%s`, or name another node with --data-dir or --context", what, e.dataDir, start)
+	return fmt.Sprintf("%sthe dev node in %s is not running; start it with `%s`, or select another node with --data-dir or --context", what, e.dataDir, start)
 }
 
 // Is selects the exit code for temporary failures, as for an unreachable node.
@@ -210,10 +210,10 @@ func (c *Selector) Announce(to Target) {
 	}
 	switch {
 	case to.stopped != "":
-		c.env.Notef("the dev node of %s does not run: this goes to %s%s", to.stopped, to.Name, tenant)
+		c.env.Notef("the dev node in %s is not running: using %s%s", to.stopped, to.Name, tenant)
 	case c.readOnly() || to.near && !c.env.Terminal || to.Name == "":
 	default:
-		c.env.Notef("this goes to %s%s", to.Name, tenant)
+		c.env.Notef("using %s%s", to.Name, tenant)
 	}
 }
 

@@ -64,7 +64,7 @@ func (e *Env) ReadFile(path, what string) ([]byte, error) {
 func (e *Env) ReadInput(what string) ([]byte, error) {
 	text, err := io.ReadAll(e.In)
 	if err != nil {
-		return nil, fmt.Errorf("read the %s from the input: %w", what, err)
+		return nil, fmt.Errorf("read the %s from stdin: %w", what, err)
 	}
 	return text, nil
 }
@@ -132,7 +132,7 @@ func (e *Env) Declines(ctx context.Context, question string, byDefault bool) boo
 
 // ConfirmDelete asks before a permanent deletion, unless yes is set or the command runs in a script.
 func (e *Env) ConfirmDelete(ctx context.Context, yes bool, what string) error {
-	if !yes && e.Declines(ctx, "Delete "+what+" for good? (--yes goes on without asking)", false) {
+	if !yes && e.Declines(ctx, "Delete "+what+" permanently? (--yes skips this question)", false) {
 		return errors.New("nothing was deleted")
 	}
 	return nil

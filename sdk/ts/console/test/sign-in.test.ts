@@ -86,7 +86,7 @@ it("offers no change to a link that only looks", async (t) => {
     assert.equal(await page.getByRole("button", { name: /Edit|Roll back|Pause|New/ }).count(), 0, address);
   }
   const writer = await cluster.client.tenant.createApiKey({ permissions: [{ actions: ["write"] }] });
-  await assert.rejects(cluster.shell(`FLOTILLA_API_KEY=${writer.secret} flotilla console --read-only`), /may look at nothing/);
+  await assert.rejects(cluster.shell(`FLOTILLA_API_KEY=${writer.secret} flotilla console --read-only`), /has no read-only permissions/);
 });
 
 it("begins where a narrow key may look, and says why not elsewhere", async (t) => {

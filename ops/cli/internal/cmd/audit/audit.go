@@ -19,7 +19,7 @@ import (
 
 // NewCommand returns `flotilla audit`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("audit", "Read the log of administrative acts", newListCommand(env))
+	return cmdline.Group("audit", "Read the audit log", newListCommand(env))
 }
 
 type listOptions struct {
@@ -33,25 +33,24 @@ func newListCommand(env *term.Env) *cobra.Command {
 	o := &listOptions{}
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List administrative acts, the newest first",
-		Long: `Lists who has done what, when, to whom and from where: every act of an operator
-and of a tenant's administrators that has changed something. Entries are only ever
-added, together with what they tell of.`,
+		Short: "List administrative actions, newest first",
+		Long: `Lists every change made by an operator or a tenant administrator, with its actor, time, target and
+source address. The log is append-only, and each entry is committed together with its change.`,
 		Example: "  $ flotilla audit list --tenant acme --since 24h\n  $ flotilla audit list --actor operator:eve",
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.tenant, "tenant", "", "only acts about this tenant, and others that had its name")
+	f.StringVar(&o.tenant, "tenant", "", "filter by tenant name, including earlier tenants with this name")
 	config.OnCommandLine(f, "tenant")
-	f.Uint64Var(&o.number, "number", 0, "only acts about the tenant of this number, which 'tenant get' and 'tenant list --removed' tell")
-	f.StringVar(&o.actor, "actor", "", "only acts of this actor, as the list names it, such as operator:eve")
-	f.DurationVar(&o.since, "since", 0, "only acts of the last so much time; 0 is all")
-	f.IntVar(&o.limit, "limit", 100, "at most this many")
+	f.Uint64Var(&o.number, "number", 0, "filter by tenant number, as shown by 'tenant get' and 'tenant list --removed'")
+	f.StringVar(&o.actor, "actor", "", "filter by actor, such as operator:eve")
+	f.DurationVar(&o.since, "since", 0, "show only entries newer than this duration; 0 shows all")
+	f.IntVar(&o.limit, "limit", 100, "maximum number of entries")
 	return api.AdminCommand(env, cmd, o.run)
 }
 
 func (o *listOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 	if o.limit < 1 {
-		return exit.Usagef("--limit is %d, and takes 1 or more", o.limit)
+		return exit.Usagef("invalid --limit %d: must be at least 1", o.limit)
 	}
 	req := &adminv1.ListAuditRequest{Tenant: o.tenant, TenantNumber: o.number, Actor: o.actor}
 	if o.since > 0 {

@@ -21,7 +21,7 @@ import (
 
 // NewCommand returns `flotilla backup`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("backup", "Back namespaces up to files, and restore them, as an operator",
+	return cmdline.Group("backup", "Back up and restore namespaces (operators only)",
 		newCreateCommand(env), newListCommand(env), newVerifyCommand(env), newRestoreCommand(env), newForkCommand(env),
 		newRewindCommand(env), newPruneCommand(env))
 }
@@ -77,7 +77,7 @@ func backupToJSON(at location, folder string, m *backup.Manifest, err error) bac
 func newCarrier(env *term.Env, client api.AdminClient, at location) *backup.Carrier {
 	return &backup.Carrier{
 		Cluster: client, Place: at.Place, Keys: at.keys, Limit: at.rate.Limiter(), Progress: output.NewProgressBar(env).Draw,
-		Trouble: func(err error) { env.Notef("trying to go on: %s", exit.Describe(err)) },
+		Trouble: func(err error) { env.Notef("retrying: %s", exit.Describe(err)) },
 	}
 }
 
@@ -95,18 +95,18 @@ type locationFlags struct {
 
 // BindRate adds --rate to a command that copies data to or from a cluster.
 func BindRate(f *pflag.FlagSet, rate *backup.Rate) {
-	f.Var(rate, "rate", "how many bytes a second to move at most, such as 20MB/s; they are counted as they are before they are compressed")
+	f.Var(rate, "rate", "maximum transfer rate before compression, such as 20MB/s")
 }
 
 // bindWriting adds the flags for writing backups.
 func (p *locationFlags) bindWriting(f *pflag.FlagSet) {
-	f.StringArrayVar(&p.recipients, "encrypt-to", nil, "encrypt to this public `key` of age, or to those in a file; may be repeated")
-	f.DurationVar(&p.lockFor, "lock-for", 0, "have nobody delete the backup for so long, such as 30d; takes a bucket of S3 with object lock")
+	f.StringArrayVar(&p.recipients, "encrypt-to", nil, "encrypt to this age public `key`, or to the keys in a file; can be repeated")
+	f.DurationVar(&p.lockFor, "lock-for", 0, "protect the backup from deletion for this long, such as 30d; requires an S3 bucket with Object Lock")
 }
 
 // bindReading adds the flags for decrypting backups.
 func (p *locationFlags) bindReading(f *pflag.FlagSet) {
-	f.StringArrayVar(&p.identities, "identity", nil, "a `file` with the private key of age that decrypts the backups; may be repeated")
+	f.StringArrayVar(&p.identities, "identity", nil, "`file` with the age private key that decrypts the backups; can be repeated")
 }
 
 // location is an open backup location.

@@ -95,7 +95,7 @@ func TestCreateFailsWithWhatIsMissing(t *testing.T) {
 	place := backup.Dir(t.TempDir())
 	carrier := &backup.Carrier{Cluster: halfRestored{}, Place: place}
 	err := createSet(t.Context(), &output.Printer{Env: &term.Env{Out: &out, Err: io.Discard}}, carrier, location{Place: place}, nil, true)
-	require.EqualError(t, err, "the backup lacks what could not be backed up: beta")
+	require.EqualError(t, err, "the backup is incomplete: failed to back up beta")
 	require.Contains(t, out.String(), ": 1 tenants")
 	var listed bytes.Buffer
 	list := newListCommand(&term.Env{Out: &listed, Err: io.Discard})

@@ -25,27 +25,24 @@ type createOptions struct {
 func newCreateCommand(env *term.Env) *cobra.Command {
 	o := &createOptions{}
 	cmd := &cobra.Command{
-		Use:   "create TENANT/NAMESPACE PLACE | TENANT PLACE | --all PLACE",
-		Short: "Back up a namespace, a tenant or the whole cluster while it is used",
-		Long: `Writes all that a namespace has at one moment to a new folder at a place: keys
-with their history, leases, locks, queues, schedules, configuration and
-services. Nobody has to wait for it. With --encrypt-to only who has the private
-key can read the files, and the machine that makes them need not have it.
+		Use:   "create TENANT/NAMESPACE LOCATION | TENANT LOCATION | --all LOCATION",
+		Short: "Take an online backup of a namespace, a tenant or the cluster",
+		Long: `Writes a consistent snapshot of a namespace to a new folder in LOCATION, without blocking clients.
+It includes keys and their history, leases, locks, queues, schedules, configuration and services.
+With --encrypt-to, reading the backup requires the private key, but creating it does not.
 
-Of a tenant it backs up each namespace so, and what the tenant is allowed: its
-plan, limits, issuers and API keys, of which only the hashes are known. With
---all it does so for all tenants, and has the operators' credentials too if an
-owner runs it.
+A tenant backup contains each of its namespaces, and its plan, limits, issuers and API key hashes.
+--all backs up every tenant. If an owner runs it, it also includes the operator credentials.
 
-PLACE is a directory of this machine, or a bucket: s3://BUCKET/PREFIX,
-gs://BUCKET/PREFIX or azblob://CONTAINER/PREFIX.`,
+LOCATION is a local directory or a bucket: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+azblob://CONTAINER/PREFIX.`,
 		Example: `  $ flotilla backup create acme/live backups
   $ flotilla backup create acme 's3://ships/backups?region=eu-west-1' --encrypt-to age1...
   $ flotilla backup create --all backups --incremental`,
 		Args: setArgs(&o.all),
 	}
 	cmd.Flags().BoolVar(&o.all, "all", false, "back up all tenants")
-	cmd.Flags().BoolVar(&o.incremental, "incremental", false, "leave out the history that the newest backup of a namespace there has; needs that one to be restored")
+	cmd.Flags().BoolVar(&o.incremental, "incremental", false, "omit the history that the namespace's latest backup in LOCATION contains; restoring then requires that backup")
 	o.locations.bindWriting(cmd.Flags())
 	BindRate(cmd.Flags(), &o.locations.rate)
 	return api.LongAdminCommand(env, cmd, o.run)
@@ -104,7 +101,7 @@ func createSet(ctx context.Context, out *output.Printer, carrier *backup.Carrier
 		return err
 	}
 	if !operators {
-		out.Note("the operators' credentials are left out: only an owner can back them up")
+		out.Note("skipped the operator credentials: only an owner can back them up")
 	}
 	contents := fmt.Sprintf("%d %s", len(made.Members), members)
 	if made.Packed != nil {
@@ -112,7 +109,7 @@ func createSet(ctx context.Context, out *output.Printer, carrier *backup.Carrier
 	}
 	err = out.PrintResult(backupToJSON(place, made.Folder, made.Manifest, nil), "%s is in %s: %s\n", what, term.ShellQuote(place.path(made.Folder)), contents)
 	if err == nil && len(made.Missing) > 0 {
-		err = fmt.Errorf("the backup lacks what could not be backed up: %s", strings.Join(made.Missing, ", "))
+		err = fmt.Errorf("the backup is incomplete: failed to back up %s", strings.Join(made.Missing, ", "))
 	}
 	return err
 }
@@ -127,27 +124,27 @@ func newForkCommand(env *term.Env) *cobra.Command {
 	o := &forkOptions{}
 	cmd := &cobra.Command{
 		Use:   "fork TENANT/NAMESPACE TENANT/NEW",
-		Short: "Make a namespace of another one, as it is or as its keys were",
-		Long: `Makes a new namespace that has all that another one has, which is used meanwhile. With --revision or --at its keys are as they
-were then, as far as the history goes back; what else there is, such as queues, is as it is now. A key whose lease has ended since is
-left out.`,
+		Short: "Copy a namespace, optionally with its keys from an earlier time",
+		Long: `Copies a namespace to a new one while it stays online. With --revision or --at, the keys are copied
+as of that point, which must be within the retained history. Other data, such as queues, is copied
+in its current state. Keys whose lease has since expired or been revoked are omitted.`,
 		Example: "  $ flotilla backup fork acme/live acme/yesterday --at 40m",
 		PreRunE: cmdline.Both(cmdline.NamespaceArg(0, &o.tenant, &o.namespace), cmdline.NamespaceArg(1, &o.toTenant, &o.toNamespace)),
 	}
-	cmd.Flags().Var(&o.at, "at", "have the keys as they were at this time")
-	cmd.Flags().Uint64Var(&o.revision, "revision", 0, "have the keys as they were at this revision")
+	cmd.Flags().Var(&o.at, "at", "use the keys as of this time")
+	cmd.Flags().Uint64Var(&o.revision, "revision", 0, "use the keys as of this revision")
 	cmd.MarkFlagsMutuallyExclusive("at", "revision")
 	return api.LongAdminCommand(env, cmd, o.run)
 }
 
 func (o *forkOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 	if o.toTenant == o.tenant && o.toNamespace == o.namespace {
-		return exit.Usagef("the fork needs a name of its own: 'backup rewind' brings a namespace back in place")
+		return exit.Usagef("the fork needs a different name: use 'backup rewind' to roll back a namespace in place")
 	}
 	was, next, err := newCarrier(out.Env, client, location{}).Fork(ctx, o.tenant, o.namespace, o.revision, o.at.Time, o.toTenant, o.toNamespace)
 	if err != nil {
 		return err
 	}
 	return out.PrintResult(output.Object{{"tenant", o.toTenant}, {"namespace", o.toNamespace}, {"keys_revision", was}, {"revision", next}},
-		"%s has the keys of %s at revision %d, and goes on at revision %d\n", args[1], args[0], was, next)
+		"%s has the keys of %s at revision %d, and continues at revision %d\n", args[1], args[0], was, next)
 }

@@ -19,7 +19,7 @@ import (
 
 func newListCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list PLACE", Short: "List the backups in a directory or a bucket",
+		Use: "list LOCATION", Short: "List the backups in a directory or a bucket",
 		Example: "  $ flotilla backup list backups",
 	}
 	out, locations := output.Bind(env, cmd), &locationFlags{}
@@ -86,9 +86,9 @@ type verifyOptions struct {
 func newVerifyCommand(env *term.Env) *cobra.Command {
 	o := &verifyOptions{}
 	cmd := &cobra.Command{
-		Use: "verify PLACE", Short: "Read backups, and say which of them can be restored",
-		Long: "Reads all files of a backup, or of all backups at a place, and compares them with their checksums. No node is needed, and no key:\n" +
-			"with --identity it also tries whether that decrypts them.",
+		Use: "verify LOCATION", Short: "Check that backups can be restored",
+		Long: `Verifies the checksums of all files in one backup, or in all backups in LOCATION. This requires
+neither a node nor a private key. With --identity, it also checks that the key decrypts the files.`,
 		Example: "  $ flotilla backup verify backups",
 	}
 	o.out = output.Bind(env, cmd)
@@ -131,26 +131,27 @@ type pruneOptions struct {
 func newPruneCommand(env *term.Env) *cobra.Command {
 	o := &pruneOptions{}
 	cmd := &cobra.Command{
-		Use: "prune PLACE", Short: "Delete the backups that no rule keeps",
-		Long: `Deletes backups of which no --keep-... says that they are kept. The rules hold for each namespace by itself, and for the backups of
-each whole tenant and of the cluster. What a kept backup is restored with stays too: the ones that it goes on with if it is incremental,
-and those of the namespaces if it is of a tenant. So does a folder that somebody has renamed.
+		Use: "prune LOCATION", Short: "Delete backups according to retention rules",
+		Long: `Deletes the backups that no --keep-* rule retains. The rules apply separately to each namespace,
+each tenant and the cluster. Backups that a retained backup depends on are also kept: the bases of
+an incremental backup, and the namespace backups of a tenant backup. Renamed folders are kept too.
 
-It shows first what becomes of each backup, and asks on a terminal, unless --yes is given. What was cut short is deleted after a day.`,
+The command prints its plan first. On a terminal, it asks for confirmation unless --yes is given.
+Unfinished backups are deleted once they are a day old.`,
 		Example: `  $ flotilla backup prune backups --keep-daily 7 --keep-weekly 5 --keep-monthly 12
   $ flotilla backup prune backups --keep-within 30d --dry-run`,
 	}
 	o.out = output.Bind(env, cmd)
 	f := cmd.Flags()
-	f.UintVar(&o.rules.Last, "keep-last", 0, "keep so many of the newest")
-	f.DurationVar(&o.rules.Within, "keep-within", 0, "keep what is at most so much older than the newest, such as 30d")
-	f.UintVar(&o.rules.Hourly, "keep-hourly", 0, "keep the last one of each of so many hours that have any")
-	f.UintVar(&o.rules.Daily, "keep-daily", 0, "keep the last one of each of so many days")
-	f.UintVar(&o.rules.Weekly, "keep-weekly", 0, "keep the last one of each of so many weeks")
-	f.UintVar(&o.rules.Monthly, "keep-monthly", 0, "keep the last one of each of so many months")
-	f.UintVar(&o.rules.Yearly, "keep-yearly", 0, "keep the last one of each of so many years")
-	f.BoolVar(&o.yes, "yes", false, "delete without asking")
-	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be deleted, and delete nothing")
+	f.UintVar(&o.rules.Last, "keep-last", 0, "number of most recent backups to keep")
+	f.DurationVar(&o.rules.Within, "keep-within", 0, "keep backups taken within this duration of the latest one, such as 30d")
+	f.UintVar(&o.rules.Hourly, "keep-hourly", 0, "keep the last backup of each hour, for this many hours that have backups")
+	f.UintVar(&o.rules.Daily, "keep-daily", 0, "keep the last backup of each day, for this many days")
+	f.UintVar(&o.rules.Weekly, "keep-weekly", 0, "keep the last backup of each week, for this many weeks")
+	f.UintVar(&o.rules.Monthly, "keep-monthly", 0, "keep the last backup of each month, for this many months")
+	f.UintVar(&o.rules.Yearly, "keep-yearly", 0, "keep the last backup of each year, for this many years")
+	f.BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show the plan without deleting anything")
 	return cmdline.Command(cmd, o.run)
 }
 
@@ -161,7 +162,7 @@ func (o *pruneOptions) run(ctx context.Context, args []string) error {
 	}
 	plan, err := backup.PlanPrune(ctx, at, o.rules, time.Now())
 	if errors.Is(err, backup.ErrNoRules) {
-		return exit.Usagef("%w: give one or more, such as --keep-daily 7 --keep-weekly 5", err)
+		return exit.Usagef("%w: specify at least one, such as --keep-daily 7 --keep-weekly 5", err)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return exit.Usage(err)
@@ -181,9 +182,9 @@ func (o *pruneOptions) run(ctx context.Context, args []string) error {
 			}
 		}
 	}
-	what := fmt.Sprintf("%d of %d backups, with %s", gone, len(plan), output.Bytes(float64(bytes)))
+	what := fmt.Sprintf("%d of %d backups (%s)", gone, len(plan), output.Bytes(float64(bytes)))
 	if o.dryRun || gone == 0 {
-		o.out.Notef("nothing is deleted; it would be %s", what)
+		o.out.Notef("nothing was deleted; the rules would delete %s", what)
 		return nil
 	}
 	if err := o.out.ConfirmDelete(ctx, o.yes, what); err != nil {

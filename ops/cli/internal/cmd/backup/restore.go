@@ -35,33 +35,30 @@ type restoreOptions struct {
 
 func newRestoreCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "restore PLACE TENANT/NAMESPACE | PLACE TENANT | PLACE --all",
-		Short: "Make a namespace, a tenant or all tenants from a backup",
-		Long: `Makes a namespace that has all that the backup has. There must be none of its
-name, or an empty one. It is there once all is restored, and nobody sees a part
-of it.
+		Use:   "restore LOCATION TENANT/NAMESPACE | LOCATION TENANT | LOCATION --all",
+		Short: "Restore a namespace, a tenant or all tenants from a backup",
+		Long: `Restores a backup to a namespace that is empty or does not exist. The namespace becomes visible only
+when the restore is complete.
 
-PLACE is the address of a backup, or that of some, of which the newest one is
-restored. Leases have their whole TTL again. Revisions and fencing tokens go on
-above all that were given out since the backup, and watches from before are told
-to start over.
+LOCATION is a single backup, or a directory or bucket whose latest backup is used. Leases restart
+with their full TTL. Revisions and fencing tokens continue above any issued since the backup, and
+existing watches must start over.
 
-A tenant gets its namespaces, plan, limits and issuers, and its API keys work
-again. There must be none of its name, or one without data. It is let in once
-all of it is restored. With --all, so is each tenant of the cluster that was
-backed up, and operators' credentials work again. If the command ends before,
-run it again: it goes on with what is missing. It takes an owner's credential.`,
+Restoring a tenant restores its namespaces, plan, limits, issuers and API keys, and requires an
+owner credential. The tenant must not exist or must have no data, and gets access once it is fully
+restored. --all restores every tenant in a cluster backup, and the operator credentials. If the
+command is interrupted, run it again to resume.`,
 		Example: `  $ flotilla backup restore backups/acme.live.20261220T114231Z acme/live
   $ flotilla backup restore backups acme
   $ flotilla backup restore backups --all --api-keys new`,
 	}
 	r := &restoreOptions{env: env, admin: api.BindAdmin(env, cmd), apiKeys: "keep"}
 	cmd.Args = setArgs(&r.all)
-	cmd.Flags().Var(&r.at, "at", "restore the keys as they were at this time, between two backups in PLACE, and the rest from the earlier one")
-	cmd.Flags().StringVar(&r.from, "from", "", "the TENANT/NAMESPACE, or TENANT, to restore, if PLACE has backups of several; default the one to make")
+	cmd.Flags().Var(&r.at, "at", "restore keys as of this time, between two backups in LOCATION; other data comes from the earlier backup")
+	cmd.Flags().StringVar(&r.from, "from", "", "source TENANT/NAMESPACE or TENANT, if LOCATION contains several (default: same as the destination)")
 	cmd.Flags().BoolVar(&r.all, "all", false, "restore all tenants of a cluster")
-	cmd.Flags().StringVar(&r.apiKeys, "api-keys", r.apiKeys, "of tenants: keep has the API keys work again, new makes one for each instead, and restores no operators")
-	cmd.Flags().BoolVar(&r.yes, "yes", false, "replace tenants that have no data without asking")
+	cmd.Flags().StringVar(&r.apiKeys, "api-keys", r.apiKeys, "for tenants: keep restores the API keys; new creates one key per tenant and restores no operators")
+	cmd.Flags().BoolVar(&r.yes, "yes", false, "replace empty tenants without confirmation")
 	cmd.MarkFlagsMutuallyExclusive("all", "at")
 	cmd.MarkFlagsMutuallyExclusive("all", "from")
 	r.locations.bindReading(cmd.Flags())
@@ -117,7 +114,7 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 	}
 	return r.admin.Out.PrintResult(output.Object{
 		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"time", &point.Time}, // a pointer keeps the nanoseconds
-	}, "%s is as %s/%s was at %s, and goes on at revision %d\n",
+	}, "restored %s from %s/%s as of %s; it continues at revision %d\n",
 		name, point.Before.Tenant, point.Before.Namespace, point.Time.Format(time.RFC3339), revision)
 }
 
@@ -134,7 +131,7 @@ func (r *restoreOptions) fromSets(ctx context.Context, place location, list []ba
 	if !packed {
 		member, err := backup.Within(ctx, place, &list[0], tenant, namespace)
 		if err != nil {
-			return nil, exit.Usagef("%w: name one that it has with --from", err)
+			return nil, exit.Usagef("%w: use --from to select a namespace in the backup", err)
 		}
 		return []backup.Found{*member}, nil
 	}
@@ -144,7 +141,7 @@ func (r *restoreOptions) fromSets(ctx context.Context, place location, list []ba
 	}
 	found = append(found, slices.DeleteFunc(list, func(b backup.Found) bool { return b.Err != nil || b.Tenant != tenant || b.Namespace != namespace })...)
 	if len(found) == 0 {
-		return nil, exit.Usagef("there is no backup of %s: name the namespace to restore with --from", from)
+		return nil, exit.Usagef("no backup of %s found: select the source namespace with --from", from)
 	}
 	return found, nil
 }
@@ -173,7 +170,7 @@ func choosePoint(list []backup.Found, path, namespace string, at time.Time) (bac
 		if more := len(names) - namesShown; more > 0 {
 			names = append(names[:namesShown], fmt.Sprintf("and %d more", more))
 		}
-		return backup.Point{}, exit.Usagef("%s has %d backups, and none of %s: name one, or its namespace with --from: %s",
+		return backup.Point{}, exit.Usagef("%s has %d backups, but none of %s: specify a backup, or select a namespace with --from: %s",
 			path, len(list), namespace, strings.Join(names, ", "))
 	}
 	if at.IsZero() {
@@ -198,13 +195,13 @@ func (p *locationFlags) findSet(ctx context.Context, env *term.Env, address, ten
 		for i, folder := range several.Newest {
 			paths[i] = term.ShellQuote(at.path(folder))
 		}
-		return at, nil, exit.Usagef("%d clusters have backed up to %s: name the backup to restore instead, such as the newest of each: %s",
+		return at, nil, exit.Usagef("%d clusters have backed up to %s: specify which backup to restore; the latest of each cluster are: %s",
 			len(paths), address, strings.Join(paths, ", "))
 	}
 	if !errors.Is(err, backup.ErrNoBackup) {
 		return at, set, err
 	}
-	none := exit.Usagef("%s: %w; for a single namespace, write TENANT/NAMESPACE", address, err)
+	none := exit.Usagef("%s: %w; for a single namespace, specify TENANT/NAMESPACE", address, err)
 	at, list, err := p.find(ctx, address)
 	switch {
 	case err != nil:
@@ -232,16 +229,16 @@ var (
 	// errNotRestored means that the user declined the prompt.
 	errNotRestored = errors.New("nothing was restored")
 	// errRestoredBefore means that an earlier run completed the restore.
-	errRestoredBefore = errors.New("all of it was restored from this backup before, and is used since: what is to be as it was then has to be deleted first")
+	errRestoredBefore = errors.New("this backup was already restored, and the tenants have been in use since: to restore a tenant again, delete it first")
 )
 
 // tenants restores one tenant, or all tenants if tenant is "".
 func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) error {
 	switch {
 	case r.apiKeys != "keep" && r.apiKeys != "new":
-		return exit.Usagef("--api-keys is %q, and takes keep or new", r.apiKeys)
+		return exit.Usagef("invalid --api-keys %q: expected keep or new", r.apiKeys)
 	case !r.at.IsZero():
-		return exit.Usagef("--at is for a single namespace: write TENANT/NAMESPACE")
+		return exit.Usagef("--at requires a single namespace: specify TENANT/NAMESPACE")
 	}
 	newKeys := r.apiKeys == "new"
 	place, set, err := r.locations.findSet(ctx, r.env, address, cmp.Or(r.from, tenant))
@@ -249,7 +246,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 		return err
 	}
 	if len(set.Missing) > 0 {
-		r.env.Notef("the backup lacks what could not be backed up then: %s", strings.Join(set.Missing, ", "))
+		r.env.Notef("the backup is incomplete, and does not contain: %s", strings.Join(set.Missing, ", "))
 	}
 	client, err := r.admin.Connect()
 	if err != nil {
@@ -266,9 +263,9 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 		return errRestoredBefore
 	}
 	if done := found - len(plans); done > 0 {
-		term.Writef(r.env.Err, "%d tenants are there since an earlier run, and stay as they are\n", done)
+		term.Writef(r.env.Err, "skipping %d tenants that an earlier run restored\n", done)
 	}
-	if replaced := printPlans(r.env, plans); replaced > 0 && !r.yes && r.env.Declines(ctx, "Go on? (--yes goes on without asking)", false) {
+	if replaced := printPlans(r.env, plans); replaced > 0 && !r.yes && r.env.Declines(ctx, "Continue? (--yes skips this question)", false) {
 		return errNotRestored
 	}
 	if r.all && !newKeys {
@@ -277,7 +274,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 			return err
 		}
 		if len(taken) > 0 {
-			r.env.Notef("there are other operators of these names, which stay: %s", strings.Join(taken, ", "))
+			r.env.Notef("skipped these operators because their names are already in use: %s", strings.Join(taken, ", "))
 		}
 	}
 	restored := newRestoredList(r.env, r.admin.Out.JSON, newKeys, plans)
@@ -309,10 +306,10 @@ func printPlans(env *term.Env, plans []*backup.TenantPlan) (replaced int) {
 		shown++
 		text := fmt.Sprintf("restoring %s as of %s, %d namespaces", plan.Tenant, plan.Set.Time.Format(time.RFC3339), plan.Missing())
 		if done := len(plan.Restored); done > 0 {
-			text += fmt.Sprintf("; %d are there since an earlier run", done)
+			text += fmt.Sprintf("; %d were restored by an earlier run", done)
 		}
 		if plan.Replaces {
-			text += ", in place of the tenant of this name, which has no data: its plan, limits and issuers go, its API keys stay"
+			text += ", replacing the empty tenant with this name: its plan, limits and issuers are overwritten, and its API keys are kept"
 		}
 		term.Writeln(env.Err, text)
 	}
@@ -339,7 +336,7 @@ func newRestoredList(env *term.Env, asJSON, newKeys bool, plans []*backup.Tenant
 		l.widest, l.times[plan.Tenant] = max(l.widest, len(plan.Tenant)), plan.Set.Time
 	}
 	if newKeys && !asJSON && len(plans) > 0 {
-		term.Writeln(env.Err, "This is the only time that the keys are shown:")
+		term.Writeln(env.Err, "Save these API keys. They are shown only once:")
 	}
 	return l
 }

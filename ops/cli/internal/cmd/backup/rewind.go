@@ -32,28 +32,27 @@ type rewindOptions struct {
 func newRewindCommand(env *term.Env) *cobra.Command {
 	o := &rewindOptions{env: env}
 	cmd := &cobra.Command{
-		Use:   "rewind TENANT/NAMESPACE [PLACE]",
-		Short: "Bring a namespace back to a moment, in place, while it is used",
-		Long: `Brings the keys of a namespace back to a moment of its own history, or of its
-backups at PLACE. Without --at or --revision that is the newest backup.
+		Use:   "rewind TENANT/NAMESPACE [LOCATION]",
+		Short: "Roll back a live namespace to an earlier point in time",
+		Long: `Rolls back a namespace's keys in place, using its own history or its backups in LOCATION. Without
+--at or --revision, it uses the latest backup.
 
-Its callers stay connected, and see all of it change in one step. Every key
-gets a new revision, and watches are told to start over. What was written since
-the moment is deleted, and so is the history: make a backup first.
+Clients stay connected, and see the change atomically. Every key gets a new revision, and watches
+must start over. All later writes and the history are deleted, so take a backup first.
 
-The command first prints the moment, the source and what will be lost. On a
-terminal it asks for confirmation, unless --yes is given. If it ends early,
-either nothing or everything has changed: run it again. A repeated --at or
---revision changes nothing. It needs an owner's credential.`,
+The command first prints the target time, the source and what will be lost. On a terminal, it asks
+for confirmation unless --yes is given. If it is interrupted, either nothing or everything has
+changed: run it again. Repeating the same --at or --revision changes nothing. Requires an owner
+credential.`,
 		Example: `  $ flotilla backup rewind acme/live --at 3m
   $ flotilla backup rewind acme/live backups --at 2h --or-earlier`,
 		PreRunE: cmdline.NamespaceArg(0, &o.rewind.Tenant, &o.rewind.Namespace),
 	}
 	o.admin, o.yes = api.BindAdmin(env, cmd), cmdline.BindYes(cmd)
-	cmd.Flags().Var(&o.at, "at", "have the keys as they were at this time")
-	cmd.Flags().Uint64Var(&o.rewind.Revision, "revision", 0, "have the keys as they were at this revision of its own history")
-	cmd.Flags().BoolVar(&o.rewind.OrEarlier, "or-earlier", false, "take the last backup before --at if no history has that time")
-	cmd.Flags().BoolVar(&o.rewind.Again, "again", false, "rewind even if the last rewind was to the same moment")
+	cmd.Flags().Var(&o.at, "at", "use the keys as of this time")
+	cmd.Flags().Uint64Var(&o.rewind.Revision, "revision", 0, "use the keys as of this revision in the namespace's own history")
+	cmd.Flags().BoolVar(&o.rewind.OrEarlier, "or-earlier", false, "use the last backup before --at if no history covers that time")
+	cmd.Flags().BoolVar(&o.rewind.Again, "again", false, "rewind even if the last rewind was to the same point")
 	config.OnCommandLine(cmd.Flags(), "again")
 	cmd.MarkFlagsMutuallyExclusive("at", "revision")
 	o.locations.bindReading(cmd.Flags())
@@ -70,7 +69,7 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 			return err
 		}
 	case w.At.IsZero() && w.Revision == 0:
-		return exit.Usagef("name the moment with --at or --revision, or a place with backups")
+		return exit.Usagef("specify --at, --revision or a backup location")
 	}
 	client, err := o.admin.Connect()
 	if err != nil {
@@ -97,7 +96,7 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 	if done.Point != nil {
 		response, source = append(response, output.Object{{"time", &done.Point.Time}}...), "its backups, as of "+done.Point.Time.Format(time.RFC3339)
 	}
-	return out.PrintResult(response, "%s has its keys of revision %d from %s, and goes on at revision %d\n", args[0], done.Was, source, done.GoesOn)
+	return out.PrintResult(response, "rewound %s to its keys at revision %d from %s; it continues at revision %d\n", args[0], done.Was, source, done.GoesOn)
 }
 
 // describeRewind describes the target time and the source of a rewind, and what will be lost.

@@ -47,15 +47,15 @@ func NewCommand(env *term.Env) *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use:   "bench [WORKLOAD...]",
-		Short: "Measure the rate and latency of a running cluster",
-		Long: `Runs workloads one after the other, all of them unless some are named, in a
-scratch namespace that it deletes at the end. One operation is:
+		Short: "Measure the throughput and latency of a running cluster",
+		Long: `Runs the given workloads in sequence, or all workloads by default. It uses a scratch namespace,
+which it deletes afterwards. Each workload repeats one operation:
 
 ` + list.String() + `
-On a terminal it draws rate and latency each second; elsewhere it prints a line
-on stderr. Without --rate it takes all that the cluster and the tenant's limits
-give, which other users feel. No call is tried again: those that fail or are
-refused are counted apart. It ends with 1 if any failed, or none succeeded.`,
+Every second, it plots throughput and latency on a terminal, or otherwise prints a line to stderr.
+Without --rate, it runs as fast as the cluster and the tenant's limits allow, which affects other
+users. Calls are not retried, and failed and rejected calls are counted separately. The exit code is
+1 if any call failed or none succeeded.`,
 		Example: `  $ flotilla bench
   $ flotilla bench put get --callers 256 --duration 30s
   $ flotilla bench txn --rate 2000 -o json`,
@@ -66,11 +66,11 @@ refused are counted apart. It ends with 1 if any failed, or none succeeded.`,
 	}
 	f := cmd.Flags()
 	o.out = output.Bind(env, cmd)
-	f.IntVar(&o.Callers, "callers", 64, "how many call at the same time")
-	f.DurationVar(&o.Duration, "duration", 10*time.Second, "for how long each workload runs")
-	f.IntVar(&o.Keys, "keys", 10_000, "among how many keys put, get, put-get and range choose")
+	f.IntVar(&o.Callers, "callers", 64, "number of concurrent callers")
+	f.DurationVar(&o.Duration, "duration", 10*time.Second, "duration of each workload")
+	f.IntVar(&o.Keys, "keys", 10_000, "number of keys that put, get, put-get and range use")
 	f.IntVar(&o.ValueBytes, "value-bytes", 256, "size of values and messages")
-	f.Float64Var(&o.Rate, "rate", 0, "operations a second, whose latency then counts from when they were due (default: as many as are answered)")
+	f.Float64Var(&o.Rate, "rate", 0, "operations per second; latency is then measured from each scheduled start (default: unlimited)")
 	config.OnCommandLine(f, "callers", "duration", "keys", "value-bytes", "rate")
 	return api.ClientCommand(env, cmd, o.run)
 }
@@ -84,7 +84,7 @@ func workloadsOf(names []string) (chosen []bench.Workload, err error) {
 	for name := range strings.SplitSeq(strings.Join(names, ","), ",") {
 		i := slices.IndexFunc(all, func(w bench.Workload) bool { return w.Name == name })
 		if i < 0 {
-			return nil, exit.Usagef("there is no workload %q: 'flotilla bench --help' lists them", name)
+			return nil, exit.Usagef("unknown workload %q: see 'flotilla bench --help'", name)
 		}
 		chosen = append(chosen, all[i])
 	}
@@ -169,13 +169,13 @@ func (o *benchOptions) print(env *term.Env, results []workloadResult) error {
 			t := m.Troubles[reason]
 			troubles = append(troubles, output.Object{{"reason", reason}, {"count", t.Count}, {"first", exit.Describe(t.First)}})
 			if t.Refusal {
-				notes = append(notes, fmt.Sprintf("%s: %d refused, so this measures the tenant's limit and not the cluster: %s", m.name, t.Count, exit.Describe(t.First)))
+				notes = append(notes, fmt.Sprintf("%s: %d rejected, so this measures the tenant's limit and not the cluster: %s", m.name, t.Count, exit.Describe(t.First)))
 			} else {
-				notes = append(notes, fmt.Sprintf("%s: %d failed (%s), the first with: %s", m.name, t.Count, reason, exit.Describe(t.First)))
+				notes = append(notes, fmt.Sprintf("%s: %d failed (%s); first error: %s", m.name, t.Count, reason, exit.Describe(t.First)))
 			}
 		}
 		if m.Missed > 0 {
-			notes = append(notes, fmt.Sprintf("%s: %d were due and never begun, as all callers were busy: give more --callers or a lower --rate", m.name, m.Missed))
+			notes = append(notes, fmt.Sprintf("%s: %d operations were skipped because all callers were busy: raise --callers or lower --rate", m.name, m.Missed))
 		}
 		row := []string{m.name, fmt.Sprintf("%.0f", m.Rate())}
 		shown := output.Object{{"workload", m.name}, {"callers", o.Callers}, {"seconds", math.Round(m.Elapsed.Seconds()*1000) / 1000}, {"per_second", math.Round(m.Rate()*10) / 10}}
@@ -228,7 +228,7 @@ func (p *benchPlot) add(s bench.Sample) {
 }
 
 func (p *benchPlot) line() string {
-	return fmt.Sprintf("%s of %s: %.0f/s, p50 %.2f ms, p99 %.2f ms, %d refused, %d failed", p.elapsed.Round(time.Second), p.duration,
+	return fmt.Sprintf("%s of %s: %.0f/s, p50 %.2f ms, p99 %.2f ms, %d rejected, %d failed", p.elapsed.Round(time.Second), p.duration,
 		p.last.Rate(), milliseconds(p.last.P50), milliseconds(p.last.P99), p.last.Refused, p.last.Failed)
 }
 
@@ -242,7 +242,7 @@ func (p *benchPlot) draw(out io.Writer) {
 		return asciigraph.PlotMany(series, append(more,
 			asciigraph.Height(min(max((rows-textRows)/2, 2), 12)), asciigraph.Width(max(width, 2)), asciigraph.LowerBound(0), asciigraph.Precision(precision))...)
 	}
-	fmt.Fprintf(out, "\x1b[H\x1b[2J%s\n%s\n\noperations a second\n%s\n\nlatency in ms: %sp50%s and %sp99%s\n%s\n", p.title, p.line(), plot(0, [][]float64{p.rates}),
+	fmt.Fprintf(out, "\x1b[H\x1b[2J%s\n%s\n\noperations per second\n%s\n\nlatency in ms: %sp50%s and %sp99%s\n%s\n", p.title, p.line(), plot(0, [][]float64{p.rates}),
 		asciigraph.Green, asciigraph.Default, asciigraph.Red, asciigraph.Default,
 		plot(1, [][]float64{p.p50, p.p99}, asciigraph.SeriesColors(asciigraph.Green, asciigraph.Red)))
 }

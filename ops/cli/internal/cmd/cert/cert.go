@@ -19,7 +19,7 @@ import (
 
 // NewCommand returns `flotilla cert`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("cert", "Make certificates for TLS",
+	return cmdline.Group("cert", "Create and renew TLS certificates",
 		newCACommand(env), newNodeCommand(env), newClientCommand(env), newRenewCommand(env))
 }
 
@@ -48,17 +48,17 @@ func (o *certOptions) withAuthority(run func(*cobra.Command, *cert.Authority, []
 }
 
 func (o *certOptions) bind(cmd *cobra.Command, valid time.Duration) {
-	cmd.Flags().StringVar(&o.dir, "dir", "certs", "directory of the authority and of what it vouches for")
-	cmd.Flags().DurationVar(&o.valid, "valid", valid, "how long it is good for")
+	cmd.Flags().StringVar(&o.dir, "dir", "certs", "directory for the CA and the certificates that it signs")
+	cmd.Flags().DurationVar(&o.valid, "valid", valid, "validity period")
 }
 
 func newCACommand(env *term.Env) *cobra.Command {
 	opts := &certOptions{}
 	cmd := &cobra.Command{
 		Use:   "ca",
-		Short: "Make an authority of your own",
-		Long: `Makes the authority that vouches for the certificates of nodes and clients.
-Keep its key away from both: who has it can pass for either.`,
+		Short: "Create a certificate authority (CA)",
+		Long: `Creates a CA that signs node and client certificates. Do not copy its private key to nodes or
+clients: anyone who has the key can impersonate both.`,
 		Example: "  $ flotilla cert ca",
 		RunE: func(*cobra.Command, []string) error {
 			return printFiles(env)(cert.NewAuthority(opts.dir, opts.valid, time.Now))
@@ -73,12 +73,11 @@ func newNodeCommand(env *term.Env) *cobra.Command {
 	var renew bool
 	cmd := &cobra.Command{
 		Use:   "node NAME",
-		Short: "Make a node's certificate",
-		Long: `Makes the certificate that a node shows to its clients and to other nodes, good
-for the hosts that it is reached under.
+		Short: "Create a node certificate",
+		Long: `Creates the certificate that a node presents to clients and other nodes. It is valid for --host.
 
-A certificate that was copied to its node is renewed with --renew, and copied
-there again: the node takes it up without a restart.`,
+To renew a certificate, use --renew and copy it to the node again. The node reloads it without a
+restart.`,
 		Example: "  $ flotilla cert node n1 --host n1.example.com,10.0.0.1\n  $ flotilla cert node n1 --renew",
 		RunE: opts.withAuthority(func(cmd *cobra.Command, authority *cert.Authority, args []string) error {
 			if !renew {
@@ -91,8 +90,8 @@ there again: the node takes it up without a restart.`,
 		}),
 	}
 	opts.bind(cmd, certValidDefault)
-	cmd.Flags().StringSliceVar(&opts.hosts, hostFlag, []string{"localhost", "127.0.0.1", "::1"}, "DNS names and IP addresses, by comma")
-	cmd.Flags().BoolVar(&renew, "renew", false, "replace the certificate that there is, for the same key and, without --host, the same hosts")
+	cmd.Flags().StringSliceVar(&opts.hosts, hostFlag, []string{"localhost", "127.0.0.1", "::1"}, "comma-separated DNS names and IP addresses")
+	cmd.Flags().BoolVar(&renew, "renew", false, "replace the existing certificate, keeping its key and, unless --host is given, its hosts")
 	return cmd
 }
 
@@ -101,9 +100,8 @@ func newRenewCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "renew",
 		Short: "Renew the certificates of all nodes",
-		Long: `Replaces the certificate of each node in the directory with a new one for the
-same key and hosts, and prints their files. Copy each to its node, which takes
-it up without a restart.`,
+		Long: `Renews every node certificate in the directory with the same key and hosts, and prints the file
+names. Copy each file to its node, which reloads it without a restart.`,
 		Example: "  $ flotilla cert renew\n  $ flotilla cert renew --dir certs --valid 90d",
 		RunE: opts.withAuthority(func(_ *cobra.Command, authority *cert.Authority, _ []string) error {
 			return runRenew(env, opts, authority)
@@ -119,7 +117,7 @@ func runRenew(env *term.Env, opts *certOptions, authority *cert.Authority) error
 		return err
 	}
 	if len(names) == 0 {
-		return fmt.Errorf("%s has no certificate of a node: name another --dir, or make one with 'flotilla cert node'", opts.dir)
+		return fmt.Errorf("no node certificates found in %s: use a different --dir, or create one with 'flotilla cert node'", opts.dir)
 	}
 	var errs []error
 	for _, name := range names { // continue after a failure, so that the others do not expire
@@ -137,31 +135,29 @@ func newClientCommand(env *term.Env) *cobra.Command {
 	var tenant, namespace string
 	cmd := &cobra.Command{
 		Use:   "client KEY-ID",
-		Short: "Make a client's certificate",
-		Long: `Makes a certificate by which a client of the API or the etcd v3 API acts under an
-API key, without showing the key. It ends with the key: revoke it, and the
-certificate is good for nothing. With --tenant it is good for that tenant's key
-alone; the namespace is the one that is the client's etcd.
+		Short: "Create a client certificate",
+		Long: `Creates a certificate that authenticates a client of the API or the etcd v3 API as an API key,
+without sending the key. Revoking the key invalidates the certificate. With --tenant, it is valid
+only for that tenant's key, and --namespace selects the namespace for etcd clients.
 
-In place of a key's id it also takes the name of a user of the etcd v3 API, or a
-common name that --etcd-operators gives to an operator.`,
+KEY-ID can also be an etcd user name, or a common name that --etcd-operators maps to an operator.`,
 		Example: "  $ flotilla key list\n  $ flotilla cert client 4tqx3rcixptkeotw\n  $ flotilla cert client 4tqx3rcixptkeotw --tenant acme --namespace staging",
 		RunE: opts.withAuthority(func(cmd *cobra.Command, authority *cert.Authority, args []string) error {
 			user := ""
 			if tenant != "" {
 				user = tenant + "/" + namespace + "/" + args[0]
 				if _, err := intercept.ParseUser(user); err != nil {
-					return exit.Usagef("%q is no tenant, namespace and API key id", user)
+					return exit.Usagef("invalid tenant, namespace or API key ID in %q", user)
 				}
 			} else if cmd.Flags().Changed("namespace") {
-				return exit.Usagef("--namespace needs --tenant")
+				return exit.Usagef("--namespace requires --tenant")
 			}
 			return printFiles(env)(authority.Client(args[0], user, opts.valid))
 		}),
 	}
 	opts.bind(cmd, certValidDefault)
-	cmd.Flags().StringVar(&tenant, "tenant", "", "the key's tenant")
-	cmd.Flags().StringVarP(&namespace, "namespace", "n", tenancy.DefaultNamespace, "the namespace that is the client's etcd")
+	cmd.Flags().StringVar(&tenant, "tenant", "", "tenant that owns the key")
+	cmd.Flags().StringVarP(&namespace, "namespace", "n", tenancy.DefaultNamespace, "namespace to use for etcd requests")
 	return cmd
 }
 
@@ -169,7 +165,7 @@ common name that --etcd-operators gives to an operator.`,
 func printFiles(env *term.Env) func(cert.Files, error) error {
 	return func(files cert.Files, err error) error {
 		if errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("%w: nothing is overwritten; take another name or --dir, renew a node's with --renew, or move it away", err)
+			return fmt.Errorf("%w: existing files are not overwritten; use a different name or --dir, renew a node certificate with --renew, or move the file", err)
 		}
 		if err != nil {
 			return err

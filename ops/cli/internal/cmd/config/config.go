@@ -21,7 +21,7 @@ import (
 
 // NewCommand returns `flotilla config`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("config", "Publish configuration documents, and roll them out",
+	return cmdline.Group("config", "Publish and roll out configuration documents",
 		newPublishCommand(env), newEditCommand(env), newGetCommand(env), newListCommand(env), newHistoryCommand(env),
 		newDiffCommand(env), newRollbackCommand(env), newRolloutCommand(env), newWatchCommand(env), newRunCommand(env), newDeleteCommand(env))
 }
@@ -63,11 +63,11 @@ func newGetCommand(env *term.Env) *cobra.Command {
 	var version uint64
 	cmd := &cobra.Command{
 		Use: "get NAME", Short: "Print a document",
-		Long:    "Prints a document as it was published. In JSON it is told with what is known of the version.",
+		Long:    "Prints a document exactly as it was published. -o json includes the version's metadata.",
 		Example: "  $ flotilla config get limits\n  $ flotilla config get limits --version 3 -o json",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().Uint64Var(&version, "version", 0, "which version; 0 is the one that is served")
+	cmd.Flags().Uint64Var(&version, "version", 0, "version to print; 0 means the version being served")
 	config.OnCommandLine(cmd.Flags(), "version")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		found, _, err := ns.Configs.Get(ctx, args[0], version)
@@ -103,11 +103,11 @@ type historyOptions struct {
 func newHistoryCommand(env *term.Env) *cobra.Command {
 	o := &historyOptions{}
 	cmd := &cobra.Command{
-		Use: "history NAME", Short: "List the versions of a document, the newest first",
+		Use: "history NAME", Short: "List the versions of a document, newest first",
 		Example: "  $ flotilla config history limits",
 	}
 	o.out = output.Bind(env, cmd)
-	cmd.Flags().IntVar(&o.count, "count", 20, "how many; 0 is all")
+	cmd.Flags().IntVar(&o.count, "count", 20, "maximum number of versions; 0 lists all")
 	config.OnCommandLine(cmd.Flags(), "count")
 	return api.NamespaceCommand(env, cmd, o.run)
 }
@@ -136,7 +136,7 @@ func (o *historyOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 		}
 	}
 	if len(rows) == 0 {
-		return exit.NotFoundf("there is no configuration document %q", args[0])
+		return exit.NotFoundf("configuration document %q not found", args[0])
 	}
 	if o.out.JSON {
 		return nil
@@ -147,7 +147,7 @@ func (o *historyOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 func parseVersion(arg string) (uint64, error) {
 	version, err := strconv.ParseUint(arg, 10, 64)
 	if err != nil || version == 0 {
-		return 0, fmt.Errorf("%q is no version: take a number of `flotilla config history`", arg)
+		return 0, fmt.Errorf("invalid version %q: see `flotilla config history`", arg)
 	}
 	return version, nil
 }
@@ -155,8 +155,8 @@ func parseVersion(arg string) (uint64, error) {
 func newDiffCommand(env *term.Env) *cobra.Command {
 	var from, to uint64
 	return api.NamespaceCommand(env, &cobra.Command{
-		Use: "diff NAME [FROM [TO]]", Short: "Print what has changed between two versions",
-		Long:    "Prints what has changed from one version to another; by default in the newest one.",
+		Use: "diff NAME [FROM [TO]]", Short: "Show the changes between two versions",
+		Long:    "Shows the changes between two versions. By default, it shows the changes in the latest version.",
 		Example: "  $ flotilla config diff limits\n  $ flotilla config diff limits 3 7",
 		PreRunE: cmdline.Both(cmdline.Arg(1, &from, parseVersion), cmdline.Arg(2, &to, parseVersion)),
 	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
@@ -194,19 +194,19 @@ func newWatchCommand(env *term.Env) *cobra.Command {
 	serve := &flotilla.ServeOptions{}
 	var count int
 	cmd := &cobra.Command{
-		Use: "watch NAME", Short: "Print a document, and each version that is served from then on",
+		Use: "watch NAME", Short: "Print a document whenever the served version changes",
 		Example: "  $ flotilla config watch limits -o json",
 	}
 	out := output.Bind(env, cmd)
 	f := cmd.Flags()
-	f.StringVar(&serve.Subject, "subject", "", "as whom to ask, which rollouts by percentage go by")
-	f.StringToStringVar(&serve.Labels, "label", nil, "with which labels, as name=value")
-	f.IntVar(&count, "count", 0, "end after so many versions; 0 is never")
+	f.StringVar(&serve.Subject, "subject", "", "client identity for percentage rollouts")
+	f.StringToStringVar(&serve.Labels, "label", nil, "client labels for rollouts, as name=value")
+	f.IntVar(&count, "count", 0, "exit after this many versions; 0 means no limit")
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		return output.Follow(ctx, ns.Configs.Observe(ctx, args[:1], serve), uint64(count), func(served map[string]*flotilla.ConfigVersion) error {
 			version := served[args[0]]
 			if version == nil {
-				env.Notef("there is no configuration document %q", args[0])
+				env.Notef("configuration document %q not found", args[0])
 				return nil
 			}
 			return printVersion(out, version)
@@ -216,13 +216,13 @@ func newWatchCommand(env *term.Env) *cobra.Command {
 
 func newDeleteCommand(env *term.Env) *cobra.Command {
 	return api.DeleteCommand(env, &cobra.Command{
-		Use: "delete NAME", Short: "Remove a document with all its versions",
-		Long:    "Removes a document with all its versions. On a terminal it asks first, unless --yes is given.",
+		Use: "delete NAME", Short: "Delete a document and all its versions",
+		Long:    "Deletes a document and all its versions. On a terminal, it asks first unless --yes is given.",
 		Example: "  $ flotilla config delete limits",
 	}, "the document %q with all its versions", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		deleted, err := ns.Configs.Delete(ctx, args[0])
 		if err == nil && !deleted {
-			err = exit.NotFoundf("there is no configuration document %q", args[0])
+			err = exit.NotFoundf("configuration document %q not found", args[0])
 		}
 		return err
 	})

@@ -38,22 +38,22 @@ func newPublishCommand(env *term.Env) *cobra.Command {
 	o := &publishOptions{env: env}
 	cmd := &cobra.Command{
 		Use: "publish NAME FILE", Short: "Publish a new version of a document",
-		Long: `Publishes a file as a new version of a document, and prints the version's number. With "-" it is
-read from the input. What it is goes by the end of the file's name, or --type; else it is JSON.
+		Long: `Publishes FILE as a new version of a document, and prints the version number. Use "-" to read stdin.
+The content type comes from --type or the file extension, and defaults to JSON.
 
-With --replaces-rollout the new version keeps the percentage and the labels of that rollout. --percent
-and --label each change their part, and --promote serves the version to everybody.`,
-		Example: `  $ flotilla config publish limits limits.yaml --comment 'more for the sale'
+With --replaces-rollout, the new version keeps that rollout's percentage and labels. --percent and
+--label override them individually, and --promote serves the version to all clients.`,
+		Example: `  $ flotilla config publish limits limits.yaml --comment 'raise limits for the sale'
   $ flotilla config publish limits limits.yaml --schema limits.schema.json
   $ flotilla config publish limits limits.yaml --percent 10`,
 		PreRunE: o.parse,
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.ContentType, "type", "", "what it is: json, yaml, toml, or a content type such as text/plain")
-	f.StringVarP(&o.Comment, "comment", "m", "", "why, for those who read the history")
-	f.Uint64Var(&o.expect, "expect", 0, "only if this is the newest version; 0 is a document that does not exist")
+	f.StringVar(&o.ContentType, "type", "", "document type: json, yaml, toml, or a content type such as text/plain")
+	f.StringVarP(&o.Comment, "comment", "m", "", "comment to record in the history")
+	f.Uint64Var(&o.expect, "expect", 0, "publish only if this is the latest version; 0 requires that the document does not exist")
 	f.StringVar(&o.schemaFile, "schema", "", "file with a JSON Schema that this version and all later ones must satisfy")
-	f.BoolVar(&o.noSchema, "no-schema", false, "forget the document's schema")
+	f.BoolVar(&o.noSchema, "no-schema", false, "remove the document's schema")
 	bindReplacing(f, &o.PublishOptions)
 	o.rollout.bind(f)
 	cmd.MarkFlagsMutuallyExclusive("schema", "no-schema")
@@ -76,7 +76,7 @@ func (o *publishOptions) parse(cmd *cobra.Command, args []string) (err error) {
 			return exit.Usagef("--schema: %w", err)
 		}
 		if len(bytes.TrimSpace(schema)) == 0 {
-			return exit.Usagef("--schema: %s is empty: --no-schema forgets the document's schema", o.schemaFile)
+			return exit.Usagef("--schema: %s is empty: use --no-schema to remove the document's schema", o.schemaFile)
 		}
 		o.Schema = new(string(schema))
 	}
@@ -97,8 +97,8 @@ func (o *publishOptions) run(ctx context.Context, ns *flotilla.Namespace, args [
 }
 
 func bindReplacing(f *pflag.FlagSet, publish *flotilla.PublishOptions) {
-	f.Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "the version that is being rolled out; the new one replaces it, for the same callers")
-	f.BoolVar(&publish.Promote, "promote", false, "with --replaces-rollout: serve the new version to everybody, and end the rollout")
+	f.Uint64Var(&publish.ReplacesRollout, "replaces-rollout", 0, "replace this version in its ongoing rollout, for the same clients")
+	f.BoolVar(&publish.Promote, "promote", false, "with --replaces-rollout: serve the new version to all clients, and end the rollout")
 	config.OnCommandLine(f, "promote")
 }
 
@@ -136,13 +136,16 @@ type rollbackOptions struct {
 func newRollbackCommand(env *term.Env) *cobra.Command {
 	o := &rollbackOptions{env: env}
 	cmd := &cobra.Command{
-		Use: "rollback NAME [VERSION]", Short: "Publish an earlier version again",
-		Long:    "Publishes an earlier version again, as a new one, and prints its number. By default it is the one\nthat was served before the present one. If that comes of a rollback itself, it is the one before the version that it\nrepeats: a second rollback goes further back, and not to what the first one has replaced.",
+		Use: "rollback NAME [VERSION]", Short: "Roll back to an earlier version",
+		Long: `Republishes an earlier version as a new version, and prints its number. The default is the
+previously served version. If the current version is itself a rollback, the default is the version
+before the one it restored. A second rollback therefore goes further back instead of undoing the
+first.`,
 		Example: "  $ flotilla config rollback limits 3 --comment 'too many'",
 		PreRunE: cmdline.Arg(1, &o.version, parseVersion),
 	}
-	cmd.Flags().StringVarP(&o.publish.Comment, "comment", "m", "", "why, for those who read the history")
-	cmd.Flags().Uint64Var(&o.expect, "expect", 0, "only if this is the newest version")
+	cmd.Flags().StringVarP(&o.publish.Comment, "comment", "m", "", "comment to record in the history")
+	cmd.Flags().Uint64Var(&o.expect, "expect", 0, "roll back only if this is the latest version")
 	config.OnCommandLine(cmd.Flags(), "expect")
 	bindReplacing(cmd.Flags(), &o.publish)
 	o.flags = cmd.Flags()
@@ -184,24 +187,24 @@ history:
 			return v.Version, nil
 		}
 	}
-	return 0, errors.New("no other version was served before: name one of `flotilla config history`")
+	return 0, errors.New("no other version was served before: specify a version from `flotilla config history`")
 }
 
 func newEditCommand(env *term.Env) *cobra.Command {
 	e := &configEdit{env: env, opts: &flotilla.PublishOptions{}}
 	cmd := &cobra.Command{
-		Use: "edit NAME", Short: "Edit a document, and publish it",
-		Long: `Opens the document in $VISUAL or $EDITOR, prints what was changed, asks, and publishes it. It is not
-published if somebody else has published a version meanwhile. What is not published stays in a
-file, whose name is printed. A version that is being rolled out is edited with --replaces-rollout: the
-new one reaches the same callers.`,
-		Example: "  $ flotilla config edit limits --comment 'more for the sale'",
+		Use: "edit NAME", Short: "Edit and publish a document",
+		Long: `Opens the document in $VISUAL or $EDITOR, shows the changes, and publishes them after confirmation.
+It fails if another version was published in the meantime. Unpublished changes are kept in a file,
+whose name is printed. Use --replaces-rollout to edit a version that is being rolled out. The new
+version is served to the same clients.`,
+		Example: "  $ flotilla config edit limits --comment 'raise limits for the sale'",
 	}
 	f := cmd.Flags()
-	f.StringVarP(&e.opts.Comment, "comment", "m", "", "why, for those who read the history")
-	f.StringVar(&e.opts.ContentType, "type", "", "what a new document is (yaml)")
+	f.StringVarP(&e.opts.Comment, "comment", "m", "", "comment to record in the history")
+	f.StringVar(&e.opts.ContentType, "type", "", "type of a new document (default yaml)")
 	f.Uint64Var(&e.opts.ReplacesRollout, "replaces-rollout", 0, "edit this version, which is being rolled out")
-	f.BoolVarP(&e.yes, "yes", "y", false, "publish without asking")
+	f.BoolVarP(&e.yes, "yes", "y", false, "skip the confirmation prompt")
 	config.OnCommandLine(f, "yes")
 	return api.NamespaceCommand(env, cmd, e.run)
 }
@@ -218,7 +221,7 @@ type configEdit struct {
 func (e *configEdit) run(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 	e.configs, e.name = ns.Configs, args[0]
 	if editorOf(e.env) == "" && !e.env.CanPrompt() {
-		return exit.Usagef("there is no terminal for an editor: publish a file with 'flotilla config publish', or name a program in EDITOR that edits by itself")
+		return exit.Usagef("cannot open an editor without a terminal: use 'flotilla config publish', or set EDITOR to a non-interactive program")
 	}
 	present, info, err := e.configs.Get(ctx, e.name, e.opts.ReplacesRollout)
 	if err != nil && !errors.Is(err, flotilla.ErrConfigNotFound) {
@@ -229,7 +232,7 @@ func (e *configEdit) run(ctx context.Context, ns *flotilla.Namespace, args []str
 	if info != nil {
 		e.opts.Expected = &info.Newest
 		if r := info.Rollout; r != nil && r.Version != e.opts.ReplacesRollout {
-			return fmt.Errorf("version %d is being rolled out: end that first with `flotilla config rollout`, or edit that version with --replaces-rollout %d", r.Version, r.Version)
+			return fmt.Errorf("version %d is being rolled out: end the rollout with `flotilla config rollout`, or edit that version with --replaces-rollout %d", r.Version, r.Version)
 		}
 	}
 	from := e.name
@@ -302,7 +305,7 @@ func openEditor(ctx context.Context, env *term.Env, file string) error {
 	command := exec.CommandContext(ctx, "sh", "-c", cmp.Or(editorOf(env), "vi")+` "$1"`, "sh", file) //nolint:gosec // the user chooses the command
 	command.Stdin, command.Stdout, command.Stderr = env.In, env.Out, env.Err
 	if err := command.Run(); err != nil {
-		return fmt.Errorf("the editor has failed, and nothing was published; the document is in %s: %w", file, err)
+		return fmt.Errorf("the editor failed, so nothing was published; the document is in %s: %w", file, err)
 	}
 	return nil
 }

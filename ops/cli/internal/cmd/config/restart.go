@@ -36,7 +36,7 @@ func (o *restartFlags) bind(f *pflag.FlagSet) {
 	f.DurationVar(&o.splay, "splay", 0, "wait a random time, up to this long, before applying a change")
 	f.StringVar(&o.lockName, "restart-lock", "", "hold this lock while applying a change, so that instances restart one at a time")
 	f.DurationVar(&o.hold, "restart-hold", restartHoldDefault, "with --restart-lock: keep the lock for this long after the restart")
-	f.StringVar(&o.ready, "ready", "", "with --restart-lock: then keep the lock until this command for sh succeeds")
+	f.StringVar(&o.ready, "ready", "", "with --restart-lock: after --restart-hold, keep the lock until this shell command succeeds")
 	config.OnCommandLine(f, "splay", "restart-lock", "restart-hold", "ready")
 }
 

@@ -26,15 +26,16 @@ type rolloutOptions struct {
 func newRolloutCommand(env *term.Env) *cobra.Command {
 	o := &rolloutOptions{env: env}
 	cmd := &cobra.Command{
-		Use: "rollout NAME", Short: "Show a rollout, change whom it reaches, or end it",
-		Long: `Changes who is served the version that is being rolled out; a higher percentage only adds to them.
---promote serves it to everybody, --abort to nobody. Without a flag the rollout is shown.`,
+		Use: "rollout NAME", Short: "Show, adjust, promote or abort a rollout",
+		Long: `Changes which clients receive the version being rolled out. Raising the percentage only adds
+clients. --promote serves it to all clients, and --abort to none. Without flags, it shows the
+rollout.`,
 		Example: "  $ flotilla config rollout limits --percent 50\n  $ flotilla config rollout limits --promote",
 	}
 	f := cmd.Flags()
 	o.rollout.bind(f)
-	f.BoolVar(&o.promote, "promote", false, "serve the version to everybody")
-	f.BoolVar(&o.abort, "abort", false, "serve it to nobody any more")
+	f.BoolVar(&o.promote, "promote", false, "serve the version to all clients")
+	f.BoolVar(&o.abort, "abort", false, "stop serving the version")
 	cmd.MarkFlagsMutuallyExclusive("promote", "abort", "percent")
 	return api.NamespaceCommand(env, cmd, o.run)
 }
@@ -68,8 +69,8 @@ type rolloutFlags struct {
 
 func (r *rolloutFlags) bind(f *pflag.FlagSet) {
 	r.flags = f
-	f.Float64Var(&r.percent, "percent", 100, "serve it to this percentage of those who ask")
-	f.StringToStringVar(&r.labels, "label", nil, "serve it to those with this label, as name=value")
+	f.Float64Var(&r.percent, "percent", 100, "serve the version to this percentage of clients")
+	f.StringToStringVar(&r.labels, "label", nil, "serve the version to clients with this label, as name=value")
 	config.OnCommandLine(f, "label")
 }
 

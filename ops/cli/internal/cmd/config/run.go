@@ -51,23 +51,24 @@ type configRunOptions struct {
 func newRunCommand(env *term.Env) *cobra.Command {
 	opts := &configRunOptions{}
 	cmd := &cobra.Command{
-		Use: "run NAME... [flags] -- COMMAND [ARG]...", Short: "Run a command with documents as its environment, or as a file",
-		Long: `Runs a command with the fields of documents as variables: the field host of the table db is DB_HOST.
-A later document overrides an earlier one. With --as-file the command gets one document as a file,
-whose path replaces {} in its arguments and is in $` + configFileVariable + `.
+		Use: "run NAME... [flags] -- COMMAND [ARG]...", Short: "Run a command with documents as environment variables or a file",
+		Long: `Runs a command with document fields as environment variables. For example, db.host becomes DB_HOST.
+Later documents override earlier ones. With --as-file, a single document is written to a file, whose
+path replaces {} in the arguments and is set in $` + configFileVariable + `.
 
-After a change the command is started again, or gets --signal. It runs on unchanged over an outage,
-and if a document is deleted or refused. Signals are passed on, and the exit status is the command's.
+When a document changes, the command is restarted or receives --signal. It keeps running unchanged
+during an outage, or if a document is deleted or rejected. Signals are forwarded, and flotilla exits
+with the command's status.
 
-All instances see a change at the same time. --splay spreads their restarts, and --restart-lock has
-them restart one at a time.`,
+All instances see a change at the same time. Use --splay to spread their restarts, or --restart-lock
+to restart them one at a time.`,
 		Example: `  $ flotilla config run shared orders -- ./orders
   $ flotilla config run orders --restart-lock orders-restart --ready 'curl -fs localhost:8080/ready' -- ./orders
   $ flotilla config run alerts --as-file --check 'amtool check-config {}' --signal HUP -- alertmanager --config.file={}`,
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
 			if dash < 1 || dash == len(args) {
-				return cmdline.UsageError(cmd, errors.New("it takes the names of documents and, after --, the command to run"))
+				return cmdline.UsageError(cmd, errors.New("expected document names, followed by -- and the command to run"))
 			}
 			opts.names, opts.command = args[:dash], args[dash:]
 			return exit.Usage(opts.validate())
@@ -76,12 +77,12 @@ them restart one at a time.`,
 	f := cmd.Flags()
 	opts.Bind(f)
 	opts.restart.bind(f)
-	f.StringVar(&opts.prefix, "prefix", "", "what the names of the variables begin with, such as APP_")
-	f.BoolVar(&opts.asFile, "as-file", false, "give the document as a file, not as variables")
-	f.StringVar(&opts.check, "check", "", "command for sh that must accept a new version; it gets the variables, or the file as {}")
-	f.StringVar(&opts.signalName, "signal", "", "with --as-file: send this signal after a change, such as HUP, and do not start again")
+	f.StringVar(&opts.prefix, "prefix", "", "prefix for variable names, such as APP_")
+	f.BoolVar(&opts.asFile, "as-file", false, "pass the document as a file instead of variables")
+	f.StringVar(&opts.check, "check", "", "shell command that validates each new version; it receives the variables, or the file as {}")
+	f.StringVar(&opts.signalName, "signal", "", "with --as-file: send this signal, such as HUP, instead of restarting")
 	f.BoolVar(&opts.once, "once", false, "ignore later changes")
-	f.DurationVar(&opts.grace, "grace", child.GraceDefault, "how long the command may take to end before a restart, until it is killed")
+	f.DurationVar(&opts.grace, "grace", child.GraceDefault, "time for the command to exit on restart before it is killed")
 	config.OnCommandLine(f, "prefix", "as-file", "check", "signal", "once", "grace")
 	cmd.MarkFlagsMutuallyExclusive("as-file", "prefix")
 	for _, flag := range []string{"signal", "splay", "restart-lock"} {
@@ -97,9 +98,9 @@ them restart one at a time.`,
 func (o *configRunOptions) validate() (err error) {
 	switch {
 	case o.asFile && len(o.names) > 1:
-		return errors.New("--as-file takes one document; 'flotilla template' makes one file of several")
+		return errors.New("--as-file accepts only one document; use 'flotilla template' to combine several")
 	case o.signalName != "" && !o.asFile:
-		return errors.New("--signal needs --as-file: a program that runs cannot be given new variables")
+		return errors.New("--signal requires --as-file: the environment of a running process cannot be changed")
 	case o.grace < 0:
 		return errors.New("--grace cannot be negative")
 	case o.signalName != "":
@@ -108,7 +109,7 @@ func (o *configRunOptions) validate() (err error) {
 		}
 	}
 	if _, err := exec.LookPath(o.command[0]); err != nil {
-		return fmt.Errorf("there is nothing to run: %w", err)
+		return fmt.Errorf("cannot run the command: %w", err)
 	}
 	return errors.Join(o.restart.validate(), render.ValidatePrefix(o.prefix), render.ValidateTimes(o.Quiet, o.DelayMax, o.Timeout))
 }
@@ -240,7 +241,7 @@ func (r *configRun) prepare(ctx context.Context, served servedDocuments) (next *
 	for _, name := range r.names {
 		version := served.documents[name]
 		if version == nil {
-			return nil, exit.NotFoundf("there is no configuration document %q", name)
+			return nil, exit.NotFoundf("configuration document %q not found", name)
 		}
 		documents, versions = append(documents, version), append(versions, fmt.Sprintf("version %d of %q", version.Version, name))
 	}
@@ -292,7 +293,7 @@ func (r *configRun) start() (err error) {
 		args[i] = strings.ReplaceAll(args[i], render.Placeholder, r.path)
 	}
 	if r.program, err = child.Start(r.env, args, r.current.variables, r.grace, false); err != nil {
-		return fmt.Errorf("start the command's guard: %w", err)
+		return fmt.Errorf("start the command's supervisor: %w", err)
 	}
 	if r.asFile {
 		r.program.RemoveIfOrphaned(r.dir)

@@ -27,13 +27,13 @@ const readOnlyActions = tenancy.ActionRead | tenancy.ActionInspect | tenancy.Act
 func NewCommand(env *term.Env) *cobra.Command {
 	var readOnly bool
 	cmd := &cobra.Command{
-		Use: "console", Short: "Print a link to the console that signs in for 15 minutes",
-		Long: `Prints a link to the tenant's console, with a token in the name of the API key. Whoever has the
-link may do what the key does, for 15 minutes. Operators have 'flotilla operator console'.`,
-		Example: "  $ xdg-open \"$(flotilla console)\"\n  $ flotilla console --read-only   # for somebody else to look",
+		Use: "console", Short: "Print a console sign-in link that is valid for 15 minutes",
+		Long: `Prints a link to the tenant console, with a token derived from the API key. Anyone with the link has
+the key's permissions for 15 minutes. Operators use 'flotilla operator console' instead.`,
+		Example: "  $ xdg-open \"$(flotilla console)\"\n  $ flotilla console --read-only   # to share with someone else",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().BoolVar(&readOnly, "read-only", false, "let the link only look")
+	cmd.Flags().BoolVar(&readOnly, "read-only", false, "create a read-only link")
 	return api.ClientCommand(env, cmd, func(ctx context.Context, client *flotilla.Client, cfg flotilla.Config, _ []string) (err error) {
 		opts := &flotilla.TokenOptions{}
 		if readOnly {
@@ -64,18 +64,19 @@ func readOnlyPermissions(ctx context.Context, env *term.Env, client *flotilla.Cl
 		return nil, errNoReadAccess
 	}
 	if !slices.ContainsFunc(part, func(p tenancy.Permission) bool { return p.Actions&tenancy.ActionInspect != 0 }) {
-		term.Writeln(env.Err, "the link shows no queues, locks or schedules: the key does not have the permission inspect")
+		term.Writeln(env.Err, "the link shows no queues, locks or schedules, because the key lacks the inspect permission")
 	}
 	return part.Proto(), nil
 }
 
-var errNoReadAccess = errors.New("the key may look at nothing without also changing it: make one with --allow " + strings.ReplaceAll(readOnlyActions.String(), "|", ","))
+var errNoReadAccess = errors.New("the key has no read-only permissions: create one with --allow " + strings.ReplaceAll(readOnlyActions.String(), "|", ","))
 
 // NewOperatorCommand returns `flotilla operator console`.
 func NewOperatorCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "console", Short: "Print a link to the operators' console that signs in for 15 minutes",
-		Long:    "Prints a link to the map of the cluster and to its tenants. Whoever has the link may see what a\nviewer may, for 15 minutes, and change nothing.",
+		Use: "console", Short: "Print an operator console sign-in link that is valid for 15 minutes",
+		Long: `Prints a link to the operator console, which shows the cluster map and the tenants. Anyone with the
+link has the read-only access of a viewer for 15 minutes.`,
 		Example: "  $ xdg-open \"$(flotilla operator console)\"",
 	}
 	opts := api.BindAdmin(env, cmd)

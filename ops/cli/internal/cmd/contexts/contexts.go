@@ -21,40 +21,41 @@ import (
 
 // NewCommand returns `flotilla context`.
 func NewCommand(env *term.Env) *cobra.Command {
-	cmd := cmdline.Group("context", "Choose what commands talk to",
+	cmd := cmdline.Group("context", "Select the cluster that commands connect to",
 		newListCommand(env), newUseCommand(env), newSetCommand(), newDeleteCommand())
-	cmd.Long = `Commands talk to the node that their flags or the environment name, else to the context in use. That is "dev" at
-first: the dev node that was started in this directory or above it, else the one that started last.`
+	cmd.Long = `Commands use the current context unless flags or environment variables select a node. The initial
+context, "dev", selects the dev node started in this directory or a parent, or else the most recent
+one.`
 	return cmd
 }
 
 func newSetCommand() *cobra.Command {
 	named := &target.Context{}
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Name what commands can talk to",
-		Long: "Names a cluster and a credential. A key that is given here is kept in a file that only this account can read.",
+		Use: "set NAME", Short: "Create or replace a context",
+		Long: "Saves a cluster's addresses and credentials. --api-key is stored in a file that only you can read.",
 		Example: `  $ flotilla context set production --api-url https://kv.example.com --api-token-file ~/production.key
   $ flotilla context use production`,
 		RunE: func(_ *cobra.Command, args []string) error { return runSet(args[0], named) },
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&named.APIURLs, "api-url", nil, "base URLs of the API of one or more nodes, by comma")
+	f.StringSliceVar(&named.APIURLs, "api-url", nil, "comma-separated base URLs of the API")
 	f.StringVar(&named.APIKey, "api-key", "", "API key")
-	f.StringVar(&named.TokenFile, "api-token-file", "", "file with the API key or a token, which is read each time")
-	f.StringVar(&named.CAFile, "ca-file", "", "authority in PEM that the certificate is of (default: this machine's)")
-	f.StringVarP(&named.Namespace, "namespace", "n", "", "namespace, where a command names none")
-	f.StringVar(&named.OpsURL, "ops-url", "", "base URL of the operators' port of a node")
-	f.StringVar(&named.OperatorTokenFile, "operator-token-file", "", "file with an operator's credential")
+	f.StringVar(&named.TokenFile, "api-token-file", "", "file with an API key or token, read on each use")
+	f.StringVar(&named.CAFile, "ca-file", "", "PEM file with the CA that signed the server's certificate (default: system CAs)")
+	f.StringVarP(&named.Namespace, "namespace", "n", "", "default namespace")
+	f.StringVar(&named.OpsURL, "ops-url", "", "base URL of a node's ops port")
+	f.StringVar(&named.OperatorTokenFile, "operator-token-file", "", "file with an operator credential")
 	f.VisitAll(func(f *pflag.Flag) { config.OnCommandLine(cmd.Flags(), f.Name) }) // the environment may refer to a different cluster
 	return cmd
 }
 
 func runSet(name string, named *target.Context) error {
 	if err := tenancy.ValidateName("context", name); err != nil || name == target.DevContext {
-		return exit.Usagef("%q cannot name a context: take small letters, digits and hyphens, and not %q", name, target.DevContext)
+		return exit.Usagef("invalid context name %q: use lowercase letters, digits and hyphens; %q is reserved", name, target.DevContext)
 	}
 	if len(named.APIURLs) == 0 && named.OpsURL == "" {
-		return exit.Usagef("give --api-url, or --ops-url")
+		return exit.Usagef("--api-url or --ops-url is required")
 	}
 	for _, file := range []*string{&named.TokenFile, &named.CAFile, &named.OperatorTokenFile} {
 		if *file == "" {
@@ -74,19 +75,19 @@ func runSet(name string, named *target.Context) error {
 
 func newUseCommand(env *term.Env) *cobra.Command {
 	return &cobra.Command{
-		Use: "use NAME", Short: "Have commands talk to a context from now on",
-		Example: "  $ flotilla context use production\n  $ flotilla context use dev        # dev nodes again",
+		Use: "use NAME", Short: "Set the current context",
+		Example: "  $ flotilla context use production\n  $ flotilla context use dev        # switch back to dev nodes",
 		RunE: func(_ *cobra.Command, args []string) error {
 			return target.UpdateContexts(func(known *target.Contexts) error {
 				if known.Current = ""; args[0] == target.DevContext {
 					return nil
 				}
 				if known.Named[args[0]] == nil {
-					return exit.Usagef("there is no context %q: name it with `flotilla context set` first", args[0])
+					return exit.Usagef("context %q not found: create it with `flotilla context set`", args[0])
 				}
 				known.Current = args[0]
 				if _, set := env.LookupEnv("FLOTILLA_API_URL"); set {
-					env.Note("FLOTILLA_API_URL is set, and goes before the context: unset it")
+					env.Note("FLOTILLA_API_URL is set and overrides the context: unset it")
 				}
 				return nil
 			})
@@ -96,11 +97,11 @@ func newUseCommand(env *term.Env) *cobra.Command {
 
 func newDeleteCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "delete NAME", Short: "Forget a context",
+		Use: "delete NAME", Short: "Delete a context",
 		RunE: func(_ *cobra.Command, args []string) error {
 			return target.UpdateContexts(func(known *target.Contexts) error {
 				if known.Named[args[0]] == nil {
-					return exit.Usagef("there is no context %q", args[0])
+					return exit.Usagef("context %q not found", args[0])
 				}
 				if delete(known.Named, args[0]); known.Current == args[0] {
 					known.Current = ""
@@ -113,7 +114,7 @@ func newDeleteCommand() *cobra.Command {
 
 func newListCommand(env *term.Env) *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List what commands can talk to; * is in use",
+		Use: "list", Short: "List contexts; * marks the current one",
 		RunE: func(*cobra.Command, []string) error {
 			known, err := target.ReadContexts()
 			if err != nil {

@@ -28,7 +28,7 @@ import (
 
 // NewCommand returns `flotilla debug`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("debug", "Collect what it takes to find out what is wrong", newBundleCommand(env))
+	return cmdline.Group("debug", "Collect diagnostics", newBundleCommand(env))
 }
 
 type bundleOptions struct {
@@ -40,17 +40,16 @@ func newBundleCommand(env *term.Env) *cobra.Command {
 	o := &bundleOptions{}
 	cmd := &cobra.Command{
 		Use:   "bundle [FILE]",
-		Short: "Collect what a support case needs into one archive, without secrets",
-		Long: `Writes a .tar.gz with the version, settings, status, metrics, last log lines,
-profiles and certificate dates of every node, and the placement of the cluster.
-Its README.txt says what looks wrong, and what could not be collected.
+		Short: "Create a support archive that contains no secrets",
+		Long: `Writes a .tar.gz with the cluster's placement and each node's version, settings, status, metrics,
+recent logs, profiles and certificate dates. Its README.txt lists likely problems and missing data.
 
-With an operator's credential one node asks all others, also without a quorum.
-Without one it gets everything of a node on this machine, and status and metrics
-of the others in --ops-url. --data-dir lists the files of a node that does not start.
+With an operator credential, one node collects from all others, even without a quorum. Without one,
+the command collects everything from a local node, but only status and metrics from other nodes in
+--ops-url. For a node that does not start, --data-dir lists its files.
 
-It holds no credentials, private keys, or keys and values of tenants. It does hold
-names of tenants, namespaces and queues, and addresses.`,
+The archive contains no credentials, private keys, or tenant keys and values. It does contain
+addresses and the names of tenants, namespaces and queues.`,
 		Example: `  $ flotilla debug bundle
   $ flotilla debug bundle case.tar.gz --ops-url https://n1:7703,https://n2:7703
   $ flotilla debug bundle --data-dir /var/lib/flotilla
@@ -59,17 +58,17 @@ names of tenants, namespaces and queues, and addresses.`,
 	}
 	f := cmd.Flags()
 	o.AdminOptions = api.BindAdmin(env, cmd)
-	f.Lookup("data-dir").Usage = "list the files of this data directory; only a dev node or --ops-url is asked beside"
-	f.Lookup("ops-url").Usage = "base URLs of the operators' ports of nodes, by comma " + api.OpsURLDefaultHelp
-	f.DurationVar(&o.profile, "cpu-profile", 5*time.Second, "for how long nodes profile their use of the processors, 20s at most; 0 is not at all")
-	f.DurationVar(&o.timeout, "timeout", 2*time.Minute, "after how long to write what there is")
+	f.Lookup("data-dir").Usage = "list the files in this data directory; only its dev node or --ops-url is also queried"
+	f.Lookup("ops-url").Usage = "comma-separated base URLs of ops ports " + api.OpsURLDefaultHelp
+	f.DurationVar(&o.profile, "cpu-profile", 5*time.Second, "duration of the CPU profile, up to 20s; 0 disables it")
+	f.DurationVar(&o.timeout, "timeout", 2*time.Minute, "stop collecting after this long, and write a partial archive")
 	config.OnCommandLine(f, "cpu-profile", "timeout")
 	return cmd
 }
 
 func (o *bundleOptions) run(cmd *cobra.Command, env *term.Env, path string) error {
 	if o.profile < 0 || o.profile > node.ProfileSecondsMax*time.Second || o.timeout <= 0 {
-		return exit.Usagef("--cpu-profile takes 0 to %ds, and --timeout more than 0", node.ProfileSecondsMax)
+		return exit.Usagef("--cpu-profile must be between 0 and %ds, and --timeout must be positive", node.ProfileSecondsMax)
 	}
 	b, dir := bundle.New(), o.DataDir
 	if info, err := os.Stat(dir); dir != "" && (err != nil || !info.IsDir()) {
@@ -84,7 +83,7 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *term.Env, path string) erro
 	if path != "-" {
 		file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	} else if env.Terminal || o.Out.JSON {
-		err = errors.New("with - the archive goes to stdout: redirect that to a file, and leave out -o json")
+		err = errors.New("- writes the archive to stdout: redirect it to a file, and omit -o json")
 	}
 	if err != nil {
 		return exit.Usage(err)
@@ -95,7 +94,7 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *term.Env, path string) erro
 		b.AddDirectory(ctx, dir)
 	}
 	if len(source.URLs) > 0 {
-		env.Notef("asking %s", strings.Join(source.URLs, ", "))
+		env.Notef("collecting from %s", strings.Join(source.URLs, ", "))
 		b.Collect(ctx, source)
 	}
 	wrong, missing := b.Notes()
@@ -109,7 +108,7 @@ func (o *bundleOptions) run(cmd *cobra.Command, env *term.Env, path string) erro
 		err = exit.ErrInterrupted
 	case err == nil && b.Empty():
 		err = connect.NewError(connect.CodeUnavailable, exit.WithHint(
-			errors.New(strings.Join(wrong, "; ")), "Nothing was collected. Of a node that does not run: flotilla debug bundle --data-dir DIR",
+			errors.New(strings.Join(wrong, "; ")), "Nothing was collected. For a stopped node, run: flotilla debug bundle --data-dir DIR",
 		))
 	}
 	if err != nil && file != nil {
@@ -138,7 +137,7 @@ func (o *bundleOptions) source(cmd *cobra.Command, env *term.Env, b *bundle.Bund
 	if o.DataDir != "" && (!target.DevNodeRuns(o.DataDir) || !target.IsPrivateFile(filepath.Join(o.DataDir, target.DevFile))) {
 		o.DataDir, cmd.Flags().Lookup("data-dir").Changed = "", false // it does not select a running node
 		if o.URL == "" && o.Context == "" {
-			b.Lacks("what nodes tell: none was asked, as there is no --ops-url")
+			b.Lacks("node diagnostics: no node was queried, because --ops-url is not set")
 			return s, nil
 		}
 	}

@@ -27,17 +27,16 @@ import (
 func NewCommand(env *term.Env, embedded *node.System) *cobra.Command {
 	return &cobra.Command{
 		Use:   "demo",
-		Short: "Watch a cluster of three nodes at work, and lose one of them",
-		Long: `Starts three nodes in this process, prints links to their console, and draws
-six scenes as they happen: configuration, registration and discovery, election,
-scheduling, a queue and a lock. While the queue is worked it kills the node that
-leads, and counts what was lost or done twice.
+		Short: "Watch a three-node cluster work and survive a node failure",
+		Long: `Starts three nodes in this process, prints console links, and shows six live scenes: configuration,
+service discovery, leader election, scheduling, a queue and a lock. During the queue scene, it kills
+the leader and counts lost and duplicated work.
 
-On a terminal Enter goes on, and the cluster stays up at the end until you press
-it once more. Without a terminal the demo goes on by itself.
+On a terminal, press Enter to continue. After the last scene, the cluster keeps running until you
+press Enter again. Without a terminal, the demo advances automatically.
 
-It uses free ports and a temporary directory, reads no settings or contexts, and
-leaves nothing behind. For a node that keeps its data, see 'flotilla dev'.`,
+The demo uses free ports and a temporary directory, ignores settings and contexts, and cleans up
+afterwards. For a node that keeps its data, see 'flotilla dev'.`,
 		Example: `  $ flotilla demo
   $ flotilla demo </dev/null   # plays without waiting for Enter`,
 		// The demo has no settings, so skip reading and checking them.
@@ -67,7 +66,7 @@ func runDemo(ctx context.Context, env *term.Env, embedded *node.System) error {
 
 	dir, err := os.MkdirTemp("", "flotilla-demo-")
 	if err != nil {
-		return fmt.Errorf("the demo needs a temporary directory, which TMPDIR can name: %w", err)
+		return fmt.Errorf("create a temporary directory (set TMPDIR to change its location): %w", err)
 	}
 	err = playDemo(playing, env, embedded, dir)
 	if left := os.RemoveAll(dir); left != nil {

@@ -23,15 +23,15 @@ import (
 
 // NewCommand returns `flotilla election`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("election", "Have one of many lead, and see who does",
+	return cmdline.Group("election", "Elect and observe leaders",
 		newCampaignCommand(env), newGetCommand(env), newObserveCommand(env))
 }
 
 func newGetCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "get NAME",
-		Short:   "Tell who leads",
-		Long:    "Prints the fencing token and the value of who leads, or \"nobody\".",
+		Short:   "Show the current leader",
+		Long:    `Prints the leader's fencing token and value, or "nobody".`,
 		Example: "  $ flotilla election get scheduler",
 	}
 	out := output.Bind(env, cmd)
@@ -50,11 +50,11 @@ func newCampaignCommand(env *term.Env) *cobra.Command {
 	var once bool
 	cmd := &cobra.Command{
 		Use:   "campaign NAME [flags] -- COMMAND [ARG]...",
-		Short: "Run a command while leading",
-		Long: `Stands for election, and runs a command once it leads. When the leadership is lost
-the command is ended, as by 'flotilla lock', before another one can lead; then it stands
-again, also over an outage. Its exit status is that of the command. The command finds its
-fencing token in FLOTILLA_FENCING_TOKEN.`,
+		Short: "Run a command as the elected leader",
+		Long: `Joins an election, and runs a command after becoming leader. If leadership is lost, the command is
+terminated before another candidate can lead, as with 'flotilla lock'. flotilla then campaigns
+again, even across an outage. It exits with the command's status. The command receives its fencing
+token in FLOTILLA_FENCING_TOKEN.`,
 		Example: `  $ flotilla election campaign scheduler --value "$(hostname)" -- ./scheduler`,
 		PreRunE: opts.Parse,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -65,13 +65,13 @@ fencing token in FLOTILLA_FENCING_TOKEN.`,
 				if !errors.Is(err, exit.ErrLost) || once {
 					return err
 				}
-				env.Note("the leadership was lost, and the command ended; standing again")
+				env.Note("leadership was lost and the command was terminated; campaigning again")
 			}
 		},
 	}
 	opts.Bind(env, cmd)
-	cmd.Flags().StringVar(&value, "value", "", "what all others are told of the leader, such as an address")
-	cmd.Flags().BoolVar(&once, "once", false, "do not stand again when the leadership is lost")
+	cmd.Flags().StringVar(&value, "value", "", "value to publish while leading, such as an address")
+	cmd.Flags().BoolVar(&once, "once", false, "exit when leadership is lost, instead of campaigning again")
 	config.OnCommandLine(cmd.Flags(), "once")
 	return cmd
 }
@@ -94,13 +94,13 @@ func newObserveCommand(env *term.Env) *cobra.Command {
 	var count uint64
 	cmd := &cobra.Command{
 		Use:   "observe NAME",
-		Short: "Print who leads, and each change of it",
-		Long: `Prints who leads, and then a line whenever that changes, or what the leader says of
-itself: its fencing token and its value, or "nobody". It goes on until it is ended.`,
+		Short: "Watch for leader changes",
+		Long: `Prints the leader's fencing token and value, or "nobody". Prints another line whenever the leader or
+its value changes, until interrupted.`,
 		Example: "  $ flotilla election observe scheduler",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().Uint64Var(&count, "count", 0, "end after so many lines; 0 is never")
+	cmd.Flags().Uint64Var(&count, "count", 0, "exit after this many lines; 0 means no limit")
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		return output.Follow(ctx, ns.Elections.Observe(ctx, args[0]), count, func(leader flotilla.Leader) error { return printLeader(out, leader) })
 	})

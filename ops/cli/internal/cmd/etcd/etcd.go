@@ -28,7 +28,7 @@ import (
 
 // NewCommand returns `flotilla etcd`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("etcd", "Move from an etcd to a namespace, and back", newRestoreCommand(env), newMirrorCommand(env), newCompareCommand(env))
+	return cmdline.Group("etcd", "Migrate between etcd and a namespace", newRestoreCommand(env), newMirrorCommand(env), newCompareCommand(env))
 }
 
 type restoreOptions struct {
@@ -42,20 +42,22 @@ func newRestoreCommand(env *term.Env) *cobra.Command {
 	o := &restoreOptions{env: env}
 	cmd := &cobra.Command{
 		Use:   "restore FILE TENANT/NAMESPACE",
-		Short: "Make a namespace from a snapshot of an etcd, as an operator",
-		Long: `Makes a namespace that has all keys of an etcd, with their revisions, leases and history. FILE is what 'etcdctl snapshot save'
-has written, of etcd 3.4 or later. There must be no namespace of the name, or an empty one. It is there once all is restored, and nobody sees
-a part of it.
+		Short: "Restore an etcd snapshot to a namespace (operators only)",
+		Long: `Restores all keys from etcd 3.4 or later, with their revisions, leases and history. FILE is the
+output of 'etcdctl snapshot save'. The namespace must be empty or not exist, and becomes visible
+only when the restore is complete.
 
-A copy of a member's database, member/snap/db, is refused: the newest writes may be in the etcd's log alone. With --skip-hash-check it is taken
-if nothing else is seen to be missing. Use that only for an etcd that was stopped, not killed, before the file was copied.
+A copy of a member's database (member/snap/db) is rejected, because the latest writes may exist only
+in etcd's log. --skip-hash-check accepts it if no other problem is detected. Use this only if etcd
+was stopped cleanly, not killed, before the file was copied.
 
-Leases have their whole TTL again. Revisions go on above all that the etcd can have given out since. Users and roles do not come along.`,
+Leases restart with their full TTL. Revisions continue above any that etcd could have issued since.
+Users and roles are not imported.`,
 		Example: "  $ etcdctl snapshot save etcd.db\n  $ flotilla etcd restore etcd.db acme/live",
 		PreRunE: cmdline.NamespaceArg(1, &o.tenant, &o.namespace),
 	}
 	o.admin = api.BindAdmin(env, cmd)
-	cmd.Flags().BoolVar(&o.skipHashCheck, "skip-hash-check", false, "also take a database without a checksum, such as a member's: writes that only its log has are lost")
+	cmd.Flags().BoolVar(&o.skipHashCheck, "skip-hash-check", false, "accept a database without a checksum, such as a member's; writes that exist only in its log are lost")
 	return cmdline.Command(cmd, o.run)
 }
 
@@ -69,7 +71,7 @@ func (o *restoreOptions) run(ctx context.Context, args []string) error {
 	}
 	defer func() { _ = file.Close() }() // nothing was written
 	if err := file.CheckSnapshot(); err != nil && !o.skipHashCheck {
-		return fmt.Errorf("%w. Or give --skip-hash-check if the etcd was stopped, not killed, before the file was copied", err)
+		return fmt.Errorf("%w. Or use --skip-hash-check if etcd was stopped cleanly, not killed, before the file was copied", err)
 	}
 	client, err := o.admin.Connect()
 	if err != nil {
@@ -86,14 +88,14 @@ func (o *restoreOptions) run(ctx context.Context, args []string) error {
 		return err
 	}
 	if found.Users {
-		o.env.Note("users and roles stay behind: who may do what is said by API keys, see 'flotilla key create'")
+		o.env.Note("users and roles were not imported: use API keys for access control (see 'flotilla key create')")
 	}
 	if found.Loose > 0 {
-		o.env.Notef("%d keys had a lease that has ended: they stay until they are deleted, as in etcd", found.Loose)
+		o.env.Notef("%d keys had a lease that no longer exists: as in etcd, they remain until they are deleted", found.Loose)
 	}
 	return o.admin.Out.PrintResult(output.Object{
 		{"tenant", o.tenant}, {"namespace", o.namespace}, {"keys", found.Keys}, {"leases", found.Leases}, {"etcd_revision", found.Revision}, {"revision", revision},
-	}, "%s has the %d keys and %d leases of %s at revision %d, and goes on at revision %d\n",
+	}, "%s has the %d keys and %d leases of %s at revision %d, and continues at revision %d\n",
 		args[1], found.Keys, found.Leases, args[0], found.Revision, revision)
 }
 
@@ -110,13 +112,13 @@ type mirrorOptions struct {
 
 func (o *mirrorOptions) bind(env *term.Env, cmd *cobra.Command) {
 	o.client, o.out = api.BindNamespace(env, cmd), output.Bind(env, cmd)
-	cmd.Flags().StringVar(&o.prefix, "prefix", "", "only keys that begin with this")
-	cmd.Flags().BoolVar(&o.back, "back", false, "the other way: the etcd is the one that follows")
+	cmd.Flags().StringVar(&o.prefix, "prefix", "", "include only keys with this prefix")
+	cmd.Flags().BoolVar(&o.back, "back", false, "reverse the direction, so that etcd is the destination")
 }
 
 // aboutEtcd is the help text for the ETCD argument.
-const aboutEtcd = `ETCD is the URL of a member, or those of several, by comma. Its user and certificates are those of etcdctl: ETCDCTL_USER, ETCDCTL_PASSWORD,
-ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.`
+const aboutEtcd = `ETCD is a comma-separated list of member URLs. Credentials come from the etcdctl variables
+ETCDCTL_USER, ETCDCTL_PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.`
 
 // withMirror connects to both sides, and calls run.
 func (o *mirrorOptions) withMirror(ctx context.Context, endpoints string, run func(context.Context, *mirror.Mirror) error) (err error) {
@@ -180,7 +182,7 @@ func etcdTLS(authorityFile, certFile, keyFile string) (*tls.Config, error) {
 			return nil, fmt.Errorf("ETCDCTL_CACERT: %w", err)
 		}
 		if cfg.RootCAs = x509.NewCertPool(); !cfg.RootCAs.AppendCertsFromPEM(authority) {
-			return nil, fmt.Errorf("ETCDCTL_CACERT: %s holds no certificate in PEM", authorityFile)
+			return nil, fmt.Errorf("ETCDCTL_CACERT: %s contains no PEM certificate", authorityFile)
 		}
 	}
 	if certFile != "" {
@@ -206,18 +208,19 @@ func newMirrorCommand(env *term.Env) *cobra.Command {
 	o := &mirrorOptions{}
 	cmd := &cobra.Command{
 		Use:   "mirror ETCD",
-		Short: "Have a namespace follow an etcd while that is used",
-		Long: `Brings all keys of an etcd to a namespace, with their leases, and then each change, until Ctrl-C. Then it takes over what is left,
-compares both sides, and says whether they are the same. It goes on after a failure of either side, and can be started again at any time.
+		Short: "Replicate a live etcd cluster to a namespace",
+		Long: `Copies all keys and their leases from etcd to a namespace, and replicates changes until Ctrl-C. It
+then copies the remaining changes, and reports whether both sides match. It resumes after a failure
+of either side, and can be restarted at any time.
 
-While it runs nobody else may write to the side that follows. With --back that is the etcd.
+Nothing else may write to the destination while it runs. With --back, the destination is etcd.
 
 ` + aboutEtcd,
 		Example: "  $ flotilla etcd mirror http://10.0.0.5:2379 --namespace live",
 	}
 	o.yes = cmdline.BindYes(cmd)
 	o.bind(env, cmd)
-	cmd.Flags().BoolVar(&o.overwrite, "overwrite", false, "change and delete keys that the side that follows has already, as after an earlier mirror")
+	cmd.Flags().BoolVar(&o.overwrite, "overwrite", false, "overwrite and delete existing keys in the destination, such as those from an earlier run")
 	return cmdline.Command(cmd, func(ctx context.Context, args []string) error {
 		if from, to := o.sides(); o.overwrite {
 			if err := env.ConfirmDelete(ctx, *o.yes, fmt.Sprintf("the keys and values of %s that differ from %s", to, from)); err != nil {
@@ -236,20 +239,20 @@ func (o *mirrorOptions) runMirror(ctx context.Context, m *mirror.Mirror) error {
 	m.Trouble = func(err error) {
 		if text := exit.Describe(etcdError{err}); text != reported {
 			reported = text
-			env.Note("the mirror is held up, and tries again:", text)
+			env.Note("mirroring interrupted, retrying:", text)
 		}
 	}
 	m.Follows = func(revision uint64) {
 		reported = ""
-		env.Notef("%s is as %s at revision %d, and follows it until Ctrl-C", to, from, revision)
+		env.Notef("%s matches %s at revision %d, and follows it until Ctrl-C", to, from, revision)
 	}
 	ending := context.AfterFunc(ctx, func() {
-		env.Note("taking over what is left, and comparing both sides; Ctrl-C again ends it at once")
+		env.Note("copying the remaining changes and comparing both sides; press Ctrl-C again to exit immediately")
 	})
 	defer ending()
 	last, err := m.Run(ctx)
 	if _, full := errors.AsType[*mirror.FullError](err); full {
-		return exit.Usagef("%w: if it may, add --overwrite", err)
+		return exit.Usagef("%w: to allow this, add --overwrite", err)
 	}
 	if err != nil {
 		return etcdError{err}
@@ -261,9 +264,9 @@ func newCompareCommand(env *term.Env) *cobra.Command {
 	o := &mirrorOptions{}
 	cmd := &cobra.Command{
 		Use:   "compare ETCD",
-		Short: "Say whether a namespace has the keys of an etcd",
-		Long: `Compares all keys with their values and leases, and names those that differ. Both sides may be used meanwhile, and one may follow the
-other: a key that differs is looked at again for some seconds. The exit status is 1 if there are any.
+		Short: "Compare a namespace with an etcd cluster",
+		Long: `Compares all keys, values and leases, and lists the differences. Both sides can be in use or being
+mirrored, because differing keys are rechecked for a few seconds. Exits with 1 if any keys differ.
 
 ` + aboutEtcd,
 		Example: "  $ flotilla etcd compare http://10.0.0.5:2379 --namespace live",
@@ -318,7 +321,7 @@ func (o *mirrorOptions) printComparison(c mirror.Comparison) error {
 	}
 	more := ""
 	if c.More {
-		more = " and more"
+		more = " or more"
 	}
 	return fmt.Errorf("%d%s keys differ", len(differences), more)
 }

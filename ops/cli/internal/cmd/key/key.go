@@ -35,7 +35,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 type allowFlag struct{ texts []string }
 
 func (a *allowFlag) bind(f *pflag.FlagSet) {
-	f.StringArrayVar(&a.texts, "allow", nil, "what it allows, as `ACTIONS[:NAMESPACE[:PREFIX]]`, such as read,watch:default:config/; can be given more often (default: everything). Actions are "+actionNames())
+	f.StringArrayVar(&a.texts, "allow", nil, "permission as `ACTIONS[:NAMESPACE[:PREFIX]]`, such as read,watch:default:config/; can be repeated (default: everything). Actions are "+actionNames())
 }
 
 // actionNames lists the actions that --allow accepts.
@@ -52,7 +52,7 @@ func (a *allowFlag) permissions() ([]*flotillav1.Permission, error) {
 		for name := range strings.SplitSeq(actions, ",") {
 			action, ok := tenancy.ParseAction(name)
 			if !ok {
-				return nil, exit.Usagef("--allow: there is no action %q: it takes %s", name, actionNames())
+				return nil, exit.Usagef("--allow: unknown action %q: expected one of %s", name, actionNames())
 			}
 			permission.Actions |= action
 		}
@@ -79,8 +79,8 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&req.Description, "description", "", "what the key is for")
-	cmd.Flags().DurationVar(&expires, "expires", 0, "after how long it ends; 0 is never")
+	cmd.Flags().StringVar(&req.Description, "description", "", "description of the key")
+	cmd.Flags().DurationVar(&expires, "expires", 0, "time until it expires; 0 means never")
 	allow.bind(cmd.Flags())
 	cmd.Flags().BoolVar(&req.Aws, "aws", false, awsUsage)
 	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, _ []string) error {
@@ -93,7 +93,7 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 	})
 }
 
-const awsUsage = "print the key as a pair for clients of SQS: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+const awsUsage = "print an AWS access key for SQS clients, as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 
 // keyResponse is a response that contains a new key.
 type keyResponse interface {
@@ -110,7 +110,7 @@ func printKey(out *output.Printer, made keyResponse, aws bool) error {
 	case !aws:
 		return out.PrintSecret(made, made.GetSecret())
 	case pair == nil:
-		return fmt.Errorf("the node is of a version that gives no pairs: upgrade it, and revoke the key %s that it has made", made.GetApiKey().GetId())
+		return fmt.Errorf("this node's version does not support AWS access keys: upgrade it, and revoke the key %s that it just created", made.GetApiKey().GetId())
 	}
 	if err := out.PrintSecret(made, "AWS_ACCESS_KEY_ID="+pair.GetAccessKeyId()); err != nil || out.JSON {
 		return err
@@ -130,7 +130,7 @@ func warnUnknownNamespaces(ctx context.Context, env *term.Env, tenant api.Tenant
 	for _, p := range permissions {
 		exists := slices.ContainsFunc(list, func(ns *flotillav1.Namespace) bool { return ns.GetName() == p.GetNamespace() })
 		if err == nil && p.GetNamespace() != "" && !exists {
-			env.Notef("there is no namespace %q; what is allowed there holds once there is one", p.GetNamespace())
+			env.Notef("namespace %q does not exist; its permissions take effect once it is created", p.GetNamespace())
 		}
 	}
 }
@@ -193,26 +193,25 @@ func newRotateCommand(env *term.Env) *cobra.Command {
 	var expire *timestamppb.Timestamp
 	cmd := &cobra.Command{
 		Use:   "rotate ID",
-		Short: "Replace an API key by one that allows the same, and print it once",
-		Long: `Makes a key that allows the same as another. Both are good for the overlap, in
-which programs can change over; then the old one ends. The new one has the old
-one's lifetime, from now on, unless --expires says another. For a key that never
-ends in the place of one that does, create a key.`,
+		Short: "Rotate an API key, and print the new key once",
+		Long: `Creates a key with the same permissions as an existing key. Both are valid during --overlap, so that
+applications can switch. The old key then expires. The new key has the same lifetime, starting now,
+unless --expires is given. To replace an expiring key with a permanent one, use 'key create'.`,
 		Example: "  $ flotilla key rotate kvu2hbl4ykk5xtsq --overlap 48h",
 		PreRunE: func(*cobra.Command, []string) (err error) {
 			expire, err = cmdline.Expiry(expires)
 			return err
 		},
 	}
-	cmd.Flags().DurationVar(&overlap, "overlap", 24*time.Hour, "for how long the old key is still good, up to 30 days")
-	cmd.Flags().DurationVar(&expires, "expires", 0, "after how long the new key ends (default: the lifetime of the old one, which may be never)")
+	cmd.Flags().DurationVar(&overlap, "overlap", 24*time.Hour, "how long the old key stays valid, up to 30 days")
+	cmd.Flags().DurationVar(&expires, "expires", 0, "time until the new key expires (default: the old key's lifetime, which may be unlimited)")
 	cmd.Flags().BoolVar(&aws, "aws", false, awsUsage)
 	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
 		made, err := tenant.RotateAPIKey(ctx, &flotillav1.RotateAPIKeyRequest{Id: args[0], Overlap: durationpb.New(overlap), ExpireTime: expire, Aws: aws})
 		if err != nil {
 			return err
 		}
-		term.Writef(out.Err, "%s ends at %s.\n", args[0], output.Timestamp(made.GetReplaced().GetExpireTime()))
+		term.Writef(out.Err, "%s expires at %s.\n", args[0], output.Timestamp(made.GetReplaced().GetExpireTime()))
 		return printKey(out, made, aws)
 	})
 }
@@ -220,7 +219,7 @@ ends in the place of one that does, create a key.`,
 func newRevokeCommand(env *term.Env) *cobra.Command {
 	return api.TenantCommand(env, &cobra.Command{
 		Use:   "revoke ID",
-		Short: "End an API key within two seconds",
+		Short: "Revoke an API key; takes effect within two seconds",
 	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, args []string) error {
 		if _, err := tenant.RevokeAPIKey(ctx, &flotillav1.RevokeAPIKeyRequest{Id: args[0]}); err != nil {
 			return err
@@ -233,10 +232,9 @@ func newTokenCommand(env *term.Env) *cobra.Command {
 	token, allow := flotilla.TokenOptions{}, allowFlag{}
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Make a token that ends soon, in the name of the API key",
-		Long: `Makes a token for who should not have the API key, such as a page in a browser or
-a job. It is sent as a key is, ends after 15 minutes at the latest, and allows
-what the key does, or less.`,
+		Short: "Create a short-lived token from the API key",
+		Long: `Creates a token for a client that should not have the API key, such as a web page or a job. It is
+sent like an API key, expires within 15 minutes, and has the key's permissions or a subset of them.`,
 		Example: `  $ flotilla key token --ttl 5m --allow read:default:config/
   $ flotilla key token --event-stream --allow watch:default:flags/   # for the URL of an EventSource`,
 		PreRunE: func(*cobra.Command, []string) (err error) {
@@ -246,9 +244,9 @@ what the key does, or less.`,
 	}
 	out, f := output.Bind(env, cmd), cmd.Flags()
 	allow.bind(f)
-	f.DurationVar(&token.TTL, "ttl", 15*time.Minute, "how long it lasts")
+	f.DurationVar(&token.TTL, "ttl", 15*time.Minute, "lifetime of the token")
 	config.OnCommandLine(f, "ttl")
-	f.BoolVar(&token.EventStream, "event-stream", false, "for the URL of a stream of server-sent events, as access_token, and for nothing else")
+	f.BoolVar(&token.EventStream, "event-stream", false, "make the token valid only as access_token in a server-sent events URL")
 	return api.ClientCommand(env, cmd, func(ctx context.Context, client *flotilla.Client, cfg flotilla.Config, _ []string) error {
 		made, expires, err := client.Token(ctx, &token)
 		if err != nil {

@@ -27,12 +27,12 @@ import (
 func newExportCommand(env *term.Env) *cobra.Command {
 	var prefix string
 	cmd := &cobra.Command{
-		Use: "export", Short: "Print keys with their values as lines of JSON, as of one revision",
-		Long: `Prints a line of JSON for each key, all as of one revision. A key that goes with a lease has "lease", the lease's id:
-kv import has it stay.`,
+		Use: "export", Short: "Export keys and values as JSON lines",
+		Long: `Prints one line of JSON per key, all from the same revision. A leased key has a "lease" field with
+the lease ID. 'kv import' writes it without a lease.`,
 		Example: "  $ flotilla kv export > keys.jsonl\n  $ flotilla kv import keys.jsonl --namespace staging",
 	}
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin with this")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "include only keys with this prefix")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 		count := output.NewCounter(env, "keys")
 		for found, err := range ns.KV.Range(ctx, flotilla.KeyRange{Prefix: prefix}, nil) {
@@ -54,10 +54,10 @@ kv import has it stay.`,
 
 func newImportCommand(env *term.Env) *cobra.Command {
 	return api.NamespaceCommand(env, &cobra.Command{
-		Use: "import FILE", Short: "Write the keys of lines of JSON",
-		Long: `Writes each key of a file that kv export has printed; "-" is the input. A line has "key" and
-"value", or "key_base64" and "value_base64" for bytes that are no text; the rest of it is not used, and keys that
-had a lease stay. If it fails in the middle it can be run again.`,
+		Use: "import FILE", Short: "Import keys from JSON lines",
+		Long: `Imports the output of 'kv export'. Use "-" to read stdin. Each line has "key" and "value", or
+"key_base64" and "value_base64" for binary data. Other fields are ignored, so leased keys become
+permanent. If the import fails partway, you can run it again.`,
 		Example: "  $ flotilla kv import keys.jsonl\n  $ echo '{\"key\": \"a\", \"value\": \"1\"}' | flotilla kv import -",
 	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		in := env.In
@@ -71,7 +71,7 @@ had a lease stay. If it fails in the middle it can be run again.`,
 		}
 		written, err := importKeys(ctx, env, ns.KV, in)
 		if err != nil {
-			return fmt.Errorf("%w (%d keys are written)", err, written)
+			return fmt.Errorf("%w (%d keys were written)", err, written)
 		}
 		return env.Printf("%d keys are written\n", written)
 	})
@@ -123,7 +123,7 @@ func importKeys(ctx context.Context, env *term.Env, kv *flotilla.KV, in io.Reade
 		err = errors.Join(write(), err)
 	}
 	if err == nil && leased > 0 {
-		env.Notef("%d of these keys had a lease, with which they would have gone: now they stay", leased)
+		env.Notef("%d of these keys had a lease, but were imported without one and will not expire", leased)
 	}
 	return written, err
 }
@@ -166,7 +166,7 @@ func eachLine(in io.Reader, do func(*importedKey) error) error {
 		}
 	}
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return exit.Usagef("a line is longer than %d MiB: it takes a key a line", lineBytesMax>>20)
+		return exit.Usagef("a line is longer than %d MiB: expected one key per line", lineBytesMax>>20)
 	}
 	return lines.Err()
 }
@@ -183,19 +183,19 @@ type importedKey struct {
 
 func parseLine(text []byte) (*importedKey, error) {
 	if !utf8.Valid(text) { // the decoder would substitute replacement characters
-		return nil, errors.New("is not in UTF-8: save the file as UTF-8, or give bytes as \"value_base64\"")
+		return nil, errors.New("invalid UTF-8: save the file as UTF-8, or use \"value_base64\" for binary data")
 	}
 	line := &importedKey{}
 	err := json.Unmarshal(text, line)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("is no line of JSON as kv export prints them: %w", err)
+		return nil, fmt.Errorf("invalid JSON, expected the format of kv export: %w", err)
 	case line.Key != nil && line.KeyBase64 != nil:
-		return nil, errors.New(`has both "key" and "key_base64": give one`)
+		return nil, errors.New(`has both "key" and "key_base64": use only one`)
 	case line.key() == "":
 		return nil, errors.New(`has no "key"`)
 	case line.Value != nil && line.ValueBase64 != nil:
-		return nil, errors.New(`has both "value" and "value_base64": give one`)
+		return nil, errors.New(`has both "value" and "value_base64": use only one`)
 	case line.Value == nil && line.ValueBase64 == nil:
 		return nil, errors.New(`has no "value"`)
 	}

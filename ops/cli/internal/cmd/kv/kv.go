@@ -44,13 +44,13 @@ func newGetCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get KEY",
 		Short: "Print a key's value",
-		Long:  "Prints the value as it is. On a terminal it has a line end, and control characters are shown as escapes.",
+		Long:  "Prints the raw value. On a terminal, it adds a newline and escapes control characters.",
 		Example: `  $ flotilla kv get greeting
   $ flotilla kv get greeting --revision 7 -o json`,
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().Uint64Var(&read.Revision, "revision", 0, "revision to read at; 0 is the newest")
-	cmd.Flags().BoolVar(&read.Serializable, "serializable", false, "read a replica that may lag")
+	cmd.Flags().Uint64Var(&read.Revision, "revision", 0, "revision to read; 0 means the latest")
+	cmd.Flags().BoolVar(&read.Serializable, "serializable", false, "allow a stale read from any replica")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		kv, err := ns.KV.Get(ctx, args[0], &read)
 		if err != nil {
@@ -76,7 +76,7 @@ func newRangeCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "range",
 		Short: "List keys",
-		Long:  "Lists keys in byte order, as of one revision. JSON is one key a line.",
+		Long:  "Lists keys in byte order, all from the same revision. -o json prints one key per line.",
 		Example: `  $ flotilla kv range --prefix config/
   $ flotilla kv range --start a --end n --limit 10 --keys-only
   $ flotilla kv range --prefix config/ --limit 10 --after config/j
@@ -84,8 +84,8 @@ func newRangeCommand(env *term.Env) *cobra.Command {
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return exit.Usage(exit.WithHint(
-					errors.New("it takes no key"),
-					fmt.Sprintf("for those that begin so:\n  flotilla kv range --prefix %s\nfor that one:\n  flotilla kv get %s", term.ShellQuote(args[0]), term.ShellQuote(args[0])),
+					errors.New("kv range does not accept a key argument"),
+					fmt.Sprintf("To list keys with this prefix:\n  flotilla kv range --prefix %s\nTo read this key:\n  flotilla kv get %s", term.ShellQuote(args[0]), term.ShellQuote(args[0])),
 				))
 			}
 			return nil
@@ -93,16 +93,16 @@ func newRangeCommand(env *term.Env) *cobra.Command {
 	}
 	o.out = output.Bind(env, cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.keys.Prefix, "prefix", "", "keys that begin with this")
-	f.StringVar(&o.keys.Start, "start", "", "keys from this one on")
-	f.StringVar(&o.after, "after", "", "keys after this one, to go on where a list ended")
-	f.StringVar(&o.keys.End, "end", "", "keys before this one")
-	f.Uint64Var(&o.read.Limit, "limit", 0, "at most this many; 0 is all")
-	f.Uint64Var(&o.read.Revision, "revision", 0, "revision to read at; 0 is the newest")
-	f.BoolVar(&o.read.Serializable, "serializable", false, "read a replica that may lag")
-	f.BoolVar(&o.read.Descending, "descending", false, "greatest first")
-	f.BoolVar(&o.read.KeysOnly, "keys-only", false, "leave the values out")
-	f.BoolVar(&o.count, "count", false, "print the number of keys alone")
+	f.StringVar(&o.keys.Prefix, "prefix", "", "include only keys with this prefix")
+	f.StringVar(&o.keys.Start, "start", "", "start of the key range (inclusive)")
+	f.StringVar(&o.after, "after", "", "start after this key, to continue a previous list")
+	f.StringVar(&o.keys.End, "end", "", "end of the key range (exclusive)")
+	f.Uint64Var(&o.read.Limit, "limit", 0, "maximum number of keys; 0 lists all")
+	f.Uint64Var(&o.read.Revision, "revision", 0, "revision to read; 0 means the latest")
+	f.BoolVar(&o.read.Serializable, "serializable", false, "allow a stale read from any replica")
+	f.BoolVar(&o.read.Descending, "descending", false, "sort in descending order")
+	f.BoolVar(&o.read.KeysOnly, "keys-only", false, "omit values")
+	f.BoolVar(&o.count, "count", false, "print only the number of keys")
 	return api.NamespaceCommand(env, cmd, o.run)
 }
 
@@ -134,11 +134,11 @@ func (o *rangeOptions) run(ctx context.Context, ns *flotilla.Namespace, _ []stri
 	if o.read.Descending {
 		next = "--end"
 	}
-	goOn := ": go on with " + next + " " + term.ShellQuote(last)
+	goOn := ": continue with " + next + " " + term.ShellQuote(last)
 	if strings.Contains(last, "\x00") {
 		goOn = "" // arguments cannot contain NUL
 	}
-	return term.Fprintf(o.out.Err, "%d keys shown, as --limit says; there may be more%s\n", shown, goOn)
+	return term.Fprintf(o.out.Err, "stopped at the --limit of %d keys; there may be more%s\n", shown, goOn)
 }
 
 func newWatchCommand(env *term.Env) *cobra.Command {
@@ -147,17 +147,16 @@ func newWatchCommand(env *term.Env) *cobra.Command {
 	var count uint64
 	cmd := &cobra.Command{
 		Use:   "watch [KEY]",
-		Short: "Print changes as they happen",
-		Long: `Prints the changes of a key, or of a range of keys, one a line: revision, put or
-delete, key and value. It goes on until it is ended, also when the node starts
-again meanwhile.`,
+		Short: "Watch keys for changes",
+		Long: `Prints one line for each change to a key or range: the revision, put or delete, the key and the
+value. It runs until interrupted, even across node restarts.`,
 		Example: `  $ flotilla kv watch greeting
   $ flotilla kv watch --prefix config/ --from 7 -o json
   $ flotilla kv watch --prefix jobs/ --count 1   # wait for the next change`,
 		PreRunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				if keys != (flotilla.KeyRange{}) {
-					return exit.Usagef("name a key, or give --prefix, --start or --end: not both")
+					return exit.Usagef("a key cannot be combined with --prefix, --start or --end")
 				}
 				keys = flotilla.OneKey(args[0])
 			}
@@ -165,20 +164,20 @@ again meanwhile.`,
 		},
 	}
 	out, f := output.Bind(env, cmd), cmd.Flags()
-	f.StringVar(&keys.Prefix, "prefix", "", "keys that begin with this")
-	f.StringVar(&keys.Start, "start", "", "keys from this one on")
-	f.StringVar(&keys.End, "end", "", "keys before this one")
-	f.Uint64Var(&watch.From, "from", 0, "first revision to show; 0 is the next one")
-	f.BoolVar(&watch.PrevKV, "prev", false, "tell the value before, in JSON")
-	f.BoolVar(&watch.NoPut, "no-put", false, "leave out writes")
-	f.BoolVar(&watch.NoDelete, "no-delete", false, "leave out deletions")
-	f.Uint64Var(&count, "count", 0, "end after so many changes; 0 is never")
+	f.StringVar(&keys.Prefix, "prefix", "", "include only keys with this prefix")
+	f.StringVar(&keys.Start, "start", "", "start of the key range (inclusive)")
+	f.StringVar(&keys.End, "end", "", "end of the key range (exclusive)")
+	f.Uint64Var(&watch.From, "from", 0, "first revision to show; 0 means the next revision")
+	f.BoolVar(&watch.PrevKV, "prev", false, "include the previous value (with -o json)")
+	f.BoolVar(&watch.NoPut, "no-put", false, "omit puts")
+	f.BoolVar(&watch.NoDelete, "no-delete", false, "omit deletes")
+	f.Uint64Var(&count, "count", 0, "exit after this many changes; 0 means no limit")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 		reported := ""
 		watch.Interrupted = func(err error) {
 			if text := exit.Describe(err); text != reported {
 				reported = text
-				env.Note("the watch is interrupted, and tries again:", text)
+				env.Note("watch interrupted, retrying:", text)
 			}
 		}
 		return output.Follow(ctx, ns.KV.Watch(ctx, keys, &watch), count, func(event *flotilla.Event) error {

@@ -24,23 +24,21 @@ func newTxnCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "txn",
 		Short: "Run a transaction",
-		Long: `Runs --then if every --if holds, and --else otherwise, in one commit. The
-flags may be given more than once.
+		Long: `Atomically runs --then if every --if is true, and --else otherwise. Each flag can be repeated.
 
-A condition is FIELD(KEY) RELATION VALUE. The field is value, version, create,
-mod or lease, the relation =, !=, < or >; a key that does not exist has version
-0. Or it is exists(KEY) or absent(KEY).
+A condition is exists(KEY), absent(KEY) or FIELD(KEY) RELATION VALUE. FIELD is value, version,
+create, mod or lease. RELATION is =, !=, < or >. A missing key has version 0.
 
 An operation is one of
   get KEY, put KEY VALUE, add KEY NUMBER, delete KEY, range PREFIX,
   send QUEUE MESSAGE, ack QUEUE RECEIPT, release LOCK TOKEN,
   schedule NAME QUEUE WHEN MESSAGE, unschedule NAME,
   publish DOCUMENT BODY, deregister SERVICE ID.
-A value, a message or a body goes on to the end. WHEN is an interval such as 15m, a moment
-such as 2030-01-31T08:00:00Z, or a cron line in quotes.
+VALUE, MESSAGE and BODY extend to the end of the operation. WHEN is an interval such as 15m, a time
+such as 2030-01-31T08:00:00Z, or a quoted cron expression.
 
-Quotes, single or double, hold a key or a value together that has spaces: they are
-no part of it. To write quotes around a value, put it into quotes of the other kind.`,
+Use single or double quotes around a key or value that contains spaces. The quotes are removed. To
+keep them, wrap the value in the other kind of quotes.`,
 		Example: `  $ flotilla kv txn --if 'absent(leader)' --then 'put leader me' --else 'get leader'
   $ flotilla kv txn --if 'value(a) = 1' --if 'mod(b) < 20' --then 'put a 2' --then 'delete b'
   $ flotilla kv txn --if 'exists("my key")' --then 'put "my key" new value'
@@ -48,15 +46,15 @@ no part of it. To write quotes around a value, put it into quotes of the other k
 		PreRunE: func(*cobra.Command, []string) (err error) {
 			err = parseTxn(&txn, ifs, then, other)
 			if err == nil && len(txn.Then)+len(txn.Else) == 0 {
-				err = errors.New("there is nothing to run: give at least one --then or --else")
+				err = errors.New("at least one --then or --else is required")
 			}
 			return exit.Usage(err)
 		},
 	}
 	out, f := output.Bind(env, cmd), cmd.Flags()
-	f.StringArrayVar(&ifs, "if", nil, "a condition")
-	f.StringArrayVar(&then, "then", nil, "an operation if all conditions hold")
-	f.StringArrayVar(&other, "else", nil, "an operation otherwise")
+	f.StringArrayVar(&ifs, "if", nil, "condition to check")
+	f.StringArrayVar(&then, "then", nil, "operation to run if all conditions are true")
+	f.StringArrayVar(&other, "else", nil, "operation to run otherwise")
 	cmdline.BindFence(f, &txn.Fence)
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 		result, err := ns.KV.Txn(ctx, txn)
@@ -96,7 +94,7 @@ func parseCondition(text string) (flotilla.Condition, error) {
 	}
 	before, rest, closed := strings.Cut(rest, ")")
 	if !ok || !closed || quoted && before != "" {
-		return bad("is not of the form field(key) relation value")
+		return bad("expected FIELD(KEY) RELATION VALUE")
 	}
 	if !quoted {
 		key = before
@@ -174,7 +172,7 @@ func parseOp(text string) (flotilla.Op, error) {
 	case verb == "range" && !hasValue:
 		return flotilla.OpRange(flotilla.Prefix(key), nil), nil
 	default:
-		return flotilla.Op{}, fmt.Errorf("operation %q is not get KEY, put KEY VALUE, delete KEY, range PREFIX, or one of those that --help tells", text)
+		return flotilla.Op{}, fmt.Errorf("invalid operation %q: expected get KEY, put KEY VALUE, delete KEY, range PREFIX, or another operation listed in --help", text)
 	}
 }
 
@@ -191,7 +189,7 @@ func parseCall(verb, name, rest string) (op flotilla.Op, ok bool, err error) {
 	case "release":
 		token, err := strconv.ParseUint(rest, 10, 64)
 		if err != nil {
-			return op, true, fmt.Errorf("%q is no fencing token", rest)
+			return op, true, fmt.Errorf("invalid fencing token %q", rest)
 		}
 		op = flotilla.OpReleaseFence(flotilla.Fence{Lock: name, Token: token})
 	case "publish":
@@ -277,7 +275,7 @@ func keyRow(operation string, kv *flotilla.KeyValue) []string {
 // Words in conditions and operations can be quoted, as in 'put "my key" "x y"'. A quote is special only at the start
 // of a word, so it's and {"a": 1} are literal.
 
-var errQuotes = errors.New("has a quote without its end, or more behind it: in double quotes, \\\" is a quote and \\\\ a backslash; in single quotes all is as it is")
+var errQuotes = errors.New("has an unclosed quote, or text after a closing quote: in double quotes, use \\\" for a quote and \\\\ for a backslash; single quotes have no escapes")
 
 // cutQuoted removes a quoted word from the start of text, and reports whether it found one.
 func cutQuoted(text string) (word, rest string, quoted bool, err error) {

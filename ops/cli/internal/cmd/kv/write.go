@@ -22,7 +22,7 @@ func newPutCommand(env *term.Env) *cobra.Command {
 		Use:        "put KEY [VALUE]",
 		SuggestFor: []string{"set"},
 		Short:      "Write a key",
-		Long:       "Writes a key. Without VALUE, or with \"-\", the value is read from the input.",
+		Long:       `Writes a key. If VALUE is omitted or "-", it is read from stdin.`,
 		Example: `  $ flotilla kv put greeting hello
   $ flotilla kv put config/app - < app.yaml
   $ flotilla kv put leader me --if-absent
@@ -30,14 +30,14 @@ func newPutCommand(env *term.Env) *cobra.Command {
   $ flotilla kv put workers/7 10.0.0.7:80 --lease 5577006791947779410`,
 	}
 	out, f := output.Bind(env, cmd), cmd.Flags()
-	f.Uint64Var(&write.IfRevision, "if-revision", 0, "write only if the key's mod revision is this")
+	f.Uint64Var(&write.IfRevision, "if-revision", 0, "write only if the key has this mod revision")
 	f.BoolVar(&write.IfExists, "if-exists", false, "write only if the key exists")
 	f.BoolVar(&write.IfAbsent, "if-absent", false, "write only if the key does not exist")
-	f.Int64Var(&write.Lease, "lease", 0, "attach the key to this lease; 0 is none")
-	f.DurationVar(&write.TTL, "ttl", 0, "remove the key after this time, in whole seconds")
+	f.Int64Var(&write.Lease, "lease", 0, "attach the key to this lease; 0 means no lease")
+	f.DurationVar(&write.TTL, "ttl", 0, "delete the key after this duration, in whole seconds")
 	config.OnCommandLine(f, "ttl")
-	f.BoolVar(&write.KeepLease, "keep-lease", false, "leave the key's lease as it is")
-	f.BoolVar(&write.PrevKV, "prev-kv", false, "print the value that is replaced (with -o json)")
+	f.BoolVar(&write.KeepLease, "keep-lease", false, "keep the key's current lease")
+	f.BoolVar(&write.PrevKV, "prev-kv", false, "print the previous value (with -o json)")
 	cmdline.BindFence(f, &write.Fence)
 	cmd.MarkFlagsMutuallyExclusive("if-revision", "if-exists", "if-absent")
 	cmd.MarkFlagsMutuallyExclusive("lease", "keep-lease", "ttl")
@@ -60,9 +60,9 @@ func newAddCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "add KEY [NUMBER]",
 		SuggestFor: []string{"incr", "increment", "count"},
-		Short:      "Add to a number",
-		Long: `Adds NUMBER, by default 1, to the number that a key has as its value, and prints the sum. A key that does not exist
-counts as 0 and is made. To subtract write -- before the key.`,
+		Short:      "Increment or decrement a counter",
+		Long: `Adds NUMBER (default 1) to a key's value, and prints the result. A missing key is created and starts
+at 0. To pass a negative number, put -- before the key.`,
 		Example: `  $ flotilla kv add visits
   $ flotilla kv add -- stock/7 -3`,
 		PreRunE: cmdline.Arg(1, &delta, parseDelta),
@@ -82,7 +82,7 @@ counts as 0 and is made. To subtract write -- before the key.`,
 func parseDelta(text string) (int64, error) {
 	delta, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not a whole number of 64 bits", text)
+		return 0, fmt.Errorf("%q is not a 64-bit integer", text)
 	}
 	return delta, nil
 }
@@ -98,24 +98,24 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 	o := &deleteOptions{}
 	cmd := &cobra.Command{
 		Use:   "delete KEY | --prefix PREFIX --yes",
-		Short: "Remove a key, or all keys with a prefix",
-		Long: `Removes a key, or all keys with a prefix. Before that it asks on a terminal. A script has to give --yes: without it
-the keys are only counted, and nothing is removed.`,
+		Short: "Delete a key, or all keys with a prefix",
+		Long: `Deletes a key, or all keys with a prefix. On a terminal, --prefix asks for confirmation. In a
+script, it requires --yes, and otherwise only counts the keys.`,
 		Example: `  $ flotilla kv delete greeting
   $ flotilla kv delete --prefix tmp/ --yes`,
 		Args: cobra.MaximumNArgs(1),
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if (len(args) == 1) == cmd.Flags().Changed("prefix") {
-				return exit.Usagef("name either a key or --prefix")
+				return exit.Usagef("specify either a key or --prefix")
 			}
 			return nil
 		},
 	}
 	o.out = output.Bind(env, cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.prefix, "prefix", "", "remove all keys that begin with this")
-	f.BoolVar(&o.yes, "yes", false, "really remove all keys with the prefix, without asking")
-	f.Uint64Var(&o.write.IfRevision, "if-revision", 0, "remove the key only if its mod revision is this")
+	f.StringVar(&o.prefix, "prefix", "", "delete all keys with this prefix")
+	f.BoolVar(&o.yes, "yes", false, "delete all keys with the prefix without confirmation")
+	f.Uint64Var(&o.write.IfRevision, "if-revision", 0, "delete only if the key has this mod revision")
 	cmdline.BindFence(f, &o.write.Fence)
 	return api.NamespaceCommand(env, cmd, o.run)
 }
@@ -151,7 +151,7 @@ func newCompactCommand(env *term.Env) *cobra.Command {
 	var revision uint64
 	cmd := &cobra.Command{
 		Use:     "compact REVISION",
-		Short:   "Drop the revisions older than one",
+		Short:   "Discard the history before a revision",
 		Example: "  $ flotilla kv compact 1200",
 		PreRunE: cmdline.Arg(0, &revision, cmdline.Number(64, "%q is not a revision")),
 	}

@@ -21,7 +21,7 @@ import (
 
 // NewCommand returns `flotilla lease`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("lease", "Begin, keep alive and end leases",
+	return cmdline.Group("lease", "Grant, renew and revoke leases",
 		newGrantCommand(env), newKeepAliveCommand(env), newRevokeCommand(env),
 		newGetCommand(env), newListCommand(env))
 }
@@ -30,7 +30,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 func leaseID(text string) (int64, error) {
 	id, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || id <= 0 {
-		return 0, exit.Usagef("%q is not the id of a lease: it is a number greater than 0", text)
+		return 0, exit.Usagef("invalid lease ID %q: expected a positive number", text)
 	}
 	return id, nil
 }
@@ -40,21 +40,21 @@ func newGrantCommand(env *term.Env) *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
 		Use:   "grant TTL",
-		Short: "Begin a lease, and print its id",
-		Long: `Begins a lease that ends after TTL unless it is kept alive. Keys are attached
-to it with kv put --lease, and are deleted when it ends. TTL is a duration such
-as 30s or 1h, in whole seconds; a plain number is seconds.`,
+		Short: "Create a lease, and print its ID",
+		Long: `Creates a lease that expires after TTL unless it is renewed. Keys attached with 'kv put --lease' are
+deleted with the lease. TTL is a duration in whole seconds, such as 30s or 1h. A plain number means
+seconds.`,
 		Example: `  $ flotilla lease grant 30s
   $ flotilla kv put workers/7 10.0.0.7:80 --lease "$(flotilla lease grant 30s)"`,
 		PreRunE: func(_ *cobra.Command, args []string) (err error) {
 			if ttl, err = timespan.Parse(args[0]); err != nil { // accepts plain seconds, like etcdctl
-				return exit.Usagef("the TTL: %w", err)
+				return exit.Usagef("invalid TTL: %w", err)
 			}
 			return nil
 		},
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().Int64Var(&grant.ID, "id", 0, "id of the lease; 0 lets the server choose")
+	cmd.Flags().Int64Var(&grant.ID, "id", 0, "lease ID; 0 lets the server choose")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 		granted, err := ns.Leases.Grant(ctx, ttl, &grant)
 		if err != nil {
@@ -75,8 +75,8 @@ func newKeepAliveCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "keep-alive ID...",
 		Short: "Keep leases alive until interrupted",
-		Long: `Keeps leases alive until it is interrupted, or until the server says that one of them has
-ended. It goes on over an outage of any length, because leases stand still while no server runs.`,
+		Long: `Renews leases until interrupted, or until the server reports that one has expired or been revoked.
+It retries through outages of any length, because leases do not expire while no server is running.`,
 		Example: `  $ flotilla lease keep-alive 5577006791947779410
   $ flotilla lease keep-alive --once 5577006791947779410`,
 		PreRunE: func(_ *cobra.Command, args []string) error {
@@ -90,7 +90,7 @@ ended. It goes on over an outage of any length, because leases stand still while
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&o.once, "once", false, "renew them once, and return")
+	cmd.Flags().BoolVar(&o.once, "once", false, "renew once and exit")
 	return api.WatchCommand(env, cmd, o.run)
 }
 
@@ -154,7 +154,7 @@ func newRevokeCommand(env *term.Env) *cobra.Command {
 	var id int64
 	cmd := &cobra.Command{
 		Use:     "revoke ID",
-		Short:   "End a lease and delete its keys",
+		Short:   "Revoke a lease and delete its keys",
 		Example: "  $ flotilla lease revoke 5577006791947779410",
 		PreRunE: cmdline.Arg(0, &id, leaseID),
 	}
@@ -176,12 +176,12 @@ func newGetCommand(env *term.Env) *cobra.Command {
 	var get flotilla.GetLeaseOptions
 	cmd := &cobra.Command{
 		Use:     "get ID",
-		Short:   "Tell how long a lease lasts, and its keys",
+		Short:   "Show a lease's remaining time and keys",
 		Example: "  $ flotilla lease get 5577006791947779410 --keys",
 		PreRunE: cmdline.Arg(0, &id, leaseID),
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().BoolVar(&get.Keys, "keys", false, "list the keys that are attached to it")
+	cmd.Flags().BoolVar(&get.Keys, "keys", false, "list the attached keys")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 		info, err := ns.Leases.Get(ctx, id, &get)
 		if err != nil {
@@ -205,8 +205,8 @@ func newGetCommand(env *term.Env) *cobra.Command {
 func newListCommand(env *term.Env) *cobra.Command {
 	return api.NamespaceCommand(env, &cobra.Command{
 		Use:   "list",
-		Short: "List the ids of the leases",
-		Long:  "Lists the ids of the leases, one a line.",
+		Short: "List lease IDs",
+		Long:  "Lists lease IDs, one per line.",
 	}, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
 		for id, err := range ns.Leases.List(ctx) {
 			if err != nil {

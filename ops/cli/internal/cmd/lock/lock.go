@@ -31,20 +31,19 @@ func NewCommand(env *term.Env) *cobra.Command {
 	var how flotilla.AcquireOptions
 	cmd := &cobra.Command{
 		Use:   "lock NAME [flags] -- COMMAND [ARG]...",
-		Short: "Run a command under a lock, and see who holds locks",
-		Long: `Waits for a lock, and runs a command while it is held. The command finds its fencing
-token in FLOTILLA_FENCING_TOKEN. When it ends, or the lock is lost, all that it has
-started is ended before others can have the lock, also if this process was stopped or
-killed. Only what takes a session of its own (setsid), as daemons do, or runs as another
-user goes on.
+		Short: "Run a command under a lock, or inspect locks",
+		Long: `Acquires a lock, and runs a command while holding it. The command receives its fencing token in
+FLOTILLA_FENCING_TOKEN. When the command exits or the lock is lost, all of its processes are
+terminated before anyone else can acquire the lock, even if flotilla is stopped or killed. Only
+processes that start their own session (setsid), as daemons do, or run as another user survive.
 
-Its exit status is that of the command; 5 if the lock could not be had in time, or was
-lost. A lock whose name is that of a subcommand stands behind the dashes:
+flotilla exits with the command's status, or with 5 if the lock was lost or not acquired in time. If
+the lock has the same name as a subcommand, put the name after the dashes:
 
   $ flotilla lock -- get ./command`,
 		Example: `  $ flotilla lock reports -- ./make-report
-  $ flotilla lock reports --wait 0 -- ./make-report   # not if somebody else makes it
-  $ flotilla lock reports --wait 0 --at-least 1m -- ./make-report   # once, by whichever machine is first
+  $ flotilla lock reports --wait 0 -- ./make-report   # skip if it is already running
+  $ flotilla lock reports --wait 0 --at-least 1m -- ./make-report   # run once, on the first machine
   $ flotilla lock disk --permits 3 -- ./backup        # three at a time`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -61,15 +60,15 @@ lost. A lock whose name is that of a subcommand stands behind the dashes:
 		},
 	}
 	opts.Bind(env, cmd)
-	cmd.Flags().BoolVar(&how.Shared, "shared", false, "share the lock with others that do")
-	cmd.Flags().IntVar(&how.Permits, "permits", 0, "let so many hold the lock at a time; all must say the same (default: one)")
-	cmd.Flags().DurationVar(&how.AtLeast, "at-least", 0, "keep others out for so long, however soon the command ends")
+	cmd.Flags().BoolVar(&how.Shared, "shared", false, "acquire the lock in shared mode")
+	cmd.Flags().IntVar(&how.Permits, "permits", 0, "number of concurrent holders (a semaphore); all must use the same value (default 1)")
+	cmd.Flags().DurationVar(&how.AtLeast, "at-least", 0, "hold the lock for at least this long, even if the command exits sooner")
 	cmd.MarkFlagsMutuallyExclusive("shared", "permits")
 	cmd.AddCommand(newGetCommand(env), newListCommand(env), newForceReleaseCommand(env))
 	for _, sub := range cmd.Commands() {
 		sub.Args = func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() == 0 && (len(args) != 1 || !strings.HasPrefix(args[0], "-")) { // a lock name can start with a dash, but a command cannot
-				return exit.Usagef("to run a command under the lock %q, name it behind the dashes: flotilla lock -- %s COMMAND", cmd.Name(), cmd.Name())
+				return exit.Usagef("to run a command under the lock %q, put the name after the dashes: flotilla lock -- %s COMMAND", cmd.Name(), cmd.Name())
 			}
 			return cmdline.ArgsFromUse(cmd.Use)(cmd, args)
 		}
@@ -127,9 +126,10 @@ func lockJSON(l *flotilla.LockInfo) output.Object {
 
 func newGetCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "get NAME",
-		Short:   "Tell who holds a lock, and who waits for it",
-		Long:    "Tells who holds a lock and the first 100 of those who wait for it, in their order:\nwith which fencing token, on which lease, and since when. It prints nobody if the lock is free.",
+		Use:   "get NAME",
+		Short: "Show a lock's holders and waiters",
+		Long: `Shows a lock's holders and its first 100 waiters in order, each with its fencing token, lease and
+start time. The list is empty if the lock is free.`,
 		Example: "  $ flotilla lock get reports",
 	}
 	out := output.Bind(env, cmd)
@@ -150,7 +150,7 @@ func newGetCommand(env *term.Env) *cobra.Command {
 func newListCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
-		Short:   "List the locks that are held",
+		Short:   "List held locks",
 		Example: "  $ flotilla lock list --prefix jobs/",
 	}
 	out, prefix := output.Bind(env, cmd), cmdline.BindPrefix(cmd, "locks")
@@ -173,14 +173,13 @@ func newForceReleaseCommand(env *term.Env) *cobra.Command {
 	var token uint64
 	cmd := &cobra.Command{
 		Use:   "force-release NAME",
-		Short: "Take a lock from all who hold it",
-		Long: `Takes a lock from all who hold it, so that those who wait have it next. The
-holders are not asked. They hear of it at once, and 'flotilla lock' ends its command; but
-the next holder does not wait for that. Writes that carry the lock's fence are refused
-from then on. It takes the permission admin.`,
+		Short: "Release a lock that others hold",
+		Long: `Removes all holders of a lock, so that the next waiters acquire it. The holders are notified
+immediately, and 'flotilla lock' terminates its command, but the next holder does not wait for that.
+Writes with the old fencing tokens are rejected. Requires the admin permission.`,
 		Example: "  $ flotilla lock force-release reports",
 	}
-	cmd.Flags().Uint64Var(&token, "token", 0, "take it from the holder with this fencing token alone, or put this one out of the line")
+	cmd.Flags().Uint64Var(&token, "token", 0, "remove only the holder or waiter with this fencing token")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		released, err := ns.Locks.ForceRelease(ctx, args[0], &flotilla.ForceReleaseOptions{Token: token})
 		if err != nil {
@@ -190,7 +189,7 @@ from then on. It takes the permission admin.`,
 			err = env.Println("nobody held it")
 		}
 		for _, c := range released {
-			err = env.Printf("put out the token %d, on the lease %d\n", c.Token, c.Lease)
+			err = env.Printf("released token %d on lease %d\n", c.Token, c.Lease)
 		}
 		return err
 	})
@@ -211,22 +210,22 @@ type HoldOptions struct {
 func (o *HoldOptions) Bind(env *term.Env, cmd *cobra.Command) {
 	o.client = api.BindNamespace(env, cmd)
 	f := cmd.Flags()
-	f.DurationVar(&o.TTL, "ttl", 15*time.Second, "after how long without a sign of this process others may go on")
-	f.DurationVar(&o.wait, "wait", 0, "how long to wait at most; 0 is not at all (default: for as long as it takes)")
+	f.DurationVar(&o.TTL, "ttl", 15*time.Second, "time without a heartbeat from this process before others can take over")
+	f.DurationVar(&o.wait, "wait", 0, "maximum time to wait; 0 does not wait (default: no limit)")
 }
 
 // Parse accepts "NAME -- COMMAND [ARG]..." and "-- NAME COMMAND [ARG]...".
 func (o *HoldOptions) Parse(cmd *cobra.Command, args []string) error {
 	dash := cmd.ArgsLenAtDash()
 	if dash < 0 || dash > 1 || len(args) < 2 {
-		return cmdline.UsageError(cmd, errors.New("it takes a name and, behind --, the command to run"))
+		return cmdline.UsageError(cmd, errors.New("expected a name, followed by -- and the command to run"))
 	}
 	o.Name, o.Command = args[0], args[1:]
 	if o.limited = cmd.Flags().Changed("wait"); o.wait < 0 {
 		return exit.Usagef("--wait cannot be negative")
 	}
 	if o.TTL < time.Second {
-		return exit.Usagef("--ttl must be 1s at least")
+		return exit.Usagef("--ttl must be at least 1s")
 	}
 	return nil
 }
@@ -302,7 +301,7 @@ func (o *HoldOptions) reportWaiting(ctx context.Context, env *term.Env, ns *flot
 	asking, cancel := context.WithTimeout(ctx, reportWaitingAfter)
 	defer cancel()
 	if _, err := ns.Locks.Get(asking, o.Name); err != nil && ctx.Err() == nil {
-		env.Notef("trying until it can be had: %s", exit.Describe(err))
+		env.Notef("retrying until it is available: %s", exit.Describe(err))
 	}
 }
 
@@ -310,7 +309,7 @@ func (o *HoldOptions) release(ctx context.Context, env *term.Env, what string, d
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.Notice())
 	defer cancel()
 	if err := do(ctx); err != nil {
-		env.Notef("%s is free only after %v: %s", what, o.TTL, exit.Describe(err))
+		env.Notef("failed to release %s, which expires within %v: %s", what, o.TTL, exit.Describe(err))
 	}
 }
 

@@ -36,7 +36,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 func newCreateCommand(env *term.Env) *cobra.Command {
 	return api.TenantCommand(env, &cobra.Command{
 		Use:   "create NAME...",
-		Short: "Create namespaces, all or none",
+		Short: "Create namespaces atomically",
 		Example: `  $ flotilla namespace create staging production
   $ flotilla namespace create staging --tenant acme        # as an operator`,
 	}, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, names []string) error {
@@ -88,16 +88,15 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
-		Short: "Delete namespaces with all that they hold, all or none",
-		Long: `Deletes namespaces with all that they hold, at once and for good: there is no
-grace period as there is for a tenant. Their space is freed little by little.
-On a terminal it asks first, unless --yes is given.`,
+		Short: "Delete namespaces and all their data atomically",
+		Long: `Deletes namespaces and all their data immediately and permanently. Unlike tenants, namespaces have
+no grace period. Disk space is freed gradually. On a terminal, it asks first unless --yes is given.`,
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete without asking")
+	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
 	return api.TenantCommand(env, cmd, func(ctx context.Context, tenant api.TenantClient, out *output.Printer, names []string) error {
-		what := strings.Join(names, ", ") + " with all that is in there"
+		what := strings.Join(names, ", ") + " with all contents"
 		if owner := cmd.Flag("tenant").Value.String(); owner != "" {
-			what += " of " + owner
+			what += " from tenant " + owner
 		}
 		if err := out.ConfirmDelete(ctx, yes, what); err != nil {
 			return err
@@ -117,13 +116,12 @@ On a terminal it asks first, unless --yes is given.`,
 func newSleepCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sleep TENANT/NAMESPACE",
-		Short: "Put a namespace to sleep until its next request, as an operator",
-		Long: `Puts a namespace to sleep: its history is deleted, and its leases do not
-expire. The next request wakes it, and so does a watch that is still open.
-Backups, moves between shards and lists do not.
+		Short: "Put a namespace to sleep until its next request (operators only)",
+		Long: `Puts a namespace to sleep, which deletes its history and keeps its leases from expiring. The next
+request or an open watch wakes it. Backups, moves between shards and namespace listings do not.
 
-Its keys stay, but it cannot be read at an earlier revision or rewound without a
-backup. On a terminal the command asks first, unless --yes is given.`,
+Its keys are kept, but it cannot be read at an earlier revision, or rewound without a backup. On a
+terminal, the command asks first unless --yes is given.`,
 		Example: "  $ flotilla namespace sleep acme/live",
 	}
 	yes := cmdline.BindYes(cmd)
@@ -143,7 +141,7 @@ func newWakeCommand(env *term.Env) *cobra.Command {
 	req := &adminv1.WakeNamespaceRequest{}
 	return api.AdminAction(env, &cobra.Command{
 		Use:     "wake TENANT/NAMESPACE",
-		Short:   "Wake a namespace as a request would, as an operator",
+		Short:   "Wake a sleeping namespace (operators only)",
 		Example: "  $ flotilla namespace wake acme/live",
 		PreRunE: cmdline.NamespaceArg(0, &req.Tenant, &req.Namespace),
 	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
@@ -166,20 +164,20 @@ func newMoveCommand(env *term.Env) *cobra.Command {
 	o := &moveOptions{env: env}
 	cmd := &cobra.Command{
 		Use:   "move TENANT/NAMESPACE --to-context NAME",
-		Short: "Move a namespace to another cluster while it is used",
-		Long: `Copies a namespace to another cluster while it is used, has its callers wait for
-the last changes, and hands it over with its revisions, history and leases. This
-cluster then deletes the data, and tells callers where the namespace is. A
-tenant that the other cluster does not have is made there, with its API keys.
+		Short: "Move a live namespace to another cluster",
+		Long: `Copies a live namespace to another cluster with its revisions, history and leases. Requests pause
+while the last changes are copied. The source cluster then deletes the data, and returns the new
+address to clients. If the tenant does not exist at the destination, it is created with its API
+keys.
 
-Run it with --prepare first, and give the callers the addresses of both
-clusters: etcd's Go client then follows the move by itself.
+Run it with --prepare first, and configure clients with the addresses of both clusters. The etcd Go
+client then follows the move automatically.
 
-The move stops if the other cluster still grants access that this cluster has
-revoked or suspended. AWS access keys for SQS do not work in the other cluster.
+The move stops if the destination still grants access that the source has revoked or suspended. AWS
+access keys for SQS do not work at the destination.
 
-If the command ends early, run it again, or with --undo. It takes an owner's
-credential of each cluster.`,
+If the command is interrupted, run it again or use --undo. Requires an owner credential for each
+cluster.`,
 		Example: `  $ flotilla namespace move acme/live --to-context west --prepare
   $ flotilla namespace move acme/live --to-context west --address https://west.example.com:2379`,
 		Args:    cobra.ExactArgs(1),
@@ -187,17 +185,17 @@ credential of each cluster.`,
 	}
 	o.admin = api.BindAdmin(env, cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.to.context, "to-context", "", "the other cluster: see 'flotilla context list'")
-	f.StringVar(&o.to.opsURL, "to-ops-url", "", "base URL of the operators' port of the other cluster; separate several with commas")
-	f.StringVar(&o.to.tokenFile, "to-operator-token-file", "", "file with an owner's credential of the other cluster")
-	f.StringVar(&o.to.caFile, "to-ca-file", "", "authority in PEM that signed the other cluster's certificate (default: this machine's)")
-	f.StringVar(&o.move.Address, "address", "", "where this cluster tells callers that the namespace is (default: the id of the other cluster)")
-	f.BoolVar(&o.move.WithoutKeys, "without-keys", false, "go on although the other cluster has a tenant of this name that lacks API keys of this one")
-	f.BoolVar(&o.move.AllowWiderAccess, "allow-wider-access", false, "continue although the other cluster grants access to the tenant that this cluster does not")
+	f.StringVar(&o.to.context, "to-context", "", "context of the destination cluster; see 'flotilla context list'")
+	f.StringVar(&o.to.opsURL, "to-ops-url", "", "comma-separated base URLs of the destination's ops ports")
+	f.StringVar(&o.to.tokenFile, "to-operator-token-file", "", "file with an owner credential for the destination")
+	f.StringVar(&o.to.caFile, "to-ca-file", "", "PEM file with the CA that signed the destination's certificate (default: system CAs)")
+	f.StringVar(&o.move.Address, "address", "", "new address to report to clients (default: the destination's cluster ID)")
+	f.BoolVar(&o.move.WithoutKeys, "without-keys", false, "continue even if the tenant exists at the destination without some of its API keys")
+	f.BoolVar(&o.move.AllowWiderAccess, "allow-wider-access", false, "continue even if the destination grants access to the tenant that the source does not")
 	o.yes = cmdline.BindYes(cmd)
-	f.BoolVar(&o.prepare, "prepare", false, "only make the tenant there, and reserve the name")
-	f.BoolVar(&o.undo, "undo", false, "serve the namespace here again, after a move that has not finished")
-	f.BoolVar(&o.force, "force", false, "with --undo: do not ask the other cluster, which is lost for good; if it is not, both may serve the namespace")
+	f.BoolVar(&o.prepare, "prepare", false, "only create the tenant at the destination, and reserve the namespace name")
+	f.BoolVar(&o.undo, "undo", false, "cancel an unfinished move, and serve the namespace here again")
+	f.BoolVar(&o.force, "force", false, "with --undo: do not contact a permanently lost destination; if it still exists, both clusters may serve the namespace")
 	config.OnCommandLine(f, "address", "without-keys", "allow-wider-access", "prepare", "undo", "force")
 	cmd.MarkFlagsMutuallyExclusive("prepare", "undo")
 	cmd.MarkFlagsMutuallyExclusive("to-context", "to-ops-url")
@@ -207,7 +205,7 @@ credential of each cluster.`,
 
 func (o *moveOptions) run(ctx context.Context, args []string) (err error) {
 	if o.force && !o.undo {
-		return exit.Usagef("--force goes with --undo")
+		return exit.Usagef("--force requires --undo")
 	}
 	if !o.force {
 		if o.move.To, err = o.to.connect(o.env); err != nil {
@@ -268,11 +266,11 @@ func (o otherCluster) connect(env *term.Env) (api.AdminClient, error) {
 		o.opsURL, o.tokenFile, o.caFile = named.OpsURL, cmp.Or(o.tokenFile, named.OperatorFile), cmp.Or(o.caFile, named.CAFile)
 	}
 	if o.opsURL == "" || o.tokenFile == "" {
-		return nil, exit.Usagef("name the other cluster: give --to-ops-url and --to-operator-token-file, or a --to-context that has both")
+		return nil, exit.Usagef("specify the destination cluster with --to-ops-url and --to-operator-token-file, or with a --to-context that has both")
 	}
 	token, err := textfile.Read(o.tokenFile)
 	if err != nil {
-		return nil, exit.Usagef("read the credential of the other cluster: %w", err)
+		return nil, exit.Usagef("read the credential for the destination cluster: %w", err)
 	}
 	return api.NewAdminClient(o.opsURL, o.caFile, strings.TrimSpace(string(token)), env.Dial)
 }

@@ -27,16 +27,15 @@ import (
 
 // NewCommand returns `flotilla node`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("node", "See the nodes of a cluster, and remove those that are gone", newListCommand(env), newReadyCommand(env), newRemoveCommand(env), newScaleCommand(env))
+	return cmdline.Group("node", "Inspect, scale and remove nodes", newListCommand(env), newReadyCommand(env), newRemoveCommand(env), newScaleCommand(env))
 }
 
 func newListCommand(env *term.Env) *cobra.Command {
 	return api.StatusCommand(env, &cobra.Command{
 		Use:   "list",
-		Short: "List the nodes, as one of them knows them",
-		Long: `Lists the nodes of the cluster as the one that is asked knows them: its state,
-since when one is dead, and how far its clock is from that of the one that is
-asked.`,
+		Short: "List the cluster's nodes",
+		Long: `Lists the cluster's nodes as seen by the queried node. It shows each node's state, when a dead node
+failed, and its clock offset from the queried node.`,
 		Example: "  $ flotilla node list\n  $ flotilla node list --ops-url http://127.0.0.1:7713 -o json",
 	}, printNodes)
 }
@@ -80,10 +79,9 @@ func printNodes(out *output.Printer, status *node.Status) error {
 func newRemoveCommand(env *term.Env) *cobra.Command {
 	return api.AdminAction(env, &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Take a node that is gone for good out of the cluster",
-		Long: `Takes a node out of the cluster, by its name or id, that does not run and will not
-again: its replicas are replaced at once, and it is not let in again. A node that
-runs is refused: stop it first.`,
+		Short: "Permanently remove a node from the cluster",
+		Long: `Removes a node by name or ID. Its replicas are replaced immediately, and it cannot rejoin. A running
+node cannot be removed, so stop it first.`,
 		Example: "  $ flotilla node remove n3",
 	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 		_, err := client.RemoveNode(ctx, &adminv1.RemoveNodeRequest{Node: args[0]})
@@ -100,14 +98,13 @@ func newReadyCommand(env *term.Env) *cobra.Command {
 	o := &readyOptions{}
 	cmd := &cobra.Command{
 		Use:   "ready",
-		Short: "Tell whether a node serves",
-		Long: `Asks one node whether it knows its cluster and each of its shards has a leader,
-as /readyz does. If not, it says why, and its exit code is 5. It is for health
-checks of containers, and for waiting between the restarts of two nodes.`,
+		Short: "Check whether a node is ready",
+		Long: `Checks that a node knows its cluster and that each of its shards has a leader, like /readyz. If not,
+it prints the reason and exits with 5. Use it for container health checks and rolling restarts.`,
 		Example: "  $ flotilla node ready\n  $ flotilla node ready --wait 2m --ops-url https://localhost:7703 --ca-file certs/ca.crt",
 	}
 	o.ops = api.BindOps(env, cmd)
-	cmd.Flags().DurationVar(&o.wait, "wait", 0, "ask again for up to this long, until it is")
+	cmd.Flags().DurationVar(&o.wait, "wait", 0, "wait up to this long for the node to become ready")
 	return cmdline.Command(cmd, o.run)
 }
 
@@ -116,7 +113,7 @@ func (o *readyOptions) run(ctx context.Context, _ []string) error {
 		return err
 	}
 	if strings.Contains(o.ops.URL, ",") {
-		return exit.Usagef("--ops-url takes one node here: each is ready, or not, by itself")
+		return exit.Usagef("--ops-url must be a single URL, because readiness is per node")
 	}
 	client, err := o.ops.HTTPClient()
 	if err != nil {
@@ -161,7 +158,7 @@ func checkReady(client *api.HTTPClient, request *http.Request) error {
 		return err
 	}
 	if err != nil {
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("the node does not answer: %w", err))
+		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("the node is not responding: %w", err))
 	}
 	defer response.Body.Close()
 	const reasonMax = 1 << 10
@@ -172,7 +169,7 @@ func checkReady(client *api.HTTPClient, request *http.Request) error {
 	case http.StatusServiceUnavailable:
 		return connect.NewError(connect.CodeUnavailable, errors.New(exit.NotReadyPrefix+strings.TrimSpace(string(reason))))
 	default:
-		return exit.Usagef("%s answers %s: --ops-url takes the operators' port", request.URL.Host, response.Status)
+		return exit.Usagef("%s returned %s: set --ops-url to the ops port", request.URL.Host, response.Status)
 	}
 }
 
@@ -188,27 +185,27 @@ func newScaleCommand(env *term.Env) *cobra.Command {
 	s := &scaleOptions{}
 	cmd := &cobra.Command{
 		Use:   "scale SET N",
-		Short: "Prepare a set of numbered nodes for having N of them",
-		Long: `Prepares the nodes SET-0, SET-1 and so on, as a StatefulSet of Kubernetes names
-them, for a change of their number. It drains those from SET-N on, undrains the
-others, and waits until the drained ones have no replicas. Then they can be stopped
-all at once. If one cannot be drained, the drains that the command began are undone.
+		Short: "Prepare to scale a set of numbered nodes to N",
+		Long: `Prepares to resize the set of nodes SET-0, SET-1 and so on, as named by a Kubernetes StatefulSet. It
+drains SET-N and higher, undrains the others, and waits until the drained nodes have no replicas.
+You can then stop them all at once. If a node cannot be drained, the command undoes the drains it
+started.
 
-With --remove it also waits until they have stopped, and removes them from the
-cluster. It starts and stops no node, and can be run again at any time.`,
+With --remove, it also waits for the drained nodes to stop, and removes them from the cluster. It
+never starts or stops nodes, and is safe to run again.`,
 		Example: "  $ flotilla node scale flotilla 3            # before flotilla-3 and flotilla-4 are stopped\n" +
 			"  $ flotilla node scale flotilla 3 --remove   # afterwards",
 		PreRunE: func(cmd *cobra.Command, args []string) (err error) {
 			s.set = args[0]
 			if s.size, err = strconv.ParseUint(args[1], 10, 16); err != nil || s.size == 0 {
-				return exit.Usagef("%q is not a number of nodes: give 1 or more", args[1])
+				return exit.Usagef("invalid node count %q: must be at least 1", args[1])
 			}
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&s.fewerZones, "fewer-zones", false, "go on if the replicas will be in fewer zones")
+	cmd.Flags().BoolVar(&s.fewerZones, "fewer-zones", false, "continue even if replicas will span fewer zones")
 	cmd.Flags().BoolVar(&s.remove, "remove", false, "wait until the drained nodes have stopped, and remove them")
-	cmd.Flags().DurationVar(&s.within, "give-up-after", placementcmd.StallTimeout, "how long to wait while nothing changes")
+	cmd.Flags().DurationVar(&s.within, "give-up-after", placementcmd.StallTimeout, "fail after this long without progress")
 	return api.LongAdminCommand(env, cmd, s.run)
 }
 
@@ -233,7 +230,7 @@ func (s *scaleOptions) run(ctx context.Context, client api.AdminClient, out *out
 			return err
 		}
 		if time.Since(progress) > s.within {
-			return fmt.Errorf("nothing has changed for %v (%s): `flotilla placement status` tells more; drains go on until `flotilla placement undrain`", s.within, left)
+			return fmt.Errorf("no progress for %v (%s): see `flotilla placement status`; drains continue until `flotilla placement undrain`", s.within, left)
 		}
 		if !api.Sleep(ctx, placementcmd.PollInterval) {
 			return ctx.Err()

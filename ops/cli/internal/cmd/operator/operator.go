@@ -23,7 +23,7 @@ import (
 
 // NewCommand returns `flotilla operator`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("operator", "Create, list and delete the credentials of operators",
+	return cmdline.Group("operator", "Manage operator credentials",
 		newCreateCommand(env), newListCommand(env), newDeleteCommand(env), newRecoverCommand(env), console.NewOperatorCommand(env))
 }
 
@@ -32,21 +32,20 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 	var expires time.Duration
 	cmd := &cobra.Command{
 		Use:   "create NAME",
-		Short: "Create an operator's credential, and print it once",
-		Long: `Creates the credential of an operator. A viewer sees tenants, limits, usage and
-the audit log; an operator also creates, limits, suspends and resumes tenants, and
-manages their API keys; an owner also deletes tenants, removes nodes and manages
-operators.`,
+		Short: "Create an operator credential, and print it once",
+		Long: `Creates an operator credential. A viewer can see tenants, limits, usage and the audit log. An
+operator can also create, limit, suspend and resume tenants, and manage their API keys. An owner can
+also delete tenants, remove nodes and manage operators.`,
 		Example: "  $ flotilla operator create eve --role viewer --expires 720h",
 	}
 	f := cmd.Flags()
 	f.StringVar(&role, "role", "viewer", "viewer, operator or owner")
-	f.StringVar(&description, "description", "", "what it is for")
-	f.DurationVar(&expires, "expires", 0, "after how long it ends; 0 is never")
+	f.StringVar(&description, "description", "", "description of the credential")
+	f.DurationVar(&expires, "expires", 0, "time until it expires; 0 means never")
 	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 		number, ok := adminv1.OperatorRole_value["OPERATOR_ROLE_"+strings.ToUpper(role)]
 		if !ok || number == 0 {
-			return exit.Usagef("--role is %q, and takes viewer, operator or owner", role)
+			return exit.Usagef("invalid --role %q: expected viewer, operator or owner", role)
 		}
 		expire, err := cmdline.Expiry(expires)
 		if err != nil {
@@ -62,7 +61,7 @@ operators.`,
 }
 
 func newListCommand(env *term.Env) *cobra.Command {
-	cmd := &cobra.Command{Use: "list", Short: "List the operators"}
+	cmd := &cobra.Command{Use: "list", Short: "List operators"}
 	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 		response, err := client.ListOperators(ctx, &adminv1.ListOperatorsRequest{})
 		if err != nil {
@@ -79,7 +78,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 }
 
 func newDeleteCommand(env *term.Env) *cobra.Command {
-	cmd := &cobra.Command{Use: "delete NAME", Short: "End an operator's credential within two seconds"}
+	cmd := &cobra.Command{Use: "delete NAME", Short: "Delete an operator credential; takes effect within two seconds"}
 	return api.AdminAction(env, cmd, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 		_, err := client.DeleteOperator(ctx, &adminv1.DeleteOperatorRequest{Name: args[0]})
 		return args[0] + " is deleted", err
@@ -111,6 +110,6 @@ log records the new one.`,
 			return env.Println(secret)
 		},
 	}
-	cmd.Flags().StringVar(&dataDir, "data-dir", target.DataDirDefault, "directory of the node's data")
+	cmd.Flags().StringVar(&dataDir, "data-dir", target.DataDirDefault, "the node's data directory")
 	return cmd
 }

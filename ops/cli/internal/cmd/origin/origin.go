@@ -15,13 +15,13 @@ import (
 
 // NewCommand returns `flotilla origin`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("origin", "Name the sites whose pages may call from a browser", newListCommand(env), newSetCommand(env))
+	return cmdline.Group("origin", "Manage allowed browser origins (CORS)", newListCommand(env), newSetCommand(env))
 }
 
 func newListCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the tenant's sites",
+		Short: "List the tenant's allowed origins",
 	}
 	out := output.Bind(env, cmd)
 	return api.ClientCommand(env, cmd, func(ctx context.Context, client *flotilla.Client, _ flotilla.Config, _ []string) error {
@@ -36,10 +36,9 @@ func newListCommand(env *term.Env) *cobra.Command {
 func newSetCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set [ORIGIN...]",
-		Short: "Name all sites of the tenant anew",
-		Long: `Names the sites whose pages may call with the tenant's credentials, in the place
-of all that were named before; none if there is no ORIGIN. Nodes of 'flotilla dev'
-heed them, and others if they are started with --allow-origins tenants.`,
+		Short: "Replace the tenant's allowed origins",
+		Long: `Replaces the list of origins whose pages may call the API with the tenant's credentials. Without
+ORIGIN, it clears the list. The list applies to dev nodes and to nodes with --allow-origins tenants.`,
 		Example: `  $ flotilla origin set https://app.example.com 'https://*.example.org'`,
 	}
 	out := output.Bind(env, cmd)

@@ -24,13 +24,13 @@ func newPlanCommand(env *term.Env) *cobra.Command {
 	o := &planOptions{}
 	cmd := &cobra.Command{
 		Use:   "plan",
-		Short: "Show what placement would do, and why",
-		Long: `Shows the steps that placement would take until nothing is left to do, each with its reason and
-how the cluster is after it, and then what cannot be done, and why. Nothing is changed; it also
-works while placement is paused.`,
+		Short: "Preview the planned placement steps",
+		Long: `Shows all steps that placement would take, each with its reason and the resulting cluster state,
+followed by any blocked changes and their causes. It changes nothing, and works while placement is
+paused.`,
 		Example: "  $ flotilla placement plan",
 	}
-	cmd.Flags().Uint32Var(&o.request.Limit, "limit", 50, "how many steps to show at most, up to 1000")
+	cmd.Flags().Uint32Var(&o.request.Limit, "limit", 50, "maximum number of steps, up to 1000")
 	return api.AdminCommand(env, cmd, o.run)
 }
 
@@ -50,7 +50,7 @@ func (o *planOptions) run(ctx context.Context, client api.AdminClient, out *outp
 		term.Writef(out.Out, "%3d. %s\n     then %s\n", i+1, step.GetText(), step.GetScore())
 	}
 	if response.GetMore() {
-		err = out.Println("and more: --limit shows them")
+		err = out.Println("more steps follow: raise --limit to see them")
 	}
 	if len(response.GetWaits()) == 0 {
 		return err
@@ -69,12 +69,13 @@ func (o *planOptions) run(ctx context.Context, client api.AdminClient, out *outp
 func newHistoryCommand(env *term.Env) *cobra.Command {
 	var limit int
 	cmd := &cobra.Command{
-		Use:     "history",
-		Short:   "Show what placement has done, and why",
-		Long:    `Shows the last steps of placement, the newest first. A thousand are kept. What operators did is in "flotilla audit list".`,
+		Use:   "history",
+		Short: "Show recent placement steps and their reasons",
+		Long: `Shows recent placement steps, newest first. The last 1,000 are kept. For operator actions, see
+'flotilla audit list'.`,
 		Example: "  $ flotilla placement history --limit 100",
 	}
-	cmd.Flags().IntVar(&limit, "limit", 20, "how many steps to show at most")
+	cmd.Flags().IntVar(&limit, "limit", 20, "maximum number of steps")
 	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 		response, err := client.ListPlacementSteps(ctx, &adminv1.ListPlacementStepsRequest{})
 		if err != nil {
@@ -96,7 +97,7 @@ func newHistoryCommand(env *term.Env) *cobra.Command {
 func newOperationsCommand(env *term.Env) *cobra.Command {
 	return api.AdminCommand(env, &cobra.Command{
 		Use:     "operations",
-		Short:   "Show how far drains and moves are that operators have asked for",
+		Short:   "Show the progress of requested drains and moves",
 		Example: "  $ flotilla placement operations",
 	}, runOperations)
 }
@@ -165,9 +166,9 @@ func runOperations(ctx context.Context, client api.AdminClient, out *output.Prin
 func newExplainCommand(env *term.Env) *cobra.Command {
 	return api.AdminCommand(env, &cobra.Command{
 		Use:   "explain SHARD|TENANT/NAMESPACE",
-		Short: "Tell where a shard is and why, and what comes next",
-		Long: `Tells which nodes have the replicas of a shard, or of the one that a namespace is on, what placement
-has done with it lately and why, and what it would do next.`,
+		Short: "Explain a shard's placement",
+		Long: `Shows which nodes host a shard or a namespace's shard, its recent placement steps with their
+reasons, and the next planned steps.`,
 		Example: "  $ flotilla placement explain 7\n  $ flotilla placement explain acme/live",
 	}, runExplain)
 }
@@ -178,7 +179,7 @@ func runExplain(ctx context.Context, client api.AdminClient, out *output.Printer
 	if named {
 		request.Tenant, request.Namespace = tenant, namespace
 	} else if _, err := cmdline.ParseShard(args[0]); err != nil {
-		return exit.Usagef("%q is neither the number of a shard nor TENANT/NAMESPACE", args[0])
+		return exit.Usagef("invalid argument %q: expected a shard number or TENANT/NAMESPACE", args[0])
 	}
 	placement, err := client.GetPlacement(ctx, request)
 	if err != nil {
@@ -231,7 +232,7 @@ func explain(env *term.Env, placement *adminv1.GetPlacementResponse, s *adminv1.
 			term.Writef(env.Out, "  %s%s\n", when, step.GetText())
 		}
 	}
-	about("lately, the newest first:", past)
+	about("recent steps, newest first:", past)
 	about("next:", next)
 	for _, line := range WaitsOn(placement, []string{output.Int(s.GetId())}) {
 		term.Writeln(env.Out, line)

@@ -39,13 +39,13 @@ type Operation struct {
 
 // OperationCommand completes cmd as a command that confirms an operation, starts it, and optionally waits for it.
 func OperationCommand(env *term.Env, cmd *cobra.Command, op *Operation) *cobra.Command {
-	cmd.Flags().BoolVarP(&op.yes, "yes", "y", false, "do not ask")
-	cmd.Flags().BoolVar(&op.wait, "wait", false, "wait until it is done, and show how far it is")
+	cmd.Flags().BoolVarP(&op.yes, "yes", "y", false, "skip the confirmation prompt")
+	cmd.Flags().BoolVar(&op.wait, "wait", false, "wait for completion, and show progress")
 	return api.LongAdminCommand(env, cmd, op.run)
 }
 
 func (op *Operation) run(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
-	if !op.yes && out.Declines(ctx, op.Question(args)+" (--yes goes on without asking)", true) {
+	if !op.yes && out.Declines(ctx, op.Question(args)+" (--yes skips this question)", true) {
 		return errors.New("nothing was changed")
 	}
 	done, err := op.Start(ctx, client, args)
@@ -82,7 +82,7 @@ func (op *Operation) await(ctx context.Context, env *term.Env, client api.AdminC
 		case n != before:
 			progress, before = time.Now(), n
 		case time.Since(progress) > StallTimeout:
-			return fmt.Errorf("nothing has changed for %v: `flotilla placement status` and `plan` tell what it waits for", StallTimeout)
+			return fmt.Errorf("no progress for %v: see `flotilla placement status` and `flotilla placement plan`", StallTimeout)
 		}
 		if !api.Sleep(ctx, PollInterval) {
 			return ctx.Err()
@@ -160,7 +160,7 @@ func nameOf(placement *adminv1.GetPlacementResponse, id string) string {
 // PausedText describes a pause of placement.
 func PausedText(p *adminv1.PlacementPause) string {
 	if p.GetLifted() {
-		return "placement does what there is to do, and is paused again then"
+		return "placement is applying its plan, and will then pause again"
 	}
 	reason := term.EscapeLine(cmp.Or(p.GetReason(), "no reason given"))
 	return fmt.Sprintf("placement is paused since %s by %s: %s", output.Timestamp(p.GetSince()), p.GetBy(), reason)

@@ -20,7 +20,7 @@ import (
 
 // NewCommand returns `flotilla placement`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("placement", "Watch and steer where shards are and who leads them",
+	return cmdline.Group("placement", "Inspect and control the placement of replicas and leaders",
 		newStatusCommand(env), newExplainCommand(env), newPlanCommand(env), newApplyCommand(env), newSimulateCommand(env), newHistoryCommand(env),
 		newOperationsCommand(env), newPauseCommand(env), newResumeCommand(env),
 		newDrainCommand(env), newUndrainCommand(env),
@@ -31,10 +31,9 @@ func NewCommand(env *term.Env) *cobra.Command {
 func newPauseCommand(env *term.Env) *cobra.Command {
 	return api.AdminAction(env, &cobra.Command{
 		Use:   "pause [REASON]",
-		Short: "Have placement move nothing until it is resumed",
-		Long: `Has placement add, move and remove no replicas until it is resumed, such as while
-nodes are worked on. It still notes which nodes are dead, and has others lead where a
-leader cannot.`,
+		Short: "Pause automatic placement",
+		Long: `Stops adding, moving and removing replicas until placement is resumed, for example during
+maintenance. Dead nodes are still detected, and leaders that cannot serve are still replaced.`,
 		Example: "  $ flotilla placement pause 'new switches until 6 pm'",
 	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 		_, err := client.PausePlacement(ctx, &adminv1.PausePlacementRequest{Reason: strings.Join(args, " ")})
@@ -43,7 +42,7 @@ leader cannot.`,
 }
 
 func newResumeCommand(env *term.Env) *cobra.Command {
-	cmd := &cobra.Command{Use: "resume", Short: "Let placement work again", Example: "  $ flotilla placement resume"}
+	cmd := &cobra.Command{Use: "resume", Short: "Resume automatic placement", Example: "  $ flotilla placement resume"}
 	return api.AdminAction(env, cmd, func(ctx context.Context, client api.AdminClient, _ []string) (string, error) {
 		_, err := client.ResumePlacement(ctx, &adminv1.ResumePlacementRequest{})
 		return "placement works", err
@@ -54,13 +53,13 @@ func newDrainCommand(env *term.Env) *cobra.Command {
 	request := &adminv1.DrainNodeRequest{}
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
-		Short: "Have all replicas of a node go to others",
-		Long: `Has the other nodes take over all replicas of a node, and keeps it empty until
-"placement undrain". It goes on if this command ends, and while nodes fail. Refused if the
-others could not take them, or would leave a zone empty.`,
+		Short: "Move all replicas off a node",
+		Long: `Moves all replicas off a node, and keeps it empty until 'placement undrain'. The drain continues if
+this command exits or nodes fail. It is rejected if the other nodes cannot host the replicas, or if
+it would leave a zone empty.`,
 		Example: "  $ flotilla placement drain n3 --wait\n  $ flotilla node remove n3   # once it is stopped",
 	}
-	cmd.Flags().BoolVar(&request.FewerZones, "fewer-zones", false, "go on if the replicas will be in fewer zones")
+	cmd.Flags().BoolVar(&request.FewerZones, "fewer-zones", false, "continue even if replicas will span fewer zones")
 	return OperationCommand(env, cmd, &Operation{
 		Question: func(args []string) string { return "Move all replicas of " + args[0] + " to other nodes?" },
 		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
@@ -81,7 +80,7 @@ others could not take them, or would leave a zone empty.`,
 
 func newUndrainCommand(env *term.Env) *cobra.Command {
 	return api.AdminAction(env, &cobra.Command{
-		Use: "undrain NODE", Short: "Let a node have replicas again",
+		Use: "undrain NODE", Short: "Allow a drained node to host replicas again",
 		Example: "  $ flotilla placement undrain n3",
 	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 		_, err := client.UndrainNode(ctx, &adminv1.UndrainNodeRequest{Node: args[0]})
@@ -93,9 +92,9 @@ func newMoveCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	return OperationCommand(env, &cobra.Command{
 		Use:   "move-replica SHARD FROM TO",
-		Short: "Have a replica of a shard go to another node",
-		Long: `Has a node get a replica of a shard, and another one give its up. It is given up after an
-hour. Placement may move it on later, to share replicas out evenly.`,
+		Short: "Move a replica to another node",
+		Long: `Moves a shard's replica from one node to another. The move times out after an hour. Placement may
+move the replica again later to rebalance the cluster.`,
 		Example: "  $ flotilla placement move-replica 7 n1 n4 --wait",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}, &Operation{
@@ -119,16 +118,16 @@ func newReplicasCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	return OperationCommand(env, &cobra.Command{
 		Use:     "replicas SHARD N",
-		Short:   "Set how many replicas a shard has",
-		Long:    "Sets how many replicas a shard has: an odd number, or 0 for as many as the cluster's others.",
+		Short:   "Set a shard's replica count",
+		Long:    "Sets a shard's replica count to an odd number. 0 restores the cluster default.",
 		Example: "  $ flotilla placement replicas 7 5 --wait",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}, &Operation{
-		Question: func(args []string) string { return fmt.Sprintf("Have %s replicas of shard %s?", args[1], args[0]) },
+		Question: func(args []string) string { return fmt.Sprintf("Use %s replicas for shard %s?", args[1], args[0]) },
 		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 			n, err := strconv.ParseUint(args[1], 10, 16)
 			if err != nil {
-				return "", exit.Usagef("%q is no number of replicas", args[1])
+				return "", exit.Usagef("invalid replica count %q", args[1])
 			}
 			_, err = client.SetShardReplicas(ctx, &adminv1.SetShardReplicasRequest{Shard: id, Replicas: uint32(n)})
 			return fmt.Sprintf("shard %s gets its replicas", args[0]), err
@@ -150,13 +149,14 @@ func newReplicasCommand(env *term.Env) *cobra.Command {
 func newLeaderCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	return OperationCommand(env, &cobra.Command{
-		Use:     "transfer-leader SHARD NODE",
-		Short:   "Have a node lead a shard",
-		Long:    "Has a node lead a shard that it has a voting replica of. Refused if placement, which shares leaders out evenly, would undo it: pause it first.",
+		Use:   "transfer-leader SHARD NODE",
+		Short: "Transfer a shard's leadership to a node",
+		Long: `Transfers leadership to a node that has a voting replica of the shard. The request is rejected if
+leader balancing would undo it. In that case, pause placement first.`,
 		Example: "  $ flotilla placement transfer-leader 7 n2 --wait",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}, &Operation{
-		Question: func(args []string) string { return fmt.Sprintf("Have %s lead shard %s?", args[1], args[0]) },
+		Question: func(args []string) string { return fmt.Sprintf("Make %s the leader of shard %s?", args[1], args[0]) },
 		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 			_, err := client.TransferLeader(ctx, &adminv1.TransferLeaderRequest{Shard: id, Node: args[1]})
 			return fmt.Sprintf("%s is to lead shard %s", args[1], args[0]), err
@@ -173,12 +173,12 @@ func newLeaderCommand(env *term.Env) *cobra.Command {
 func newApplyCommand(env *term.Env) *cobra.Command {
 	return OperationCommand(env, &cobra.Command{
 		Use:   "apply",
-		Short: "Have placement that is paused do what there is to do",
-		Long: `Has placement that is paused do what "placement plan" shows, and be paused again then. So a
-cluster changes only when an operator wants it to.`,
-		Example: "  $ flotilla placement pause 'by hand alone'\n  $ flotilla placement plan\n  $ flotilla placement apply --wait",
+		Short: "Apply the plan while placement is paused",
+		Long: `Runs the steps that 'placement plan' shows, and then pauses placement again. Use it if the cluster
+should change only when an operator requests it.`,
+		Example: "  $ flotilla placement pause 'manual changes only'\n  $ flotilla placement plan\n  $ flotilla placement apply --wait",
 	}, &Operation{
-		Question: func([]string) string { return "Do all that `flotilla placement plan` shows?" },
+		Question: func([]string) string { return "Apply all steps that `flotilla placement plan` shows?" },
 		Start: func(ctx context.Context, client api.AdminClient, _ []string) (string, error) {
 			_, err := client.ApplyPlacement(ctx, &adminv1.ApplyPlacementRequest{})
 			return "placement does what there is to do", err
@@ -196,10 +196,10 @@ func newMoveNamespaceCommand(env *term.Env) *cobra.Command {
 	req := &adminv1.MoveNamespaceRequest{}
 	return OperationCommand(env, &cobra.Command{
 		Use:   "move-namespace TENANT/NAMESPACE SHARD",
-		Short: "Have a namespace go to another shard while it is used",
-		Long: `Has a namespace go to another shard with all that it has: revisions, history, leases, locks, queues
-and schedules. It is copied while it is used; its callers wait for an instant at the end, and notice nothing else.
-It goes on if this command ends, and while nodes fail. It is given up after an hour.`,
+		Short: "Move a live namespace to another shard",
+		Long: `Moves a live namespace to another shard, with its revisions, history, leases, locks, queues and
+schedules. Clients notice only a brief pause at the end. The move continues if this command exits or
+nodes fail, and times out after an hour.`,
 		Example: "  $ flotilla placement move-namespace acme/live 7 --wait",
 		PreRunE: cmdline.Both(cmdline.NamespaceArg(0, &req.Tenant, &req.Namespace), cmdline.Arg(1, &req.Shard, cmdline.ParseShard)),
 	}, &Operation{
@@ -220,7 +220,7 @@ It goes on if this command ends, and while nodes fail. It is given up after an h
 		Verify: func(ctx context.Context, client api.AdminClient, args []string) error {
 			placement, err := client.GetPlacement(ctx, &adminv1.GetPlacementRequest{Tenant: req.GetTenant(), Namespace: req.GetNamespace()})
 			if err == nil && FindShard(placement, args[1]) == nil {
-				err = errors.New("the namespace has stayed where it was: `flotilla placement history` tells why")
+				err = errors.New("the namespace was not moved: see `flotilla placement history`")
 			}
 			return err
 		},
@@ -230,7 +230,7 @@ It goes on if this command ends, and while nodes fail. It is given up after an h
 func newCancelMoveCommand(env *term.Env) *cobra.Command {
 	req := &adminv1.CancelNamespaceMoveRequest{}
 	return api.AdminAction(env, &cobra.Command{
-		Use: "cancel-move TENANT/NAMESPACE", Short: "Have a namespace stay that is on its way to another shard",
+		Use: "cancel-move TENANT/NAMESPACE", Short: "Cancel a namespace's move to another shard",
 		Example: "  $ flotilla placement cancel-move acme/live",
 		PreRunE: cmdline.NamespaceArg(0, &req.Tenant, &req.Namespace),
 	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
@@ -243,10 +243,10 @@ func newSnapshotCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	return api.AdminCommand(env, &cobra.Command{
 		Use:   "snapshot SHARD",
-		Short: "Have the replicas of a shard shorten their logs now",
-		Long: `Has all replicas of a shard write their state to disk and shorten their logs, such as before a
-node is stopped, so that it starts sooner. They do it by themselves when their logs have grown. Shows for
-each node up to which log entry the state is on disk, and how many entries the log has given up.`,
+		Short: "Snapshot a shard and compact its Raft logs",
+		Long: `Makes all replicas of a shard flush their state to disk and compact their logs, for example to speed
+up a planned restart. Replicas also do this automatically as their logs grow. For each node, it
+shows the log index up to which the state is durable, and the number of entries dropped.`,
 		Example: "  $ flotilla placement snapshot 7",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
@@ -259,7 +259,7 @@ each node up to which log entry the state is on disk, and how many entries the l
 		for _, r := range response.GetReplicas() {
 			result := "done"
 			if r.GetError() != "" {
-				result, failed = r.GetError(), errors.New("not all replicas have done it: try again")
+				result, failed = r.GetError(), errors.New("the snapshot failed on some replicas: try again")
 			}
 			rows = append(rows, []string{
 				r.GetNode(), output.Int(r.GetDurableIndex()), output.Int(r.GetDropped()),

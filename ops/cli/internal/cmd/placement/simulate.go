@@ -38,24 +38,24 @@ func newSimulateCommand(env *term.Env) *cobra.Command {
 	opts := &simulateOptions{shardSize: 1 << 30, rate: 100 << 20}
 	cmd := &cobra.Command{
 		Use:   "simulate",
-		Short: "Try what a cluster would do when nodes die, join or are drained",
-		Long: `Has the planner of placement work on a cluster that is made up, or on yours as it was recorded, and tells
-what follows from each event: how long it takes until nothing is left to do, what is copied, by how many
-replicas and leaders nodes differ at worst, and how long shards are at risk (the sum over all shards: two for
-an hour are 2h). It asks no server and changes nothing. The same seed gives the same answer.
+		Short: "Simulate node failures, joins and drains",
+		Long: `Runs the placement planner on a synthetic cluster or a recording of yours. For each event, it
+reports the time to settle, the data copied, the worst imbalance of replicas and leaders, and how
+long shards are at risk (summed over shards, so two shards for an hour count as 2h). It contacts no
+server and changes nothing. The same seed gives the same result.
 
-Events are given by --at TIME:EVENT, the time from the beginning. There are:
-  kill=WHICH       nodes stop without a word
-  revive[=WHICH]   killed nodes start again, all of them if none is named
-  join[=N]         new nodes join, each in the zone that has the fewest
-  drain=WHICH      as "placement drain" does
-  undrain[=WHICH]  as "placement undrain" does
-  grow=N           new shards are added, which are empty
-  hot=N            shards that the seed chooses get much more to do than the others
-  pause, resume    as the commands do
-WHICH is the name of a node, that of a zone for all of its nodes, or how many nodes, which the seed chooses.
+Specify events with --at TIME:EVENT, where TIME is relative to the start:
+  kill=WHICH       nodes crash
+  revive[=WHICH]   killed nodes restart (default: all)
+  join[=N]         new nodes join, each in the zone with the fewest nodes
+  drain=WHICH      same as 'placement drain'
+  undrain[=WHICH]  same as 'placement undrain'
+  grow=N           empty shards are added
+  hot=N            random shards receive much more load than the others
+  pause, resume    same as 'placement pause' and 'placement resume'
+WHICH is a node name, a zone name for all of its nodes, or a number of random nodes.
 
-Nodes of a cluster that is made up are n1, n2 ..., in turn in the zones z1, z2 ...`,
+A synthetic cluster has nodes n1, n2 and so on, assigned round-robin to zones z1, z2 and so on.`,
 		Example: `  $ flotilla placement simulate --at 10m:kill=1 --at 1h:revive
   $ flotilla placement simulate --nodes 30 --shards 3000 --at 0:kill=z2 --svg zone.svg
   $ flotilla placement status -o json > now.json
@@ -63,18 +63,18 @@ Nodes of a cluster that is made up are n1, n2 ..., in turn in the zones z1, z2 .
 		RunE: func(cmd *cobra.Command, _ []string) error { return opts.run(cmd, env) },
 	}
 	f := cmd.Flags()
-	f.IntVar(&opts.shape.Nodes, "nodes", 9, "how many nodes")
-	f.IntVar(&opts.shape.Zones, "zones", 3, "in how many zones they are")
-	f.IntVar(&opts.shape.Shards, "shards", 100, "how many shards")
-	f.IntVar(&opts.shape.Replication, "replication", 3, "how many replicas a shard has")
-	f.StringVar(&opts.from, "from", "", "a file with what \"placement status -o json\" prints, in the place of a cluster that is made up; - is the input")
-	f.StringArrayVar(&opts.at, "at", nil, "an event, such as 10m:kill=3; may be given several times")
-	f.DurationVar(&opts.duration, "duration", 0, "how long to look; until nothing is left to do if it is not given")
-	f.Var(&opts.shardSize, "shard-size", "how much a shard holds")
-	f.Var(&opts.rate, "rate", "how much of it a new replica gets in a second")
+	f.IntVar(&opts.shape.Nodes, "nodes", 9, "number of nodes")
+	f.IntVar(&opts.shape.Zones, "zones", 3, "number of zones")
+	f.IntVar(&opts.shape.Shards, "shards", 100, "number of shards")
+	f.IntVar(&opts.shape.Replication, "replication", 3, "replicas per shard")
+	f.StringVar(&opts.from, "from", "", "file with the output of 'placement status -o json', instead of a synthetic cluster; - reads stdin")
+	f.StringArrayVar(&opts.at, "at", nil, "event such as 10m:kill=3; can be repeated")
+	f.DurationVar(&opts.duration, "duration", 0, "time to simulate (default: until the cluster settles)")
+	f.Var(&opts.shardSize, "shard-size", "size of each shard")
+	f.Var(&opts.rate, "rate", "bytes per second copied to a new replica")
 	f.DurationVar(&opts.replaceAfter, "replace-after", 5*time.Minute, "how long a node may be dead before its replicas are replaced")
-	f.Uint64Var(&opts.seed, "seed", 1, "another one has chance choose other nodes")
-	f.StringVar(&opts.svg, "svg", "", "a file to draw it in over time")
+	f.Uint64Var(&opts.seed, "seed", 1, "random seed for choosing nodes and shards")
+	f.StringVar(&opts.svg, "svg", "", "write a chart of the simulation to this file")
 	opts.out = output.Bind(env, cmd)
 	return cmd
 }
@@ -85,7 +85,7 @@ func (o *simulateOptions) run(cmd *cobra.Command, env *term.Env) error {
 		Draw: rand.New(rand.NewPCG(o.seed, 0)).IntN, //nolint:gosec // must be reproducible
 	}
 	if o.duration < 0 || o.replaceAfter <= 0 {
-		return exit.Usagef("--duration and --replace-after take times above 0")
+		return exit.Usagef("--duration and --replace-after must be positive")
 	}
 	for _, text := range o.at {
 		event, err := parseEvent(text)
@@ -121,7 +121,7 @@ func (o *simulateOptions) run(cmd *cobra.Command, env *term.Env) error {
 		return err
 	}
 	if err := os.WriteFile(o.svg, []byte(result.Plot(title)), 0o644); err != nil { //nolint:gosec // the chart is not secret
-		return fmt.Errorf("draw it: %w", err)
+		return fmt.Errorf("write the chart: %w", err)
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (o *simulateOptions) run(cmd *cobra.Command, env *term.Env) error {
 func parseEvent(text string) (simulate.Event, error) {
 	at, what, ok := strings.Cut(text, ":")
 	if !ok {
-		return simulate.Event{}, fmt.Errorf("%q has no time or no event: write it as in 10m:kill=3", text)
+		return simulate.Event{}, fmt.Errorf("invalid event %q: expected TIME:EVENT, such as 10m:kill=3", text)
 	}
 	when, err := timespan.Parse(at)
 	if err != nil {
@@ -146,7 +146,7 @@ func (o *simulateOptions) cluster(cmd *cobra.Command, env *term.Env, draw func(i
 	}
 	for _, name := range []string{"nodes", "zones", "shards", "replication"} {
 		if cmd.Flags().Changed(name) {
-			return plan.View{}, fmt.Errorf("--%s is of a cluster that is made up, and --from has a recorded one: give one of them", name)
+			return plan.View{}, fmt.Errorf("--%s describes a synthetic cluster, and cannot be combined with --from", name)
 		}
 	}
 	text, err := env.ReadFile(o.from, "placement")
@@ -155,7 +155,7 @@ func (o *simulateOptions) cluster(cmd *cobra.Command, env *term.Env, draw func(i
 	}
 	var recorded adminv1.GetPlacementResponse
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, &recorded); err != nil {
-		return plan.View{}, fmt.Errorf("--from: this is not what `flotilla placement status -o json` prints: %w", err)
+		return plan.View{}, fmt.Errorf("--from: expected the output of `flotilla placement status -o json`: %w", err)
 	}
 	v, err := simulate.Recorded(&recorded)
 	if err != nil {
@@ -199,7 +199,7 @@ func printSimulated(out io.Writer, title string, result *simulate.Result) error 
 	}
 	term.Writef(out, "\nafter %s: %s\n", spanText(result.Duration), result.End)
 	if result.NoQuorum > 0 {
-		term.Writef(out, "! %s without a quorum: they take no writes until enough of their nodes are back\n", countText(result.NoQuorum, "shard"))
+		term.Writef(out, "! %s without a quorum: writes fail until enough nodes are back\n", countText(result.NoQuorum, "shard"))
 	}
 	for _, note := range result.Notes {
 		term.Writeln(out, "! "+note)

@@ -18,14 +18,13 @@ func newStatusCommand(env *term.Env) *cobra.Command {
 	var watch bool
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Draw which nodes have which shards, and what is on its way",
-		Long: `Draws a map of nodes by shards with what each node bears and has to do, and how far replicas
-lag, and warns of what an operator should look at. Load is that of the last minute, as far as nodes
-say. The node that is asked knows who leads the shards that it has a replica of; of others it tells
-who should.`,
+		Short: "Show a map of nodes, shards and ongoing moves",
+		Long: `Shows a map of nodes and shards, with resource usage, load, replica lag and warnings. Load covers
+the last minute, for nodes that report it. The queried node reports the actual leader of the shards
+it hosts, and the intended leader of the others.`,
 		Example: "  $ flotilla placement status --watch",
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "draw it anew every second, until Ctrl-C")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted")
 	return api.LongAdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 		screen := output.NewScreen(out.Out)
 		for {
@@ -86,7 +85,7 @@ func drawPlacement(p *adminv1.GetPlacementResponse) string {
 	for from := 0; from < len(p.GetShards()); from += shardsByLine {
 		drawShards(&text, p.GetNodes(), p.GetShards()[from:min(from+shardsByLine, len(p.GetShards()))], widest)
 	}
-	fmt.Fprint(&text, "\n◆ leads  ● votes  + comes  - goes")
+	fmt.Fprint(&text, "\n◆ leader  ● voter  + joining  - leaving")
 	if measured {
 		fmt.Fprint(&text, "  2k● is 2,000 log entries behind")
 	}
@@ -107,18 +106,18 @@ func drawPlacement(p *adminv1.GetPlacementResponse) string {
 func movesInProgress(p *adminv1.GetPlacementResponse) (lines []string) {
 	for _, s := range p.GetShards() {
 		if r := s.GetRemoval(); r != nil {
-			line := fmt.Sprintf("shard %d is being taken away: %d namespaces left", s.GetId(), r.GetLeft())
+			line := fmt.Sprintf("shard %d is being removed: %d namespaces left", s.GetId(), r.GetLeft())
 			if p.GetPause() != nil && !p.GetPause().GetLifted() {
-				line += ", which wait: placement is paused"
+				line += ", waiting because placement is paused"
 			}
 			lines = append(lines, line)
 		}
 	}
 	for _, m := range p.GetMoves() {
-		what := fmt.Sprintf("%s/%s moves from shard %d to shard %d", m.GetTenant(), m.GetNamespace(), m.GetFromShard(), m.GetToShard())
+		what := fmt.Sprintf("%s/%s is moving from shard %d to shard %d", m.GetTenant(), m.GetNamespace(), m.GetFromShard(), m.GetToShard())
 		switch {
 		case m.GetState() == "moved":
-			what += ": it is there, and removed where it was"
+			what += ": moved, cleaning up the source"
 		case m.GetState() == "given_up":
 			what = fmt.Sprintf("%s/%s stays on shard %d: %s", m.GetTenant(), m.GetNamespace(), m.GetFromShard(), m.GetReason())
 		case m.GetKeys() > 0:

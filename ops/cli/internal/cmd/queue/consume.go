@@ -32,40 +32,40 @@ func newConsumeCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consume QUEUE [flags] -- COMMAND [ARG]...",
 		Short: "Run a command for each message",
-		Long: `Runs a command for each message of a queue, which finds the message on its input, and its
-number, group, deliveries and attributes, as JSON, in FLOTILLA_MESSAGE_ID, FLOTILLA_MESSAGE_GROUP,
-FLOTILLA_MESSAGE_DELIVERIES and FLOTILLA_MESSAGE_ATTRIBUTES. A schedule's message has its name and
-due time in FLOTILLA_MESSAGE_SCHEDULE and FLOTILLA_MESSAGE_DUE, and one with a trace has TRACEPARENT.
-Variables cannot have a NUL: it is U+FFFD there.
+		Long: `Runs a command for each message, with the body on stdin. The environment contains
+FLOTILLA_MESSAGE_ID, FLOTILLA_MESSAGE_GROUP, FLOTILLA_MESSAGE_DELIVERIES and, as JSON,
+FLOTILLA_MESSAGE_ATTRIBUTES. For a scheduled message, FLOTILLA_MESSAGE_SCHEDULE and
+FLOTILLA_MESSAGE_DUE hold the schedule's name and due time. A traced message sets TRACEPARENT. NUL
+characters in variables are replaced with U+FFFD.
 
-A message is acknowledged if the command ends with the status 0, and comes again after a
-while if it does not. This goes on until it is ended, and then lets the commands that run
-come to their end; if it is killed, they are ended. A message whose command failed while this
-was ended goes back as if nobody had tried.
+If the command exits with 0, the message is acknowledged. Otherwise, it is redelivered after a
+delay. When interrupted, the consumer waits for running commands to finish. If it is killed, they
+are terminated. If a command fails during shutdown, its message is returned without counting the
+delivery.
 
-With --dead-letter-status a command can say "never again": if it ends with that status, the
-message is a dead letter at once.`,
+If the command exits with --dead-letter-status, the message is dead-lettered without further
+retries.`,
 		Example: `  $ flotilla queue consume mails -- ./send-mail
   $ flotilla queue consume mails --dead-letter-status 65 -- ./send-mail
   $ flotilla queue consume images --concurrency 4 -- convert - -resize 50% out.png`,
 		Args: cobra.MinimumNArgs(2),
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() != 1 {
-				return exit.Usagef("name the queue, and the command behind two dashes: flotilla queue consume QUEUE -- COMMAND")
+				return exit.Usagef("expected a queue, followed by -- and the command to run: flotilla queue consume QUEUE -- COMMAND")
 			}
 			if _, err := exec.LookPath(args[1]); err != nil {
-				return exit.Usagef("there is nothing to run: %w", err)
+				return exit.Usagef("cannot run the command: %w", err)
 			}
 			if deadStatus < 0 || deadStatus > deadStatusMax {
-				return exit.Usagef("--dead-letter-status must be 1 to %d, or 0 for none: higher ones mean that the command could not start, or had a signal", deadStatusMax)
+				return exit.Usagef("--dead-letter-status must be 1 to %d, or 0 for none: higher statuses mean that the command could not start or was killed by a signal", deadStatusMax)
 			}
 			return nil
 		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&consume.Concurrency, "concurrency", 1, "how many commands run at the same time")
-	f.DurationVar(&consume.Visibility, "visibility", 0, "after how long others have the messages if this machine is gone; it is extended while the command runs (30s)")
-	f.IntVar(&deadStatus, "dead-letter-status", 0, "the exit status, 1 to 125, that makes the message a dead letter at once (none)")
+	f.IntVar(&consume.Concurrency, "concurrency", 1, "maximum number of concurrent commands")
+	f.DurationVar(&consume.Visibility, "visibility", 0, "visibility timeout, extended while the command runs; messages are redelivered after it if this machine fails (default 30s)")
+	f.IntVar(&deadStatus, "dead-letter-status", 0, "exit status, from 1 to 125, that dead-letters the message immediately (default none)")
 	consume.OnError = func(m *flotilla.Message, err error) { env.Notef("message %d: %v", m.ID, err) }
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		command := &messageCommand{env: env, args: args[1:], ending: ctx, grace: child.GraceDefault, deadStatus: exit.StatusError(deadStatus)}
@@ -136,7 +136,7 @@ func (c *messageCommand) settle(ctx context.Context, m *flotilla.Message, failed
 	}
 	if c.ending.Err() == nil {
 		if errors.Is(failed, c.deadStatus) {
-			return flotilla.Permanent(fmt.Errorf("%w, which --dead-letter-status says is final", failed))
+			return flotilla.Permanent(fmt.Errorf("%w, which matches --dead-letter-status", failed))
 		}
 		return failed
 	}

@@ -20,7 +20,7 @@ import (
 func newListCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
-		Short:   "List queues, and what is in them",
+		Short:   "List queues and their message counts",
 		Example: "  $ flotilla queue list --prefix mails/",
 	}
 	out, prefix := output.Bind(env, cmd), cmdline.BindPrefix(cmd, "queues")
@@ -73,11 +73,12 @@ func printQueues(out *output.Printer, queues ...*flotilla.QueueInfo) error {
 
 func newPurgeCommand(env *term.Env) *cobra.Command {
 	return api.DeleteCommand(env, &cobra.Command{
-		Use:     "purge QUEUE",
-		Short:   "Remove all messages of a queue, and keep its settings",
-		Long:    "Removes all messages of a queue, and keeps its settings. On a terminal it asks first, unless --yes is given.",
+		Use:   "purge QUEUE",
+		Short: "Delete all messages in a queue",
+		Long: `Deletes all messages in a queue, but keeps its settings. On a terminal, it asks first unless --yes
+is given.`,
 		Example: "  $ flotilla queue purge mails",
-	}, "all messages of the queue %q", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+	}, "all messages in the queue %q", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		count, err := ns.Queue(args[0]).Purge(ctx)
 		if err == nil {
 			err = env.Printf("%d removed\n", count)
@@ -89,8 +90,8 @@ func newPurgeCommand(env *term.Env) *cobra.Command {
 func newDeleteCommand(env *term.Env) *cobra.Command {
 	return api.DeleteCommand(env, &cobra.Command{
 		Use:     "delete QUEUE",
-		Short:   "Remove a queue with its messages and settings",
-		Long:    "Removes a queue with its messages and settings. On a terminal it asks first, unless --yes is given.",
+		Short:   "Delete a queue with its messages and settings",
+		Long:    "Deletes a queue with its messages and settings. On a terminal, it asks first unless --yes is given.",
 		Example: "  $ flotilla queue delete mails",
 	}, "the queue %q with all its messages", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return ns.Queue(args[0]).Delete(ctx)
@@ -102,11 +103,11 @@ func newRedriveCommand(env *term.Env) *cobra.Command {
 	var number uint64
 	cmd := &cobra.Command{
 		Use:     "redrive QUEUE",
-		Short:   "Send a queue's dead letters back to where they come from",
+		Short:   "Move dead letters back to their source queues",
 		Example: "  $ flotilla queue redrive mails/dead\n  $ flotilla queue redrive mails/dead --message 17",
 	}
-	cmd.Flags().Uint64Var(&number, "message", 0, "send only the message of this number")
-	cmd.Flags().StringVar(&to, "to", "", "send them all to this queue")
+	cmd.Flags().Uint64Var(&number, "message", 0, "move only the message with this ID")
+	cmd.Flags().StringVar(&to, "to", "", "move the messages to this queue instead")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		if cmd.Flags().Changed("message") {
 			if err := ns.Queue(args[0]).RedriveMessage(ctx, number, to); err != nil {
@@ -126,10 +127,10 @@ func newResumeCommand(env *term.Env) *cobra.Command {
 	var skip bool
 	cmd := &cobra.Command{
 		Use:     "resume QUEUE GROUP",
-		Short:   "Have a group go on that has stopped at a message",
+		Short:   "Resume a message group that stopped at a failed message",
 		Example: "  $ flotilla queue resume orders customer-7 --skip",
 	}
-	cmd.Flags().BoolVar(&skip, "skip", false, "go on without the message, which becomes a dead letter")
+	cmd.Flags().BoolVar(&skip, "skip", false, "dead-letter the failed message instead of retrying it")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		resumed, err := ns.Queue(args[0]).Resume(ctx, args[1], skip)
 		if err == nil && !resumed {
@@ -143,13 +144,13 @@ func newStatsCommand(env *term.Env) *cobra.Command {
 	var watch bool
 	cmd := &cobra.Command{
 		Use:   "stats QUEUE",
-		Short: "Tell what is in a queue, and how fast it moves",
-		Long: `Tells what is in a queue. With --watch it draws each second how many messages wait, and how
-many are sent and acknowledged; where there is no terminal it prints a line each second.`,
+		Short: "Show a queue's message counts and throughput",
+		Long: `Shows a queue's message counts. With --watch, it plots the backlog and the send and acknowledgment
+rates every second. Without a terminal, it prints one line per second.`,
 		Example: "  $ flotilla queue stats mails --watch",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().BoolVar(&watch, "watch", false, "go on until it is ended")
+	cmd.Flags().BoolVar(&watch, "watch", false, "refresh every second until interrupted")
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, outages *api.OutageLog) error {
 		q := ns.Queue(args[0])
 		if watch {
@@ -240,12 +241,12 @@ func (p *queuePlot) draw(out io.Writer) error {
 	sent, acked := p.rates()
 	text := fmt.Sprintf("\x1b[H\x1b[2J%s: %d ready, %d in flight, %d delayed, %d dead\n\n%s\n", term.Quote(p.last.Name),
 		p.last.Ready, p.last.InFlight, p.last.Delayed, p.last.Dead,
-		asciigraph.Plot(p.ready, asciigraph.Height(8), asciigraph.LowerBound(0), asciigraph.Precision(0), asciigraph.Caption("messages that wait")))
+		asciigraph.Plot(p.ready, asciigraph.Height(8), asciigraph.LowerBound(0), asciigraph.Precision(0), asciigraph.Caption("ready messages")))
 	if len(p.sent) > 0 {
 		text += "\n" + asciigraph.PlotMany([][]float64{p.sent, p.acked},
 			asciigraph.Height(8), asciigraph.LowerBound(0), asciigraph.Precision(0),
 			asciigraph.SeriesColors(asciigraph.Blue, asciigraph.Green), asciigraph.SeriesLegends("sent", "acknowledged"),
-			asciigraph.Caption(fmt.Sprintf("a second, now %.0f sent and %.0f acknowledged", sent, acked))) + "\n"
+			asciigraph.Caption(fmt.Sprintf("per second: %.0f sent, %.0f acknowledged", sent, acked))) + "\n"
 	}
 	_, err := io.WriteString(out, text)
 	return err

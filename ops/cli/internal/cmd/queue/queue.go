@@ -24,7 +24,7 @@ import (
 
 // NewCommand returns `flotilla queue`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("queue", "Send and receive messages, and look after queues",
+	return cmdline.Group("queue", "Send and receive messages, and manage queues",
 		newSendCommand(env), newReceiveCommand(env), newConsumeCommand(env), newAckCommand(env), newNackCommand(env),
 		newPeekCommand(env), newGetCommand(env), newCancelCommand(env), newRescheduleCommand(env), newListCommand(env), newStatsCommand(env), newSetCommand(env),
 		newPurgeCommand(env), newDeleteCommand(env), newRedriveCommand(env), newResumeCommand(env))
@@ -37,20 +37,20 @@ func newReceiveCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "receive QUEUE",
 		Short: "Receive messages",
-		Long: `Receives messages that wait. Others do not get them for 30 s, or what --visibility says:
-acknowledge them until then with the receipt that is printed (flotilla queue ack), or
-right away with --ack.`,
+		Long: `Receives ready messages. They are hidden from other consumers for the visibility timeout, 30s by
+default. Acknowledge them within that time by passing the printed receipts to 'flotilla queue ack',
+or immediately with --ack.`,
 		Example: `  $ flotilla queue receive mails --wait 1m
   $ flotilla queue receive mails --max 100 --ack -o json`,
 	}
 	out := output.Bind(env, cmd)
 	f := cmd.Flags()
-	f.IntVar(&receive.Max, "max", 1, "how many at most, up to 100")
-	f.DurationVar(&wait, "wait", 0, "how long to wait for the first one")
-	f.DurationVar(&receive.Visibility, "visibility", 0, "how long to keep them from others; 0 is what the queue says")
-	f.Int64Var(&receive.Lease, "lease", 0, "a lease with which they come back; 0 is none")
+	f.IntVar(&receive.Max, "max", 1, "maximum number of messages, up to 100")
+	f.DurationVar(&wait, "wait", 0, "how long to wait for the first message")
+	f.DurationVar(&receive.Visibility, "visibility", 0, "visibility timeout; 0 uses the queue's setting")
+	f.Int64Var(&receive.Lease, "lease", 0, "redeliver the messages when this lease expires or is revoked; 0 means no lease")
 	config.OnCommandLine(f, "wait", "lease")
-	f.BoolVar(&ack, "ack", false, "acknowledge them once they are printed")
+	f.BoolVar(&ack, "ack", false, "acknowledge the messages after printing them")
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, outages *api.OutageLog) error {
 		if wait <= 0 {
 			outages.Stop()
@@ -116,7 +116,7 @@ func messageJSON(m *flotilla.Message) output.Object {
 func newAckCommand(env *term.Env) *cobra.Command {
 	return api.NamespaceCommand(env, &cobra.Command{
 		Use:     "ack QUEUE RECEIPT...",
-		Short:   "Acknowledge messages that were dealt with",
+		Short:   "Acknowledge processed messages",
 		Example: "  $ flotilla queue ack mails 1f-0-k3v9x2",
 	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return forEach(args[1:], func(receipt string) error { return ns.Queue(args[0]).Received(receipt).Ack(ctx) })
@@ -127,15 +127,15 @@ func newNackCommand(env *term.Env) *cobra.Command {
 	var nack flotilla.NackOptions
 	cmd := &cobra.Command{
 		Use:   "nack QUEUE RECEIPT...",
-		Short: "Give messages back that were not dealt with",
+		Short: "Return unprocessed messages to the queue",
 		Example: `  $ flotilla queue nack mails 1f-0-k3v9x2 --delay 5m
-  $ flotilla queue nack mails 1f-0-k3v9x2 --dead-letter --reason 'there is no such address'`,
+  $ flotilla queue nack mails 1f-0-k3v9x2 --dead-letter --reason 'unknown address'`,
 	}
 	f := cmd.Flags()
-	f.DurationVar(&nack.Delay, "delay", 0, "when others may receive them")
+	f.DurationVar(&nack.Delay, "delay", 0, "delay before redelivery")
 	config.OnCommandLine(f, "delay")
-	f.StringVar(&nack.Reason, "reason", "", "why, for who looks at them later")
-	f.BoolVar(&nack.DeadLetter, "dead-letter", false, "never deliver them again: they go to the dead letters at once")
+	f.StringVar(&nack.Reason, "reason", "", "failure reason to record with the messages")
+	f.BoolVar(&nack.DeadLetter, "dead-letter", false, "dead-letter the messages instead of redelivering them")
 	cmd.MarkFlagsMutuallyExclusive("delay", "dead-letter")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return forEach(args[1:], func(receipt string) error { return ns.Queue(args[0]).Received(receipt).NackWith(ctx, &nack) })
@@ -156,11 +156,11 @@ func newPeekCommand(env *term.Env) *cobra.Command {
 	var limit int
 	cmd := &cobra.Command{
 		Use:     "peek QUEUE",
-		Short:   "Look at messages that wait, without receiving them",
+		Short:   "Show ready messages without receiving them",
 		Example: "  $ flotilla queue peek mails",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().IntVar(&limit, "limit", 10, "how many at most, up to 100")
+	cmd.Flags().IntVar(&limit, "limit", 10, "maximum number of messages, up to 100")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		messages, err := ns.Queue(args[0]).Peek(ctx, limit)
 		if err != nil {
@@ -174,8 +174,8 @@ func newGetCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	cmd := &cobra.Command{
 		Use:     "get QUEUE NUMBER",
-		Short:   "Look at one message by its number",
-		Long:    "Tells what a message waits for, by the number that sending it has printed. The queue is searched for it.",
+		Short:   "Show a message by ID",
+		Long:    "Scans the queue for a message, and shows its state. NUMBER is the ID that 'queue send' printed.",
 		Example: "  $ flotilla queue get mails 17",
 		PreRunE: cmdline.Arg(1, &id, messageNumber),
 	}
@@ -201,7 +201,7 @@ func newGetCommand(env *term.Env) *cobra.Command {
 func messageNumber(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || id == 0 {
-		return 0, exit.Usagef("%q is not the number of a message, which sending it has printed", text)
+		return 0, exit.Usagef("invalid message ID %q: expected the number that 'queue send' printed", text)
 	}
 	return id, nil
 }
@@ -209,7 +209,7 @@ func messageNumber(text string) (uint64, error) {
 func newCancelCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cancel QUEUE NUMBER...",
-		Short:   "Remove single messages that nobody has received",
+		Short:   "Delete individual messages that have not been received",
 		Example: "  $ flotilla queue cancel mails 17",
 	}
 	yes := cmdline.BindYes(cmd)
@@ -232,14 +232,14 @@ func newRescheduleCommand(env *term.Env) *cobra.Command {
 	var at string
 	cmd := &cobra.Command{
 		Use:   "reschedule QUEUE NUMBER",
-		Short: "Have one message received now, or at another time",
+		Short: "Deliver a message now or at a different time",
 		Example: `  $ flotilla queue reschedule mails 17
   $ flotilla queue reschedule mails 17 --delay 1h`,
 	}
 	f := cmd.Flags()
-	f.DurationVar(&opts.Delay, "delay", 0, "nobody receives it before this time has passed from now on")
+	f.DurationVar(&opts.Delay, "delay", 0, "deliver after this delay, counted from now")
 	config.OnCommandLine(f, "delay")
-	f.StringVar(&at, "at", "", "nobody receives it before this moment, such as 2030-01-31T08:00:00Z")
+	f.StringVar(&at, "at", "", "deliver no earlier than this time, such as 2030-01-31T08:00:00Z")
 	cmd.MarkFlagsMutuallyExclusive("delay", "at")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		id, err := messageNumber(args[1])

@@ -29,8 +29,8 @@ func newSendCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "send QUEUE [BODY]",
 		Short: "Send a message",
-		Long: `Sends a message, and prints its number. Without BODY, or with "-", it is read from the
-input; with --lines each line of the input is a message.`,
+		Long: `Sends a message, and prints its ID. If BODY is omitted or "-", it is read from stdin. With --lines,
+each line of stdin is a separate message.`,
 		Example: `  $ flotilla queue send mails '{"to":"ada@example.com"}'
   $ flotilla queue send reports monthly --delay 1h
   $ flotilla queue send reindex shop-7 --unique-key shop-7 --unique-until begun
@@ -38,17 +38,17 @@ input; with --lines each line of the input is a message.`,
 	}
 	o.out = output.Bind(env, cmd)
 	f := cmd.Flags()
-	f.DurationVar(&o.send.Delay, "delay", 0, "nobody receives it before this time has passed")
-	f.StringVar(&o.at, "at", "", "nobody receives it before this moment, such as 2030-01-31T08:00:00Z")
-	f.IntVar(&o.send.Priority, "priority", 0, "0 to 9: it comes before those with a lower one")
-	f.StringVar(&o.send.Group, "group", "", "what it belongs to: groups take turns")
-	f.StringVar(&o.send.DedupID, "dedup-id", "", "messages with the same one are one")
-	f.StringVar(&o.send.UniqueKey, "unique-key", "", "the queue has one message with this key at a time, until what --unique-until says")
-	f.StringVar(&o.until, "unique-until", "", "begun: until somebody receives it; done: until it is acknowledged or a dead letter")
-	f.Int64Var(&o.send.AfterLease, "after-lease", 0, "nobody receives it before this lease has ended")
-	f.StringToStringVar(&o.send.Attributes, "attribute", nil, "facts about it, as name=value")
+	f.DurationVar(&o.send.Delay, "delay", 0, "deliver after this delay")
+	f.StringVar(&o.at, "at", "", "deliver no earlier than this time, such as 2030-01-31T08:00:00Z")
+	f.IntVar(&o.send.Priority, "priority", 0, "priority from 0 to 9; higher priorities are delivered first")
+	f.StringVar(&o.send.Group, "group", "", "message group; groups are served round-robin")
+	f.StringVar(&o.send.DedupID, "dedup-id", "", "deduplication ID; messages with the same ID are enqueued only once")
+	f.StringVar(&o.send.UniqueKey, "unique-key", "", "allow only one message with this key at a time; see --unique-until")
+	f.StringVar(&o.until, "unique-until", "", "when the unique key is released: begun (when received) or done (when acknowledged or dead-lettered)")
+	f.Int64Var(&o.send.AfterLease, "after-lease", 0, "deliver only after this lease expires or is revoked")
+	f.StringToStringVar(&o.send.Attributes, "attribute", nil, "message attribute, as name=value")
 	cmdline.BindFence(f, &o.send.Fence)
-	f.BoolVar(&o.lines, "lines", false, "send each line of the input as a message")
+	f.BoolVar(&o.lines, "lines", false, "send each line of stdin as a message")
 	cmd.MarkFlagsMutuallyExclusive("delay", "at", "after-lease")
 	cmd.MarkFlagsMutuallyExclusive("lines", "dedup-id")
 	cmd.MarkFlagsMutuallyExclusive("lines", "unique-key")
@@ -61,7 +61,7 @@ input; with --lines each line of the input is a message.`,
 		case "done":
 			o.send.UniqueUntil = flotilla.UntilDone
 		default:
-			return exit.Usagef("--unique-until is %q, and takes begun or done", o.until)
+			return exit.Usagef("invalid --unique-until %q: expected begun or done", o.until)
 		}
 		return cmdline.ParseTime("at", o.at, &o.send.At)
 	}
@@ -110,9 +110,9 @@ func unsentLines(before, count int, results []*flotilla.SendResult) string {
 		}
 	}
 	if first := rejected[0]; before+count-first+1 == len(rejected) {
-		return fmt.Sprintf("nothing is sent from line %d on", first)
+		return fmt.Sprintf("nothing was sent from line %d on", first)
 	}
-	return fmt.Sprintf("lines %s are refused, and nothing is sent behind line %d", output.Ranges(rejected), before+count)
+	return fmt.Sprintf("lines %s were rejected, and nothing was sent after line %d", output.Ranges(rejected), before+count)
 }
 
 // firstRejection returns the first error of a batch. The others are usually the same.
@@ -154,7 +154,7 @@ func sendLines(ctx context.Context, env *term.Env, q *flotilla.Queue, send *flot
 		together, bytes = append(together, flotilla.NewMessage{Body: []byte(body), SendOptions: *send}), bytes+len(body)
 	}
 	if err := errors.Join(lines.Err(), flush()); err != nil {
-		return fmt.Errorf("send the lines of the input: %w", err)
+		return fmt.Errorf("send lines from stdin: %w", err)
 	}
 	return env.Printf("%d sent\n", sent)
 }

@@ -24,8 +24,8 @@ func newSetCommand(env *term.Env) *cobra.Command {
 	var given flotilla.QueueSettings
 	cmd := &cobra.Command{
 		Use:   "set QUEUE",
-		Short: "Change settings of a queue",
-		Long:  "Changes the settings that are given, and leaves the others as they are. 0 is the default.",
+		Short: "Change a queue's settings",
+		Long:  "Changes the given settings, and keeps the others. A value of 0 restores the default.",
 		Example: `  $ flotilla queue set mails --deliveries-max 5 --dead-letter-queue mails/dead
   $ flotilla queue set orders --fifo --visibility 1m
   $ flotilla queue set imports --in-flight-max 20 --group-in-flight-max 2`,
@@ -89,17 +89,17 @@ func bindSetting(f *pflag.FlagSet, name string, field reflect.Value) {
 
 // settingHelp holds optional help texts, because descriptors do not contain comments.
 var settingHelp = map[string]string{ //nolint:gochecknoglobals // a read-only table
-	"visibility":                  "how long whoever receives a message has it (30s)",
-	"deliveries-max":              "after how many deliveries a message is a dead letter (never)",
-	"dead-letter-queue":           "the queue that gets dead letters",
-	"retention":                   "how long a message is kept that nobody acknowledges (for good)",
-	"delay":                       "how long a message waits at least",
-	"messages-max":                "how many messages it holds (the tenant's limit)",
-	"dedup-window":                "for how long a dedup id keeps the same message out (5m)",
-	"fifo":                        "first in, first out: each group's messages come one by one",
-	"stops":                       "a group stops at a message that has had all its deliveries",
-	"in-flight-max":               "how many messages are under way at a time, over all workers (any number)",
-	"deliveries-per-second":       "how many messages are delivered a second, over all workers (any number)",
-	"group-in-flight-max":         "how many messages of each group are under way at a time (any number)",
-	"group-deliveries-per-second": "how many messages of each group are delivered a second (any number)",
+	"visibility":                  "visibility timeout (default 30s)",
+	"deliveries-max":              "number of deliveries before a message is dead-lettered (default unlimited)",
+	"dead-letter-queue":           "queue that receives dead letters",
+	"retention":                   "how long to keep unacknowledged messages (default forever)",
+	"delay":                       "minimum delay before a message is delivered",
+	"messages-max":                "maximum number of messages (default: the tenant's limit)",
+	"dedup-window":                "how long a deduplication ID suppresses duplicates (default 5m)",
+	"fifo":                        "deliver each group's messages in order, one at a time",
+	"stops":                       "stop a group when one of its messages reaches the delivery limit",
+	"in-flight-max":               "maximum number of in-flight messages across all consumers (default unlimited)",
+	"deliveries-per-second":       "maximum deliveries per second across all consumers (default unlimited)",
+	"group-in-flight-max":         "maximum number of in-flight messages per group (default unlimited)",
+	"group-deliveries-per-second": "maximum deliveries per second per group (default unlimited)",
 }

@@ -44,32 +44,30 @@ func NewCommand(env *term.Env) *cobra.Command {
 	opts := &recoverOptions{}
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Make a cluster anew from what is left of it, after most disks were lost for good",
-		Long: `Makes the data directory of a stopped node the first one of a new cluster, with all
-that it has: tenants, keys, leases, queues. It is for when so many disks are lost
-that the rest refuses writes, and will never be back. docs/operate/troubleshooting.md
-leads through it.
+		Short: "Recover a cluster that has permanently lost its quorum",
+		Long: `Turns a stopped node into the first node of a new cluster, keeping its tenants, keys, leases and
+queues. Use it only if so many disks are permanently lost that the remaining nodes reject writes.
+See docs/operate/troubleshooting.md for the full procedure.
 
-What the lost nodes acknowledged without this one is lost. If several nodes are
-left, have --dry-run -o json tell what each has, and give the reports of the
-others to the first one by --with: each shard goes on from the copy that has most.
-Then run it on the others with --after and the file that the first one has written.
+Writes that the lost nodes acknowledged without this node are lost. If several nodes survive, create
+a report on each with --dry-run -o json, and pass the other nodes' reports to the first with --with.
+Each shard continues from its most complete replica. Then run the command on the other nodes, with
+--after and the file that the first node wrote.
 
-All other nodes are given up, and kept out until they are started with empty data
-directories. If interrupted, it continues when you run it again.
+All other nodes are removed, and can rejoin only with empty data directories. If the command is
+interrupted, run it again to resume.
 
-It also recovers a node whose Raft log is damaged, if no quorum of other nodes is left
-to replace its replicas. The node keeps its stored state and the log up to the damage.
+It also recovers a node whose Raft log is damaged, if no quorum of other nodes is left to replace
+its replicas. The node keeps its stored state and the log up to the damage.
 
-Revisions and fencing tokens jump forward, based on the node's clock, so none repeats.
-Existing watches fail with REVISION_COMPACTED. Forks to a time before the recovery are
-rejected. Leases and locks whose release was lost are valid until they expire.
+Revisions and fencing tokens jump forward, based on the node's clock, so none repeats. Existing
+watches fail with REVISION_COMPACTED. Forks to a time before the recovery are rejected. Leases and
+locks whose release was lost are valid until they expire.
 
-With --export, the command recovers nothing and leaves the data directory unchanged.
-It exports the replicas that the node has set aside because they hold committed writes
-that their shard lost. Each namespace becomes a backup, which 'flotilla backup restore'
-restores next to the live namespace. The node can keep running. Afterwards, delete
-the replica with --delete-set-aside.`,
+With --export, the command recovers nothing and leaves the data directory unchanged. It exports the
+replicas that the node has set aside because they hold committed writes that their shard lost. Each
+namespace becomes a backup, which 'flotilla backup restore' restores next to the live namespace. The
+node can keep running. Afterwards, delete the replica with --delete-set-aside.`,
 		Example: `  $ flotilla recover --data-dir /var/lib/flotilla --dry-run
   $ flotilla recover --data-dir /var/lib/flotilla
   $ flotilla recover --data-dir /var/lib/flotilla --with n4.json,n5.json   # on n1, and then on n4 and n5
@@ -87,13 +85,13 @@ the replica with --delete-set-aside.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&opts.dataDir, "data-dir", "flotilla-data", "directory of the node's data")
-	f.StringSliceVar(&opts.with, "with", nil, "files, by comma, with what --dry-run -o json has told on the other nodes that are left")
-	f.StringVar(&opts.after, "after", "", "file "+recovery.ReportFile+" from the data directory of the node that was recovered first")
-	f.StringSliceVar(&opts.lost, "lost", nil, "names of nodes, by comma, that are lost for good although something answers at their address")
-	f.UintSliceVar(&opts.empty, "empty", nil, "numbers of shards, by comma, that begin anew with nothing in them if no copy is left")
-	f.BoolVar(&opts.dryRun, "dry-run", false, "show what the node has and what would be lost; it only repairs a damaged Raft log or moves it aside")
-	f.BoolVar(&opts.yes, "yes", false, "go on without asking")
+	f.StringVar(&opts.dataDir, "data-dir", "flotilla-data", "the node's data directory")
+	f.StringSliceVar(&opts.with, "with", nil, "comma-separated files with the output of --dry-run -o json from the other surviving nodes")
+	f.StringVar(&opts.after, "after", "", "path to "+recovery.ReportFile+" from the data directory of the node that was recovered first")
+	f.StringSliceVar(&opts.lost, "lost", nil, "comma-separated names of nodes to treat as permanently lost, even if their addresses respond")
+	f.UintSliceVar(&opts.empty, "empty", nil, "comma-separated shard numbers to recreate empty if no replica survives")
+	f.BoolVar(&opts.dryRun, "dry-run", false, "show the node's data and what would be lost; the only change is to repair or move aside a damaged Raft log")
+	f.BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	f.StringVar(&opts.export, "export", "", "export the set-aside replicas as backups to this `location`, a directory or a bucket, instead of recovering")
 	f.StringVar(&opts.deleteAside, "delete-set-aside", "", "permanently delete the set-aside replica with this file `name`, instead of recovering")
 	config.OnCommandLine(f, "with", "after", "lost", "empty", "yes", "export", "delete-set-aside")
@@ -105,7 +103,7 @@ the replica with --delete-set-aside.`,
 	return cmd
 }
 
-var errNotRecovered = errors.New("nothing was changed: --yes goes on without asking")
+var errNotRecovered = errors.New("nothing was changed: use --yes to confirm")
 
 func runRecover(ctx context.Context, env *term.Env, opts *recoverOptions) (err error) {
 	cfg := recovery.Config{DataDir: opts.dataDir, Lost: opts.lost, Empty: opts.empty, Dial: env.Dial, Log: slog.New(slog.NewTextHandler(env.Err, &slog.HandlerOptions{Level: slog.LevelError}))}
@@ -124,7 +122,7 @@ func runRecover(ctx context.Context, env *term.Env, opts *recoverOptions) (err e
 	cfg.Progress = output.NewProgressBar(env).Draw
 	r, err := recovery.Open(ctx, cfg)
 	if held, ok := errors.AsType[*datadir.LockedError](err); ok {
-		return fmt.Errorf("process %d runs on the data directory %s: if its shards have no quorum and the others are lost for good, stop it and run this again", held.PID, held.Path)
+		return fmt.Errorf("process %d is using the data directory %s: if its shards have no quorum and the other nodes are permanently lost, stop it and run this again", held.PID, held.Path)
 	}
 	if err != nil {
 		return err
@@ -138,7 +136,7 @@ func runRecover(ctx context.Context, env *term.Env, opts *recoverOptions) (err e
 	}
 	switch {
 	case opts.dryRun:
-	case len(report.Obstacles) == 0 && !opts.yes && (!env.CanPrompt() || !env.Confirm(ctx, "Give up what is lost, and go on?", false)):
+	case len(report.Obstacles) == 0 && !opts.yes && (!env.CanPrompt() || !env.Confirm(ctx, "Accept the data loss and continue?", false)):
 		err = errNotRecovered
 	default:
 		err = r.Run()
@@ -160,7 +158,7 @@ func readReport(file string) (*recovery.Report, error) {
 	}
 	report := &recovery.Report{}
 	if err := json.Unmarshal(text, report); err != nil || report.NodeID == "" {
-		return nil, fmt.Errorf("%s is not what 'flotilla recover -o json' prints", file)
+		return nil, fmt.Errorf("%s is not a report from 'flotilla recover -o json'", file)
 	}
 	return report, nil
 }
@@ -202,7 +200,7 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 		}
 		rows = append(rows, row)
 	}
-	term.Writef(w, "What node %s has, in %s:\n\n", r.Node, r.DataDir)
+	term.Writef(w, "Data of node %s in %s:\n\n", r.Node, r.DataDir)
 	if err := output.Table(w, header, rows); err != nil {
 		return err
 	}
@@ -211,9 +209,9 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 	case len(r.Obstacles) > 0 && !obstacles:
 		return nil
 	case len(r.Obstacles) > 0:
-		return term.Fprintf(w, "\nIt would be refused: %s.\n", strings.Join(r.Obstacles, "; "))
+		return term.Fprintf(w, "\nThe recovery would be rejected: %s.\n", strings.Join(r.Obstacles, "; "))
 	case r.Begun:
-		fmt.Fprint(w, "\nA recovery of this directory was begun, and is gone on with.\n")
+		fmt.Fprint(w, "\nResuming an interrupted recovery of this directory.\n")
 	default:
 	}
 	fmt.Fprint(w, "\nRevisions and fencing tokens will jump forward, and existing watches will fail\nwith REVISION_COMPACTED. Forks to a time before the recovery will be rejected.\n")
@@ -221,10 +219,10 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 		return nil
 	}
 	err := term.Fprintf(w, `
-All up to the last entries is kept. What %[1]s acknowledged after
-them without this node is lost, and so are these nodes: with their old data they
-are not let in again. If they still run somewhere, stop them for good. If the disks
-of enough of them can be saved, do not go on: start them, and nothing is lost.
+All data up to the last entries above is kept. These nodes will be removed: %[1]s.
+Later writes that they acknowledged without this node are lost, and they cannot rejoin with their
+old data. If they are still running, stop them permanently. If enough of their disks can be saved,
+do not continue: start those nodes instead, and nothing is lost.
 `, strings.Join(lost, ", "))
 	return err
 }
@@ -258,7 +256,7 @@ func shardName(id uint64) string {
 
 // printRecovered prints the next steps.
 func printRecovered(w io.Writer, r *recovery.Report, followed bool) error {
-	term.Writef(w, "\nNode %s is of cluster %s now. Start it as always, and new nodes with empty\ndata directories and --join.\n", r.Node, r.Recovered)
+	term.Writef(w, "\nNode %s now belongs to cluster %s. Start it as usual, then start new nodes\nwith empty data directories and --join.\n", r.Node, r.Recovered)
 	needed := make(map[string]bool)
 	for _, s := range r.Shards {
 		needed[s.Kept] = true
@@ -273,6 +271,6 @@ func printRecovered(w io.Writer, r *recovery.Report, followed bool) error {
 		return nil
 	}
 	slices.Sort(next)
-	return term.Fprintf(w, "\nShards go on from %s, too: copy %s there, and run\n\n  flotilla recover --data-dir DIR --after %s\n",
+	return term.Fprintf(w, "\nSome shards continue from %s. Copy %s there, and run\n\n  flotilla recover --data-dir DIR --after %s\n",
 		strings.Join(next, ", "), filepath.Join(r.DataDir, recovery.ReportFile), recovery.ReportFile)
 }

@@ -22,7 +22,7 @@ import (
 
 // NewCommand returns `flotilla schedule`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("schedule", "Send messages to queues when they are due",
+	return cmdline.Group("schedule", "Send messages to queues on a schedule",
 		newPutCommand(env), newNextCommand(env), newListCommand(env), newRunsCommand(env),
 		actionCommand(env, "run", "Send a schedule's message now", func(s *flotilla.Schedules, ctx context.Context, name string) error {
 			id, err := s.Run(ctx, name)
@@ -31,18 +31,18 @@ func NewCommand(env *term.Env) *cobra.Command {
 			}
 			return err
 		}),
-		actionCommand(env, "pause", "Have a schedule pause", (*flotilla.Schedules).Pause),
-		actionCommand(env, "resume", "Have a schedule go on that pauses", (*flotilla.Schedules).Resume),
+		actionCommand(env, "pause", "Pause a schedule", (*flotilla.Schedules).Pause),
+		actionCommand(env, "resume", "Resume a paused schedule", (*flotilla.Schedules).Resume),
 		newDeleteCommand(env))
 }
 
 func newDeleteCommand(env *term.Env) *cobra.Command {
 	return api.DeleteCommand(env, &cobra.Command{
-		Use: "delete NAME", Short: "Remove a schedule with its ledger", Example: "  $ flotilla schedule delete nightly",
-	}, "the schedule %q with its ledger", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
+		Use: "delete NAME", Short: "Delete a schedule and its run history", Example: "  $ flotilla schedule delete nightly",
+	}, "the schedule %q with its run history", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		deleted, err := ns.Schedules.Delete(ctx, args[0])
 		if err == nil && !deleted {
-			return exit.NotFoundf("there is no schedule %q", args[0])
+			return exit.NotFoundf("schedule %q not found", args[0])
 		}
 		return err
 	})
@@ -63,7 +63,7 @@ func overlapValue(to *flotilla.Overlap) pflag.Value {
 	return cmdline.Value("policy", "skip", func(text string) error {
 		policy, ok := policies[text]
 		if !ok {
-			return errors.New("takes skip, queue-one or allow")
+			return errors.New("expected skip, queue-one or allow")
 		}
 		*to = policy
 		return nil
@@ -76,13 +76,14 @@ func newPutCommand(env *term.Env) *cobra.Command {
 	var catchUp int
 	cmd := &cobra.Command{
 		Use:   "put NAME QUEUE [BODY]",
-		Short: "Make a schedule, or change one",
-		Long: `Makes a schedule that sends BODY to QUEUE, and prints when it is due next. With "-" the body is
-read from the input. All of an existing schedule is replaced. One whose time is over can be put
-again as it is: nothing is sent.
+		Short: "Create or replace a schedule",
+		Long: `Creates a schedule that sends BODY to QUEUE, and prints the next run time. Use "-" to read the body
+from stdin. An existing schedule is replaced entirely. Putting a finished schedule again unchanged
+is allowed, and sends nothing.
 
-When clocks change, a cron line that names its hours is due once on that day: right after the gap
-if its time is left out, and the first time if it comes twice. One for every hour keeps its pace.`,
+When daylight saving time changes, a cron expression with specific hours runs once: immediately
+after a skipped time, or at the first occurrence of a repeated time. Hourly expressions keep their
+interval.`,
 		Example: `  $ flotilla schedule put nightly reports all --cron '30 2 * * *' --zone Europe/Berlin
   $ flotilla schedule put cleanup jobs '{"task":"cleanup"}' --every 15m
   $ flotilla schedule put launch mails go --at 2030-01-31T08:00:00Z`,
@@ -101,18 +102,18 @@ if its time is left out, and the first time if it comes twice. One for every hou
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&s.Cron, "cron", "", "a cron line: minute, hour, day of month, month, day of week")
-	f.StringVar(&s.Zone, "zone", "", "the time zone of the cron line, such as Europe/Berlin (UTC)")
-	f.DurationVar(&s.Every, "every", 0, "again and again after so much time")
-	f.StringVar(&at, "at", "", "once, at a moment such as 2030-01-31T08:00:00Z")
-	f.StringVar(&endsAt, "ends-at", "", "no runs after this moment")
-	f.DurationVar(&s.Jitter, "jitter", 0, "send runs up to so much later")
-	f.IntVar(&catchUp, "catch-up", 1, "how many missed runs to make up for")
-	f.Var(overlapValue(&s.Overlap), "overlap", "what happens to a run while the one before is going on: skip, queue-one or allow")
+	f.StringVar(&s.Cron, "cron", "", "cron expression: minute, hour, day of month, month, day of week")
+	f.StringVar(&s.Zone, "zone", "", "time zone for --cron, such as Europe/Berlin (default UTC)")
+	f.DurationVar(&s.Every, "every", 0, "run at this interval")
+	f.StringVar(&at, "at", "", "run once at this time, such as 2030-01-31T08:00:00Z")
+	f.StringVar(&endsAt, "ends-at", "", "do not run after this time")
+	f.DurationVar(&s.Jitter, "jitter", 0, "delay each run by up to this long")
+	f.IntVar(&catchUp, "catch-up", 1, "maximum number of missed runs to catch up on")
+	f.Var(overlapValue(&s.Overlap), "overlap", "what to do if the previous run is still in progress: skip, queue-one or allow")
 	config.OnCommandLine(f, "zone", "overlap")
-	f.StringVar(&s.Group, "group", "", "the group of the messages")
-	f.IntVar(&s.Priority, "priority", 0, "their priority, 0 to 9")
-	f.StringToStringVar(&s.Attributes, "attribute", nil, "facts about them, as name=value")
+	f.StringVar(&s.Group, "group", "", "message group")
+	f.IntVar(&s.Priority, "priority", 0, "message priority, from 0 to 9")
+	f.StringToStringVar(&s.Attributes, "attribute", nil, "message attribute, as name=value")
 	cmd.MarkFlagsOneRequired("cron", "every", "at")
 	cmd.MarkFlagsMutuallyExclusive("cron", "every", "at")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
@@ -120,7 +121,7 @@ if its time is left out, and the first time if it comes twice. One for every hou
 		switch {
 		case err != nil:
 		case next.IsZero():
-			err = env.Println("not due again: its time is over")
+			err = env.Println("not due again: the schedule has finished")
 		default:
 			err = env.Println("next at", inZone(next, s.Zone))
 		}
@@ -141,11 +142,11 @@ func newNextCommand(env *term.Env) *cobra.Command {
 	var count int
 	cmd := &cobra.Command{
 		Use:     "next NAME",
-		Short:   "Print when a schedule is due next, by the clocks of its zone",
+		Short:   "Show a schedule's next run times in its time zone",
 		Example: "  $ flotilla schedule next nightly --count 10",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().IntVar(&count, "count", 5, "how many, up to 100")
+	cmd.Flags().IntVar(&count, "count", 5, "number of run times, up to 100")
 	config.OnCommandLine(cmd.Flags(), "count")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		info, err := ns.Schedules.Get(ctx, args[0], count)
@@ -153,7 +154,7 @@ func newNextCommand(env *term.Env) *cobra.Command {
 			return err
 		}
 		if info.Paused {
-			env.Note("the schedule pauses: these are left out until it goes on")
+			env.Note("the schedule is paused: these runs are skipped until it is resumed")
 		}
 		if s := info.Skipping; s != nil {
 			env.Notef("the schedule is skipping runs: %s, %d so far; see `flotilla schedule runs`", s.Skipped, s.Count)
@@ -209,9 +210,10 @@ func whenText(s *flotilla.ScheduleInfo) string {
 
 func newRunsCommand(env *term.Env) *cobra.Command {
 	return api.NamespaceCommand(env, &cobra.Command{
-		Use:     "runs NAME",
-		Short:   "Tell what became of a schedule's due times",
-		Long:    "Tells the newest 100 entries of a schedule's ledger, the newest first: runs, and times that were\nleft out, with the reason.",
+		Use:   "runs NAME",
+		Short: "Show a schedule's run history",
+		Long: `Shows the last 100 entries of a schedule's run history, newest first. Skipped runs include the
+reason.`,
 		Example: "  $ flotilla schedule runs nightly",
 	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		runs, err := ns.Schedules.Runs(ctx, args[0])

@@ -52,16 +52,14 @@ func NewDevCommand(env *term.Env, embedded *node.System) *cobra.Command {
 	opts := &devOptions{nodeOptions: nodeOptions{embedded: embedded}}
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a node, or a small cluster, on this machine, with a tenant to try it",
-		Long: `Runs a durable node on this machine with a tenant "dev", a namespace
-"default" and an API key, and prints how to use it. A second start with the
-same data directory keeps the data. With --nodes 3 it runs three nodes, each
-with its own directory and ports, which replicate everything. --listen-api,
---listen-ops, --listen-etcd and --listen-sqs take an address for each of them, by
-comma; those that have none take free ports.
+		Short: "Run a local node or small cluster for development",
+		Long: `Runs a durable local node with a tenant "dev", a namespace "default" and an API key, and prints how
+to connect. Data is kept across restarts with the same data directory. --nodes 3 runs three fully
+replicated nodes, each with its own directory and ports. --listen-api, --listen-ops, --listen-etcd
+and --listen-sqs accept a comma-separated address per node. Nodes without an address use free ports.
 
-Every flag can also be set in the environment (FLOTILLA_LISTEN_API for
---listen-api) or in the YAML file that --config names (listen_api).`,
+Every flag can also be set in the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML
+file given by --config (listen_api).`,
 		Example: `  $ flotilla dev
   $ flotilla dev --data-dir /tmp/flotilla --listen-api 127.0.0.1:0
   $ flotilla dev --data-dir /tmp/three --nodes 3
@@ -77,9 +75,9 @@ Every flag can also be set in the environment (FLOTILLA_LISTEN_API for
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&opts.config.DataDir, "data-dir", target.DataDirDefault, "directory of the nodes' data")
-	f.IntVar(&opts.nodes, "nodes", 1, "how many nodes to run; fixed by the first start")
-	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "shards that hold namespaces: more than there are adds some, fewer is refused (default 4 in a new directory, else those there are)")
+	f.StringVar(&opts.config.DataDir, "data-dir", target.DataDirDefault, "data directory")
+	f.IntVar(&opts.nodes, "nodes", 1, "number of nodes; cannot be changed after the first start")
+	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "number of data shards; can be raised but not lowered (default: 4 in a new directory, otherwise unchanged)")
 	bindAddresses(f, &opts.config.Addresses)
 	bindEtcdTLS(f, &opts.config.TLS)
 	opts.config.AllowOrigins = []string{"tenants"} // makes 'flotilla origin set' take effect
@@ -90,7 +88,7 @@ Every flag can also be set in the environment (FLOTILLA_LISTEN_API for
 // checkNodes checks that --nodes matches an existing data directory, and sets the shard count for a new one.
 func (o *devOptions) checkNodes() error {
 	if o.nodes < 1 || o.nodes > devClusterMax {
-		return fmt.Errorf("--nodes is %d, and takes 1 to %d", o.nodes, devClusterMax)
+		return fmt.Errorf("invalid --nodes %d: must be 1 to %d", o.nodes, devClusterMax)
 	}
 	entries, err := os.ReadDir(o.config.DataDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -109,7 +107,7 @@ func (o *devOptions) checkNodes() error {
 		o.config.DataShards = DevShards
 	}
 	if found != 0 && found != o.nodes {
-		return fmt.Errorf("--nodes is %d, but the first start of %s made %d: say --nodes %d, or use another directory", o.nodes, o.config.DataDir, found, found)
+		return fmt.Errorf("--nodes is %d, but %s was created with %d: use --nodes %d or a different directory", o.nodes, o.config.DataDir, found, found)
 	}
 	return nil
 }
@@ -133,7 +131,7 @@ func (o *devOptions) divideAddresses() error {
 		}
 		given := strings.Split(*port.of(&o.config.Addresses), ",")
 		if len(given) > len(o.others)+1 {
-			return fmt.Errorf("--%s has %d addresses, and --nodes is %d", port.flag, len(given), o.nodes)
+			return fmt.Errorf("--%s has %d addresses, but --nodes is %d", port.flag, len(given), o.nodes)
 		}
 		*port.of(&o.config.Addresses) = strings.TrimSpace(given[0])
 		for i := range o.others {
@@ -202,7 +200,7 @@ func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node
 		return err
 	}
 	if err := target.SaveDevNode(file); err != nil {
-		env.Notef("other commands will not find this node by themselves: %s", err)
+		env.Notef("other commands will not find this node automatically: %s", err)
 	}
 	return printDev(env, info, dataDir, header)
 }
@@ -218,7 +216,7 @@ func printDev(env *term.Env, info target.TenantFile, dataDir, header string) err
 	}
 	var sqs string // part of the format string
 	if len(info.SQSURLs) > 0 {
-		sqs = "  SQS        %[11]s   ('key create --aws' gives a pair)\n"
+		sqs = "  SQS        %[11]s   (create an access key with 'key create --aws')\n"
 	}
 	var trust string // likewise
 	if strings.HasPrefix(info.EtcdURL, "https://") {
@@ -242,7 +240,7 @@ In another terminal:
   %[10]s kv get greeting
   etcdctl --endpoints=%[7]s`+trust+` get greeting
 
-Ctrl-C stops it.
+Press Ctrl-C to stop.
 `, info.APIURL, info.OpsURL, info.Tenant, info.Namespace, key, dataDir, etcds, apis, term.ShellQuote(header), term.ProgramName(os.Args[0]), strings.Join(info.SQSURLs, ","))
 	return err
 }

@@ -26,5 +26,5 @@ func TestEachNodeHasItsAddresses(t *testing.T) {
 
 	opts = &devOptions{nodes: 1}
 	opts.config.ListenAPI = "127.0.0.1:7700,127.0.0.1:7710"
-	require.ErrorContains(t, opts.divideAddresses(), "--listen-api has 2 addresses, and --nodes is 1")
+	require.ErrorContains(t, opts.divideAddresses(), "--listen-api has 2 addresses, but --nodes is 1")
 }

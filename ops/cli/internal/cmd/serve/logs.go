@@ -83,7 +83,7 @@ func (f *logFormat) String() string {
 // Set implements pflag.Value.
 func (f *logFormat) Set(name string) error {
 	if *f = logFormat(strings.ToLower(name)); *f != formatText && *f != formatJSON {
-		return errors.New("takes text or json")
+		return errors.New("expected text or json")
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func (l jsonLines) Write(lines []byte) (int, error) {
 // lostLines returns a log line that reports how many lines were dropped.
 func (f logFormat) lostLines(lines int) []byte {
 	var line bytes.Buffer
-	slog.New(f.handler(&line, slog.LevelWarn)).Warn("lines are missing here: nobody read them, or there was no room", "lines", lines)
+	slog.New(f.handler(&line, slog.LevelWarn)).Warn("log lines were dropped because the output was blocked or full", "lines", lines)
 	return line.Bytes()
 }
 
@@ -132,7 +132,7 @@ type libraryLines struct{ log *slog.Logger }
 // Write implements io.Writer.
 func (l libraryLines) Write(lines []byte) (int, error) {
 	for line := range bytes.Lines(lines) {
-		l.log.Warn("a library has printed something", "text", string(bytes.TrimSpace(line)))
+		l.log.Warn("library log message", "text", string(bytes.TrimSpace(line)))
 	}
 	return len(lines), nil
 }
@@ -149,7 +149,7 @@ type logFile struct {
 
 func openLogFile(path string) (*logFile, error) {
 	if strings.HasPrefix(path, "--") { // the value was omitted, so the next flag was consumed instead
-		return nil, exit.Usagef("%q is a flag and no file: name the file first, or write ./%s if it is called so", path, path)
+		return nil, exit.Usagef("%q looks like a flag: specify a file name, or use ./%s if that is the name", path, path)
 	}
 	l := &logFile{path: path}
 	return l, l.open()
@@ -159,7 +159,7 @@ func (l *logFile) open() (err error) {
 	l.checked = time.Now()
 	if l.file, err = os.OpenFile(l.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600); err != nil {
 		l.file = nil
-		return fmt.Errorf("open a log: %w", err)
+		return fmt.Errorf("open log file: %w", err)
 	}
 	return nil
 }

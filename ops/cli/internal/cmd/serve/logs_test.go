@@ -17,7 +17,7 @@ func TestLogFormat(t *testing.T) {
 	t.Parallel()
 	var f logFormat
 	require.Equal(t, "text", f.String(), "the default")
-	require.ErrorContains(t, f.Set("xml"), "takes text or json")
+	require.ErrorContains(t, f.Set("xml"), "expected text or json")
 	require.Contains(t, string(formatText.lostLines(3)), "lines=3")
 
 	var out bytes.Buffer
@@ -54,7 +54,7 @@ func TestLogFileIsMadeAnew(t *testing.T) {
 	}
 
 	_, err = openLogFile(filepath.Join(path, "no", "directory"))
-	require.ErrorContains(t, err, "open a log")
+	require.ErrorContains(t, err, "open log file")
 }
 
 // TestNamesInCapitalLetters: formats are taken as levels are.
@@ -71,7 +71,7 @@ func TestLogFileIsNoFlag(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	_, err := openLogFile("--slow-operation=1s")
-	require.ErrorContains(t, err, `"--slow-operation=1s" is a flag and no file`)
+	require.ErrorContains(t, err, `"--slow-operation=1s" looks like a flag`)
 	l, err := openLogFile(filepath.Join(dir, "--access"))
 	require.NoError(t, err)
 	require.NoError(t, l.Close())

@@ -85,7 +85,7 @@ func tuneMemory(env *term.Env, cfg *node.Config, nodes, ballast int) {
 	if goLimit < math.MaxInt64 {
 		about = append(about, "go_memory_limit_bytes", goLimit)
 	}
-	cfg.Log.Info("the node has its share of the memory", about...)
+	cfg.Log.Info("memory limits configured", about...)
 }
 
 // divideMemory returns the store's memory settings for each node, keeping an explicit cache size. goLimit is

@@ -44,29 +44,27 @@ func NewCommand(env *term.Env, embedded *node.System) *cobra.Command {
 	opts := &serveOptions{nodeOptions: nodeOptions{embedded: embedded}}
 	cmd := &cobra.Command{
 		Use:   "serve",
-		Short: "Run a node of a cluster",
-		Long: `Runs a node of a cluster. The first node makes the cluster (--bootstrap); every
-other joins it through the peer address of any that runs (--join). A cluster of
-three nodes or more keeps each shard on three of them by itself, and replaces
-what is lost. Later starts with the same data directory need neither flag.
+		Short: "Run a cluster node",
+		Long: `Runs a cluster node. The first node creates the cluster (--bootstrap). Other nodes join through the
+peer address of any running node (--join). With three or more nodes, the cluster keeps three
+replicas of each shard and replaces lost replicas automatically. Restarts with the same data
+directory need neither flag.
 
-Where all nodes have the same flags, as in containers, give each --join with all
-of them, and --bootstrap-expect with their number. A new node then joins if one of
-them has a cluster. If all of them answer that they have none, one of them makes
-it. These flags can stay: a node that has lost its data never makes a second cluster.
+If all nodes share the same flags, as in containers, list all of them in --join and set
+--bootstrap-expect to their number. A new node joins an existing cluster if it finds one. If all
+nodes report that they have none, one of them creates it. You can leave these flags set: a node that
+has lost its data never creates a second cluster.
 
-Nodes talk to each other on two ports, peer and raft, which are encrypted and
-where both sides show certificates of the cluster's authority; see 'flotilla
-cert'. A port that is not encrypted is for this machine alone, unless --insecure
-is said.
+Nodes communicate over the peer and Raft ports, using mutual TLS with certificates from the
+cluster's CA (see 'flotilla cert'). Unencrypted ports are restricted to this machine unless
+--insecure is set.
 
-A node that is stopped (SIGTERM) first has others lead its shards. One that has
-lost its data directory is started with an empty one under the same --node-name:
-what it had is filled in again from the others.
+On SIGTERM, a node transfers leadership of its shards before it exits. If a node loses its data
+directory, start it with an empty one and the same --node-name. It restores its data from the
+others.
 
-Every flag but --accept-older-copy, which is for one start, can also be set in
-the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML file that
---config names (listen_api).`,
+Every flag can also be set in the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML
+file given by --config (listen_api), except --accept-older-copy, which applies to a single start.`,
 		Example: `  $ flotilla cert ca && flotilla cert node n1 --host n1.example.com
   $ flotilla serve --node-name n1 --data-dir /var/lib/flotilla --cert-dir certs \
       --listen-peer :7701 --listen-raft :7702 --listen-api :7700 --bootstrap --tenant acme
@@ -81,33 +79,33 @@ the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML file that
 	}
 	f := cmd.Flags()
 	c := &opts.config
-	f.StringVar(&c.DataDir, "data-dir", "flotilla-data", "directory of the node's data")
-	f.StringVar(&c.Name, "node-name", "", "name of the node, which no other has (default the name of this host)")
-	f.StringVar(&c.Zone, "zone", "", "failure domain, such as a data center; replicas are spread over them")
-	f.BoolVar(&c.Bootstrap, "bootstrap", false, "make a new cluster, if the data directory is new")
-	f.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "make a new cluster with the nodes of --join once all of them answer, none has a cluster, and they are at least this `many`")
-	f.StringVar(&c.FirstOperatorFile, "first-operator-file", "", "file with the credential that the first operator of a new cluster gets (default: one is made, in operator.token in the data directory)")
-	f.StringSliceVar(&c.Join, "join", nil, "peer addresses of nodes of the cluster, by comma")
-	f.BoolVar(&c.AcceptOlderCopy, acceptOlderCopyFlag, false, "serve from a data directory that was put back to an older copy: what was written since may be lost")
+	f.StringVar(&c.DataDir, "data-dir", "flotilla-data", "the node's data directory")
+	f.StringVar(&c.Name, "node-name", "", "unique name of the node (default: the host name)")
+	f.StringVar(&c.Zone, "zone", "", "failure domain, such as a data center; replicas are spread across zones")
+	f.BoolVar(&c.Bootstrap, "bootstrap", false, "create a cluster if the data directory is new")
+	f.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "create a cluster once all nodes in --join respond, none has a cluster, and there are at least `count` of them")
+	f.StringVar(&c.FirstOperatorFile, "first-operator-file", "", "file with the initial operator credential for a new cluster (default: generate operator.token in the data directory)")
+	f.StringSliceVar(&c.Join, "join", nil, "comma-separated peer addresses of cluster nodes")
+	f.BoolVar(&c.AcceptOlderCopy, acceptOlderCopyFlag, false, "start from an older copy of the data directory; later writes may be lost")
 	config.ForOneStart(f, acceptOlderCopyFlag)
 	f.DurationVar(&c.JoinTimeout, "join-timeout", time.Minute, "how long a new node tries to join before it gives up")
-	f.StringSliceVar(&opts.roles, "roles", []string{roleHost, roleGateway}, "what the node does: host and gateway, or gateway alone, without replicas")
-	f.IntVar(&c.DataShards, dataShardsFlag, 0, "shards that hold namespaces: more than there are adds some, fewer is refused (default 16 in a new cluster, else those there are)")
-	f.IntVar(&c.Replication, "replicas", 3, "replicas of each shard that vote, in a new cluster")
+	f.StringSliceVar(&opts.roles, "roles", []string{roleHost, roleGateway}, "node roles: host,gateway, or only gateway for a node without replicas")
+	f.IntVar(&c.DataShards, dataShardsFlag, 0, "number of data shards; can be raised but not lowered (default: 16 in a new cluster, otherwise unchanged)")
+	f.IntVar(&c.Replication, "replicas", 3, "voting replicas per shard in a new cluster")
 	f.DurationVar(&c.ReplaceAfter, "replace-after", 5*time.Minute, "how long a node may be dead before its replicas are replaced")
 	f.DurationVar(&c.ScrubInterval, "scrub-interval", node.ScrubIntervalDefault, "how often the node verifies the checksums of all its files, and compares its rows with other replicas")
-	f.StringVar(&opts.tenant, "tenant", "", "make this tenant, and write its API key to tenant-NAME.json in the data directory")
+	f.StringVar(&opts.tenant, "tenant", "", "create this tenant, and write its API key to tenant-NAME.json in the data directory")
 	bindAddresses(f, &c.Addresses)
-	f.StringVar(&c.ListenPeer, "listen-peer", "127.0.0.1:7701", "address of the RPC between nodes")
-	f.StringVar(&c.ListenRaft, "listen-raft", "127.0.0.1:7702", "address of Raft between nodes")
-	f.StringVar(&c.AdvertiseAPI, "advertise-api", "", "host:port under which clients reach the API (default where it listens, by the host's name if that is every address)")
-	f.StringVar(&c.AdvertisePeer, "advertise-peer", "", "host:port under which other nodes reach the peer port (default where it listens, by the host's name if that is every address)")
-	f.StringVar(&c.AdvertiseRaft, "advertise-raft", "", "host:port under which other nodes reach the Raft port (default where it listens, by the host's name if that is every address)")
+	f.StringVar(&c.ListenPeer, "listen-peer", "127.0.0.1:7701", "listen address for RPCs between nodes")
+	f.StringVar(&c.ListenRaft, "listen-raft", "127.0.0.1:7702", "listen address for Raft traffic")
+	f.StringVar(&c.AdvertiseAPI, "advertise-api", "", "host:port that clients use for the API (default: the listen address, with the host name in place of a wildcard)")
+	f.StringVar(&c.AdvertisePeer, "advertise-peer", "", "host:port that other nodes use for the peer port (default: the listen address, with the host name in place of a wildcard)")
+	f.StringVar(&c.AdvertiseRaft, "advertise-raft", "", "host:port that other nodes use for the Raft port (default: the listen address, with the host name in place of a wildcard)")
 	bindTLS(f, &c.TLS)
-	f.BoolVar(&c.PrivateIssuers, "allow-private-issuers", false, "let tenants' OpenID Connect issuers be at addresses that are not public")
-	f.StringSliceVar(&c.TrustedProxies, "trusted-proxies", nil, "addresses and ranges (10.0.0.0/8) of load balancers, by comma, whose X-Forwarded-For tells where requests come from (default none)")
-	f.BoolVar(&c.Insecure, "insecure", false, "let others reach ports that are not encrypted")
-	f.Int64Var(&c.SnapshotBytesPerSecond, "snapshot-bytes-per-second", 64<<20, "bound on what snapshots for other nodes take of the network")
+	f.BoolVar(&c.PrivateIssuers, "allow-private-issuers", false, "allow tenants to use OpenID Connect issuers at non-public addresses")
+	f.StringSliceVar(&c.TrustedProxies, "trusted-proxies", nil, "comma-separated addresses and ranges (10.0.0.0/8) of load balancers whose X-Forwarded-For header is trusted (default none)")
+	f.BoolVar(&c.Insecure, "insecure", false, "allow remote access to unencrypted ports")
+	f.Int64Var(&c.SnapshotBytesPerSecond, "snapshot-bytes-per-second", 64<<20, "bandwidth limit for sending snapshots to other nodes")
 	opts.bind(f, c, slog.LevelInfo)
 	return cmd
 }
@@ -117,11 +115,11 @@ func (o *serveOptions) complete() error {
 	o.apply(&o.config)
 	for _, role := range o.roles {
 		if role != roleHost && role != roleGateway {
-			return fmt.Errorf("--roles has %q, and takes host and gateway", role)
+			return fmt.Errorf("invalid role %q in --roles: expected host or gateway", role)
 		}
 	}
 	if !slices.Contains(o.roles, roleGateway) {
-		return errors.New("--roles is without gateway, but every node is one")
+		return errors.New("--roles must include gateway")
 	}
 	o.config.GatewayOnly = !slices.Contains(o.roles, roleHost)
 	if o.config.GatewayOnly {
@@ -138,7 +136,7 @@ func (o *serveOptions) complete() error {
 func runServe(ctx context.Context, env *term.Env, opts *serveOptions) error {
 	cfg := opts.config
 	if cfg.AcceptOlderCopy {
-		cfg.Log.Warn("this start takes the data directory as it is, also if it is an older copy: start without --"+acceptOlderCopyFlag+" from now on",
+		cfg.Log.Warn("accepting the data directory even if it is an older copy: remove --"+acceptOlderCopyFlag+" before the next start",
 			"data_dir", cfg.DataDir)
 	}
 	defer TuneRuntime(env, opts.embedded, &cfg, 1)()
@@ -185,31 +183,31 @@ type nodeOptions struct {
 }
 
 func (o *nodeOptions) bind(f *pflag.FlagSet, c *node.Config, level slog.Level) {
-	origins := "sites whose pages may call the API from a browser, by comma, such as https://app.example.com or https://*.example.com; * is all, and tenants those that each tenant names"
+	origins := "comma-separated browser origins allowed to call the API, such as https://app.example.com or https://*.example.com; * allows all, and tenants uses each tenant's list"
 	if len(c.AllowOrigins) == 0 {
 		origins += " (default none)"
 	}
 	f.StringSliceVar(&c.AllowOrigins, "allow-origins", c.AllowOrigins, origins)
-	f.DurationVar(&c.Etcd.ProgressInterval, "etcd-watch-progress-interval", 10*time.Minute, "how often an idle etcd watch that asks for it is told the revision")
-	f.StringSliceVar(&c.EtcdOperators, "etcd-operators", nil, "`operators` who may manage users and roles through the etcd v3 API, by comma; with COMMON-NAME=OPERATOR a client certificate stands for one, as in root=kamaji (default none)")
-	f.StringSliceVar(&c.EtcdServerNames, "etcd-server-names", nil, "TLS server `names` that choose a namespace on the etcd port, by comma, as in events=events.etcd.example.com (default none)")
-	f.StringVar(&c.SQSRegion, "sqs-region", sqs.RegionDefault, "region that clients of SQS sign for, the same on all nodes")
-	f.Int64Var(&c.Store.CacheBytes, "cache-bytes", 0, "memory for the cache of the store; 0 is a quarter of what the process may use")
-	f.Uint64Var(&o.reserve, "disk-reserve-bytes", 0, "free bytes of disk under which writes are refused; 0 is 512 MiB")
+	f.DurationVar(&c.Etcd.ProgressInterval, "etcd-watch-progress-interval", 10*time.Minute, "interval between progress notifications for idle etcd watches that request them")
+	f.StringSliceVar(&c.EtcdOperators, "etcd-operators", nil, "comma-separated `operators` who may manage users and roles through the etcd v3 API; COMMON-NAME=OPERATOR maps a client certificate to an operator, as in root=kamaji (default none)")
+	f.StringSliceVar(&c.EtcdServerNames, "etcd-server-names", nil, "comma-separated TLS server `names` that select a namespace on the etcd port, as in events=events.etcd.example.com (default none)")
+	f.StringVar(&c.SQSRegion, "sqs-region", sqs.RegionDefault, "region that SQS clients sign requests for; must be the same on all nodes")
+	f.Int64Var(&c.Store.CacheBytes, "cache-bytes", 0, "size of the store's cache; 0 means a quarter of the available memory")
+	f.Uint64Var(&o.reserve, "disk-reserve-bytes", 0, "reject writes when free disk space falls below this; 0 means 512 MiB")
 	o.logLevel = level
-	f.Var(cmdline.Value("level", level.String(), o.setLogLevel), "log-level", "least severe `level` of log lines to print: debug, info, warn, error")
-	f.Var(&o.logFormat, "log-format", "`format` of log lines: text or json")
-	f.StringVar(&o.accessLog, "access-log", "", "`file` that gets a line in JSON for each call, or - for stderr; one that was moved away is made anew (default none)")
-	f.StringVar(&c.Backups.To, "backup-to", "", "back the whole cluster up to this `place` by itself: a shared network directory, or a bucket; see 'flotilla backup' (default none)")
-	f.DurationVar(&c.Backups.Every, "backup-every", time.Hour, "how much time lies between two of these backups")
-	f.DurationVar(&c.Backups.KeepWithin, "backup-keep-within", 0, "for how long they are kept; 0 is for ever")
-	f.DurationVar(&c.Backups.LockFor, "backup-lock-for", 0, "for how long nobody can delete them; takes a bucket of S3 with object lock (default no lock)")
+	f.Var(cmdline.Value("level", level.String(), o.setLogLevel), "log-level", "minimum log `level`: debug, info, warn or error")
+	f.Var(&o.logFormat, "log-format", "log `format`: text or json")
+	f.StringVar(&o.accessLog, "access-log", "", "log each call as a JSON line to this `file`, or - for stderr; the file is recreated after rotation (default none)")
+	f.StringVar(&c.Backups.To, "backup-to", "", "back up the cluster automatically to this `location`, a shared network directory or a bucket; see 'flotilla backup' (default none)")
+	f.DurationVar(&c.Backups.Every, "backup-every", time.Hour, "interval between automatic backups")
+	f.DurationVar(&c.Backups.KeepWithin, "backup-keep-within", 0, "how long to keep automatic backups; 0 means forever")
+	f.DurationVar(&c.Backups.LockFor, "backup-lock-for", 0, "protect automatic backups from deletion for this long; requires an S3 bucket with Object Lock (default no lock)")
 	c.Backups.Rate = backupRate
-	f.Var(&c.Backups.Rate, "backup-rate", "how many bytes a second they copy at most, counted as they are before they are compressed")
-	f.StringSliceVar(&c.Backups.EncryptTo, "backup-encrypt-to", nil, "encrypt them to these public `keys` of age, or to those in files, by comma (default none)")
-	f.DurationVar(&c.SlowOperation, "slow-operation", 500*time.Millisecond, "log where the time went of operations that take this long or longer; 0 logs none")
-	f.BoolVar(&c.HoldUpgrade, "hold-upgrade", false, "if this version supports a higher feature level than the cluster uses, hold the level until 'flotilla upgrade finalize', so that every node can go back")
-	f.String(config.FileFlag, "", "YAML file with settings")
+	f.Var(&c.Backups.Rate, "backup-rate", "maximum transfer rate of automatic backups, before compression")
+	f.StringSliceVar(&c.Backups.EncryptTo, "backup-encrypt-to", nil, "encrypt automatic backups to these comma-separated age public `keys` or key files (default none)")
+	f.DurationVar(&c.SlowOperation, "slow-operation", 500*time.Millisecond, "log a timing breakdown of operations that take at least this long; 0 disables it")
+	f.BoolVar(&c.HoldUpgrade, "hold-upgrade", false, "if this version supports a higher feature level than the cluster uses, hold the level until 'flotilla upgrade finalize', so that nodes can be downgraded")
+	f.String(config.FileFlag, "", "YAML configuration file")
 }
 
 // apply sets the fields that are derived from flags.
@@ -221,33 +219,33 @@ func (o *nodeOptions) apply(c *node.Config) {
 
 // bindAddresses adds the flags for the client and ops ports.
 func bindAddresses(f *pflag.FlagSet, a *node.Addresses) {
-	f.StringVar(&a.ListenAPI, "listen-api", "127.0.0.1:7700", "address of the API; port 0 takes a free one")
-	f.StringVar(&a.ListenOps, "listen-ops", "127.0.0.1:7703", "address of the operators' port")
-	f.StringVar(&a.ListenEtcd, listenEtcdFlag, "127.0.0.1:2379", "address of the etcd v3 API; port 0 takes a free one")
-	f.StringSliceVar(&a.ListenEtcdNamespaces, "listen-etcd-namespaces", nil, "further `addresses` of the etcd v3 API that choose a namespace, by comma, as in events=127.0.0.1:2381 (default none)")
-	f.StringVar(&a.ListenSQS, "listen-sqs", "", "address of SQS's protocol, such as 127.0.0.1:9324, which has the API's certificate (default none)")
-	f.StringVar(&a.AdvertiseEtcd, "advertise-etcd", "", "host:port under which clients reach the etcd v3 API (default where it listens, by the host's name if that is every address)")
+	f.StringVar(&a.ListenAPI, "listen-api", "127.0.0.1:7700", "listen address for the API; port 0 picks a free port")
+	f.StringVar(&a.ListenOps, "listen-ops", "127.0.0.1:7703", "listen address for the ops port")
+	f.StringVar(&a.ListenEtcd, listenEtcdFlag, "127.0.0.1:2379", "listen address for the etcd v3 API; port 0 picks a free port")
+	f.StringSliceVar(&a.ListenEtcdNamespaces, "listen-etcd-namespaces", nil, "additional comma-separated etcd v3 API `addresses` that each select a namespace, as in events=127.0.0.1:2381 (default none)")
+	f.StringVar(&a.ListenSQS, "listen-sqs", "", "listen address for the SQS protocol, such as 127.0.0.1:9324; uses the API's certificate (default none)")
+	f.StringVar(&a.AdvertiseEtcd, "advertise-etcd", "", "host:port that clients use for the etcd v3 API (default: the listen address, with the host name in place of a wildcard)")
 }
 
 // bindTLS adds the certificate flags for all ports.
 func bindTLS(f *pflag.FlagSet, t *node.TLS) {
-	f.StringVar(&t.Dir, "cert-dir", "", "directory with ca.crt and node-NAME.crt and .key, as 'flotilla cert' makes them, which all ports use that have no certificate of their own")
-	f.StringVar(&t.Cluster.CAFile, "cluster-ca-file", "", "authority in PEM of the nodes' certificates")
-	f.StringVar(&t.Cluster.CertFile, "cluster-cert-file", "", "certificate in PEM that the node shows to other nodes")
-	f.StringVar(&t.Cluster.KeyFile, "cluster-key-file", "", "key of the certificate, in PEM")
-	f.StringVar(&t.API.CertFile, "api-cert-file", "", "certificate in PEM, which turns on TLS for the API")
-	f.StringVar(&t.API.KeyFile, "api-key-file", "", "key of the certificate, in PEM")
-	f.StringVar(&t.API.CAFile, "api-client-ca-file", "", "authority in PEM whose client certificates are let in by API key id")
-	f.StringVar(&t.Ops.CertFile, "ops-cert-file", "", "certificate in PEM, which turns on TLS for the operators' port")
-	f.StringVar(&t.Ops.KeyFile, "ops-key-file", "", "key of the certificate, in PEM")
+	f.StringVar(&t.Dir, "cert-dir", "", "directory with ca.crt, node-NAME.crt and node-NAME.key from 'flotilla cert'; used by all ports without their own certificate")
+	f.StringVar(&t.Cluster.CAFile, "cluster-ca-file", "", "PEM file with the CA that signs node certificates")
+	f.StringVar(&t.Cluster.CertFile, "cluster-cert-file", "", "PEM certificate that the node presents to other nodes")
+	f.StringVar(&t.Cluster.KeyFile, "cluster-key-file", "", "PEM private key for the corresponding certificate")
+	f.StringVar(&t.API.CertFile, "api-cert-file", "", "PEM certificate that enables TLS for the API")
+	f.StringVar(&t.API.KeyFile, "api-key-file", "", "PEM private key for the corresponding certificate")
+	f.StringVar(&t.API.CAFile, "api-client-ca-file", "", "PEM file with the CA for client certificates, which authenticate by API key ID")
+	f.StringVar(&t.Ops.CertFile, "ops-cert-file", "", "PEM certificate that enables TLS for the ops port")
+	f.StringVar(&t.Ops.KeyFile, "ops-key-file", "", "PEM private key for the corresponding certificate")
 	bindEtcdTLS(f, t)
 }
 
 // bindEtcdTLS adds the certificate flags for the etcd port.
 func bindEtcdTLS(f *pflag.FlagSet, t *node.TLS) {
-	f.StringVar(&t.Etcd.CertFile, "etcd-cert-file", "", "certificate in PEM, which turns on TLS for the etcd v3 API")
-	f.StringVar(&t.Etcd.KeyFile, "etcd-key-file", "", "key of the certificate, in PEM")
-	f.StringVar(&t.Etcd.CAFile, "etcd-client-ca-file", "", "authority in PEM whose client certificates are let in by API key id or user name")
+	f.StringVar(&t.Etcd.CertFile, "etcd-cert-file", "", "PEM certificate that enables TLS for the etcd v3 API")
+	f.StringVar(&t.Etcd.KeyFile, "etcd-key-file", "", "PEM private key for the corresponding certificate")
+	f.StringVar(&t.Etcd.CAFile, "etcd-client-ca-file", "", "PEM file with the CA for client certificates, which authenticate by API key ID or user name")
 }
 
 func (o *nodeOptions) setLogLevel(name string) error {
@@ -255,7 +253,7 @@ func (o *nodeOptions) setLogLevel(name string) error {
 		name = "warn"
 	}
 	if err := o.logLevel.UnmarshalText([]byte(name)); err != nil {
-		return errors.New("takes debug, info, warn or error")
+		return errors.New("expected debug, info, warn or error")
 	}
 	return nil
 }

@@ -42,26 +42,26 @@ func newRegisterCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "register NAME [flags] [-- COMMAND [ARG]...]",
 		Short: "Run a command as an instance of a service",
-		Long: `Runs a command, and registers it as an instance of a service for as long as it runs. Its exit
-status is that of the command. Without one the instance is there until this is ended.
+		Long: `Runs a command, and registers it as a service instance while it runs. flotilla exits with the
+command's status. Without a command, the instance stays registered until flotilla is interrupted.
 
-With a check the instance is critical, and left out by callers, until that succeeds for the
-first time and whenever it fails. When this is asked to end, the instance is removed before the
-command is asked to.
+With a health check, the instance is critical until the check first passes, and whenever it fails.
+Clients skip critical instances. On shutdown, the instance is deregistered before the command is
+signaled.
 
-While the server is away, or refuses for a time, the command runs and this goes on trying to
-register it.`,
+If the server is unavailable or temporarily rejects the registration, the command runs anyway while
+flotilla retries.`,
 		Example: `  $ flotilla service register orders --port 8080 --check-http /healthz -- ./orders
   $ flotilla service register db --address db1.internal --port 5432 --check-tcp`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
 			if dash > 1 || dash < 0 && len(args) != 1 || dash == 0 || len(args) == 0 {
-				return cmdline.UsageError(cmd, errors.New("it takes the name of a service and, behind --, the command to run"))
+				return cmdline.UsageError(cmd, errors.New("expected a service name, optionally followed by -- and the command to run"))
 			}
 			opts.instance.Service, opts.command = args[0], args[1:]
 			if len(opts.command) > 0 {
 				if _, err := exec.LookPath(opts.command[0]); err != nil {
-					return exit.Usagef("there is nothing to run: %w", err)
+					return exit.Usagef("cannot run the command: %w", err)
 				}
 			}
 			outages := opts.client.LogOutages()
@@ -73,15 +73,15 @@ register it.`,
 	}
 	f := cmd.Flags()
 	opts.client = api.BindNamespace(env, cmd)
-	f.StringVar(&opts.instance.ID, "id", "", "tells the instance apart from others of the service (default: made up)")
-	f.StringVar(&opts.instance.Address, "address", "", "the IP address or host name that others reach it at (default: that of this machine toward the API)")
-	f.IntVar(&opts.instance.Port, "port", 0, "the port that it listens on")
-	f.StringVar(&opts.instance.Zone, "zone", "", "where it runs; callers prefer instances of their own zone")
-	f.IntVar(&opts.instance.Weight, "weight", 0, "its share of the traffic beside the others, 1 to 1000 (100)")
+	f.StringVar(&opts.instance.ID, "id", "", "instance ID, unique within the service (default: generated)")
+	f.StringVar(&opts.instance.Address, "address", "", "IP address or host name of the instance (default: the local address used to reach the API)")
+	f.IntVar(&opts.instance.Port, "port", 0, "port of the instance")
+	f.StringVar(&opts.instance.Zone, "zone", "", "zone of the instance; clients prefer instances in their own zone")
+	f.IntVar(&opts.instance.Weight, "weight", 0, "relative share of traffic, from 1 to 1000 (default 100)")
 	config.OnCommandLine(f, "id", "weight")
-	f.StringVar(&opts.instance.Version, "version", "", "the version of the program")
-	f.StringToStringVar(&opts.instance.Metadata, "metadata", nil, "what else callers should know, as name=value")
-	f.DurationVar(&opts.ttl, "ttl", 15*time.Second, "after how long without a sign of this process the instance is gone")
+	f.StringVar(&opts.instance.Version, "version", "", "application version")
+	f.StringToStringVar(&opts.instance.Metadata, "metadata", nil, "instance metadata, as name=value")
+	f.DurationVar(&opts.ttl, "ttl", 15*time.Second, "time without a heartbeat from this process before the instance expires")
 	opts.check.bind(f)
 	cmd.MarkFlagsMutuallyExclusive("check-tcp", "check-http", "check-command")
 	return cmd
@@ -93,7 +93,7 @@ const deregisterMax = 2 * time.Second
 func (o *registerOptions) run(ctx context.Context, env *term.Env, client *flotilla.Client, apiURL string) (err error) {
 	if o.instance.Address == "" {
 		if o.instance.Address, err = ownAddress(ctx, apiURL); err != nil {
-			return exit.Usagef("--address is needed: %w", err)
+			return exit.Usagef("--address is required: %w", err)
 		}
 	}
 	signals := child.CatchSignals(child.Signals()...)
@@ -177,7 +177,7 @@ func (o *registerOptions) serve(ctx context.Context, env *term.Env, registry *fl
 		case <-gone:
 			gone = nil
 			stop() // stop the health check
-			env.Notef("the instance is not registered any more: %s", exit.Describe(registration.Err()))
+			env.Notef("the instance is no longer registered: %s", exit.Describe(registration.Err()))
 			if command == nil {
 				return registration.Err()
 			}
@@ -193,7 +193,7 @@ func (o *registerOptions) deregister(ctx context.Context, env *term.Env, registr
 	ctx, cancel := context.WithTimeout(ctx, deregisterMax)
 	defer cancel()
 	if err := registration.Deregister(ctx); err != nil {
-		env.Notef("the instance is gone only after %v: %s", o.ttl, exit.Describe(err))
+		env.Notef("failed to deregister the instance, which expires within %v: %s", o.ttl, exit.Describe(err))
 	}
 }
 
@@ -224,11 +224,11 @@ type healthCheck struct {
 const startingEvery = 250 * time.Millisecond
 
 func (c *healthCheck) bind(f *pflag.FlagSet) {
-	f.BoolVar(&c.tcp, "check-tcp", false, "it works while it takes connections")
-	f.StringVar(&c.http, "check-http", "", "it works while this path, or URL, is answered with a status of 200 to 399")
-	f.StringVar(&c.command, "check-command", "", "it works while this command, for sh, ends with the status 0")
-	f.DurationVar(&c.every, "check-every", 10*time.Second, "how often to check")
-	f.DurationVar(&c.timeout, "check-timeout", 5*time.Second, "how long a check may take")
+	f.BoolVar(&c.tcp, "check-tcp", false, "check that the instance accepts TCP connections")
+	f.StringVar(&c.http, "check-http", "", "check that this path or URL returns a status from 200 to 399")
+	f.StringVar(&c.command, "check-command", "", "check that this shell command exits with status 0")
+	f.DurationVar(&c.every, "check-every", 10*time.Second, "interval between health checks")
+	f.DurationVar(&c.timeout, "check-timeout", 5*time.Second, "timeout for each health check")
 }
 
 func (c *healthCheck) any() bool { return c.tcp || c.http != "" || c.command != "" }
@@ -260,7 +260,7 @@ func (c *healthCheck) run(ctx context.Context, env *term.Env, instance flotilla.
 				}
 			case exit.Describe(err) != failed: // report each error only once
 				failed = exit.Describe(err)
-				env.Notef("callers do not know that %s is %s: %s", instance.Service, healthText(health), failed)
+				env.Notef("failed to mark %s as %s: %s", instance.Service, healthText(health), failed)
 			}
 		}
 		if worked {
@@ -287,7 +287,7 @@ func (c *healthCheck) once(ctx context.Context, i *flotilla.Instance) error {
 		var dialer net.Dialer
 		conn, err := dialer.DialContext(ctx, "tcp", address)
 		if err != nil {
-			return errors.New("takes no connection at " + address)
+			return errors.New("cannot connect to " + address)
 		}
 		return conn.Close()
 	case c.command != "":
@@ -315,11 +315,11 @@ func (c *healthCheck) once(ctx context.Context, i *flotilla.Instance) error {
 	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	response, err := client.Do(request)
 	if err != nil {
-		return errors.New("does not answer at " + to)
+		return errors.New("no response from " + to)
 	}
 	defer response.Body.Close()
 	if response.StatusCode < 200 || response.StatusCode > 399 {
-		return fmt.Errorf("answers with the status %d at %s", response.StatusCode, to)
+		return fmt.Errorf("received status %d from %s", response.StatusCode, to)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ import (
 
 // NewCommand returns `flotilla service`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("service", "Register services, and find them",
+	return cmdline.Group("service", "Register and discover services",
 		newRegisterCommand(env), newListCommand(env), newResolveCommand(env), newWatchCommand(env),
 		newHealthCommand(env), newDeregisterCommand(env), newSetCommand(env), newDNSCommand(env))
 }
@@ -42,7 +42,7 @@ func parseHealth(text string) (flotilla.Health, error) {
 			return h, nil
 		}
 	}
-	return 0, exit.Usagef("%q is no health: it is passing, warning or critical", text)
+	return 0, exit.Usagef("invalid health %q: expected passing, warning or critical", text)
 }
 
 func printInstances(out *output.Printer, instances []flotilla.Instance) error {
@@ -102,13 +102,13 @@ func newListCommand(env *term.Env) *cobra.Command {
 func newResolveCommand(env *term.Env) *cobra.Command {
 	filter := &flotilla.ResolveOptions{}
 	cmd := &cobra.Command{
-		Use: "resolve NAME", Short: "Print the instances of a service",
+		Use: "resolve NAME", Short: "List the instances of a service",
 		Example: "  $ flotilla service resolve orders --healthy --zone eu",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().BoolVar(&filter.Healthy, "healthy", false, "leave out instances whose health is critical")
-	cmd.Flags().StringVar(&filter.Zone, "zone", "", "only instances of this zone")
-	cmd.Flags().StringToStringVar(&filter.Metadata, "metadata", nil, "only instances with this metadata, as name=value")
+	cmd.Flags().BoolVar(&filter.Healthy, "healthy", false, "omit critical instances")
+	cmd.Flags().StringVar(&filter.Zone, "zone", "", "filter by zone")
+	cmd.Flags().StringToStringVar(&filter.Metadata, "metadata", nil, "filter by metadata, as name=value")
 	config.OnCommandLine(cmd.Flags(), "zone", "metadata")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		instances, err := ns.Registry.Resolve(ctx, args[0], filter)
@@ -122,11 +122,11 @@ func newResolveCommand(env *term.Env) *cobra.Command {
 func newWatchCommand(env *term.Env) *cobra.Command {
 	var count int
 	cmd := &cobra.Command{
-		Use: "watch NAME", Short: "Print the instances of a service, and again after each change",
+		Use: "watch NAME", Short: "List the instances of a service whenever they change",
 		Example: "  $ flotilla service watch orders",
 	}
 	out := output.Bind(env, cmd)
-	cmd.Flags().IntVar(&count, "count", 0, "end after so many states; 0 is never")
+	cmd.Flags().IntVar(&count, "count", 0, "exit after this many lists; 0 means no limit")
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		return output.Follow(ctx, ns.Registry.Watch(ctx, args[0]), uint64(count), func(instances []flotilla.Instance) error {
 			if !out.JSON {
@@ -142,11 +142,12 @@ func newHealthCommand(env *term.Env) *cobra.Command {
 	var note string
 	cmd := &cobra.Command{
 		Use: "set-health NAME ID passing|warning|critical", Short: "Change the health of an instance",
-		Long:    "Changes the health of an instance, until the instance changes it itself. Callers leave out what is\ncritical: so one can be taken out of the traffic without stopping it.",
-		Example: "  $ flotilla service set-health orders 7 critical --note 'to be looked at'",
+		Long: `Overrides an instance's health until the instance next updates it. Clients skip critical instances,
+so you can use this to take an instance out of service without stopping it.`,
+		Example: "  $ flotilla service set-health orders 7 critical --note 'under investigation'",
 		PreRunE: cmdline.Arg(2, &health, parseHealth),
 	}
-	cmd.Flags().StringVar(&note, "note", "", "why, for people")
+	cmd.Flags().StringVar(&note, "note", "", "human-readable reason")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return ns.Registry.SetHealth(ctx, args[0], args[1], health, note)
 	})
@@ -159,7 +160,7 @@ func newDeregisterCommand(env *term.Env) *cobra.Command {
 	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		gone, err := ns.Registry.Deregister(ctx, args[0], args[1])
 		if err == nil && !gone {
-			err = exit.NotFoundf("the service %q has no instance %q", args[0], args[1])
+			err = exit.NotFoundf("service %q has no instance %q", args[0], args[1])
 		}
 		return err
 	})
@@ -169,14 +170,14 @@ func newSetCommand(env *term.Env) *cobra.Command {
 	var settings flotilla.ServiceSettings
 	cmd := &cobra.Command{
 		Use: "set NAME", Short: "Change the settings of a service",
-		Long: `Changes the settings of a service. What is not given is the default.
+		Long: `Replaces the settings of a service. Omitted settings are reset to their defaults.
 
-With --keep-percent 50 instances stay listed, as doubtful, when more than half of them lose
-their leases within a minute: then the network is more likely at fault than they are.`,
+With --keep-percent 50, if more than half of the instances lose their leases within a minute, they
+stay listed as doubtful. A network failure is then the more likely cause.`,
 		Example: "  $ flotilla service set orders --keep-percent 50",
 	}
-	cmd.Flags().IntVar(&settings.KeepPercent, "keep-percent", 0, "keep instances listed when more than this percentage go at the same time; 0 is off")
-	cmd.Flags().DurationVar(&settings.KeepFor, "keep-for", 0, "for how long at most (1h)")
+	cmd.Flags().IntVar(&settings.KeepPercent, "keep-percent", 0, "keep instances listed if more than this percentage expire together; 0 disables it")
+	cmd.Flags().DurationVar(&settings.KeepFor, "keep-for", 0, "maximum time to keep doubtful instances listed (default 1h)")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return ns.Registry.Set(ctx, args[0], settings)
 	})
@@ -195,21 +196,21 @@ type dnsOptions struct {
 func newDNSCommand(env *term.Env) *cobra.Command {
 	o := &dnsOptions{env: env}
 	cmd := &cobra.Command{
-		Use: "dns", Short: "Answer DNS queries about the services of a namespace",
-		Long: `Answers DNS queries over UDP and TCP, from memory: A and AAAA records are the addresses of the
-healthy instances, SRV records have their ports and weights. It goes on until it is ended.
+		Use: "dns", Short: "Run a DNS server for a namespace's services",
+		Long: `Serves DNS over UDP and TCP from an in-memory cache, until interrupted. A and AAAA records contain
+the addresses of healthy instances, and SRV records contain their ports and weights.
 
-Programs cannot use an answer that only has the name of another host. If instances have
-names as their addresses, name a server with --resolver that can look them up.
+Applications cannot use a response that contains only another host name. If instances register host
+names, set --resolver to a server that can resolve them.
 
-DNS has no credentials: whoever reaches the address can ask for all services that the API
-key may resolve.`,
+DNS is unauthenticated. Anyone who can reach the address can query every service that the API key
+can resolve.`,
 		Example: `  $ flotilla service dns --listen 127.0.0.1:8053
   $ dig @127.0.0.1 -p 8053 +short orders.flotilla
   $ dig @127.0.0.1 -p 8053 +short orders.flotilla SRV`,
 		PreRunE: func(*cobra.Command, []string) error {
 			if o.ttl < 0 || o.ttl > dnsTTLMax || o.ttl%time.Second != 0 {
-				return exit.Usagef("--ttl %s: it takes whole seconds, up to %s", o.ttl, dnsTTLMax)
+				return exit.Usagef("invalid --ttl %s: expected whole seconds, up to %s", o.ttl, dnsTTLMax)
 			}
 			for _, text := range o.resolvers {
 				resolver, err := dns.ParseResolver(text)
@@ -221,10 +222,10 @@ key may resolve.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&o.listen, "listen", "127.0.0.1:8053", "where to listen, over UDP and TCP")
-	cmd.Flags().StringVar(&o.domain, "domain", "flotilla", "the domain that services are in")
-	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "for how long others may keep an answer; 0 is not at all")
-	cmd.Flags().StringSliceVar(&o.resolvers, "resolver", nil, "DNS servers that look up instances whose addresses are names outside the domain")
+	cmd.Flags().StringVar(&o.listen, "listen", "127.0.0.1:8053", "UDP and TCP listen address")
+	cmd.Flags().StringVar(&o.domain, "domain", "flotilla", "DNS domain of the services")
+	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "TTL of DNS records; 0 disables caching")
+	cmd.Flags().StringSliceVar(&o.resolvers, "resolver", nil, "DNS servers for resolving instance host names outside the domain")
 	return api.NamespaceCommand(env, cmd, o.run)
 }
 
@@ -238,7 +239,7 @@ func (o *dnsOptions) run(ctx context.Context, ns *flotilla.Namespace, _ []string
 	server.TTL, server.Resolvers, server.Directory = o.ttl, o.parsedResolvers, ns.Registry
 	o.env.Notef("answering DNS queries for *.%s at %s", strings.TrimSuffix(o.domain, "."), server.Addr())
 	if err := server.Run(ctx); err != nil && !errors.Is(err, net.ErrClosed) {
-		return fmt.Errorf("answer DNS queries: %w", err)
+		return fmt.Errorf("serve DNS: %w", err)
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func TestHealthIsSaid(t *testing.T) {
 	require.True(t, utf8.ValidString(notes[0]))
 	require.Len(t, notes[0], 999)
 	require.True(t, strings.HasPrefix(notes[0], "the check failed (exit status 1) üü"), notes[0])
-	require.Equal(t, "flotilla: callers do not know that orders is critical: nobody serves there\n", stderr.String())
+	require.Equal(t, "flotilla: failed to mark orders as critical: nobody serves there\n", stderr.String())
 }
 
 func TestCheckPassesWhileItsOutputStaysOpen(t *testing.T) {

@@ -23,17 +23,16 @@ import (
 
 // NewCommand returns `flotilla shard`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("shard", "See the shards of a cluster, add some and take some away",
+	return cmdline.Group("shard", "List, check, add and remove shards",
 		newListCommand(env), newCheckCommand(env), newAddCommand(env), newRemoveCommand(env), newKeepCommand(env))
 }
 
 func newListCommand(env *term.Env) *cobra.Command {
 	return api.StatusCommand(env, &cobra.Command{
 		Use:   "list",
-		Short: "List the shards and where their replicas are, as a node knows it",
-		Long: `Lists the shards with their replicas by node: * marks the one that leads, and
-what is not a voter tells what it is. Only the node that is asked knows who
-leads, of the shards that it has a replica of.`,
+		Short: "List shards and their replicas",
+		Long: `Lists each shard's replicas by node. * marks the leader, and non-voting replicas show their state.
+Leaders are shown only for shards that the queried node hosts.`,
 		Example: "  $ flotilla shard list",
 	}, printShards)
 }
@@ -78,11 +77,11 @@ func newAddCommand(env *term.Env) *cobra.Command {
 	count := uint64(1)
 	return api.AdminCommand(env, &cobra.Command{
 		Use:   "add [COUNT]",
-		Short: "Add shards for namespaces",
-		Long: `Adds shards, one unless another number is given. New namespaces go to the shards that have the fewest; others go
-there with "placement move-namespace".`,
+		Short: "Add data shards",
+		Long: `Adds COUNT shards (default 1). New namespaces go to the shards with the fewest namespaces. Use
+'placement move-namespace' to move existing ones.`,
 		Example: "  $ flotilla shard add 4",
-		PreRunE: cmdline.Arg(0, &count, cmdline.Number(16, "%q is no number of shards")),
+		PreRunE: cmdline.Arg(0, &count, cmdline.Number(16, "invalid shard count %q")),
 	}, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 		added, err := client.AddShards(ctx, &adminv1.AddShardsRequest{Count: uint32(count)})
 		if err != nil {
@@ -96,14 +95,14 @@ func newRemoveCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	return placementcmd.OperationCommand(env, &cobra.Command{
 		Use:   "remove SHARD",
-		Short: "Have the namespaces of a shard go to others, and take it away",
-		Long: `Has the namespaces of a shard move to the others while they are used, a few at a time, and takes the
-shard away when it is empty. It goes on if this command ends, and while nodes fail. "shard keep" stops it.`,
+		Short: "Move a shard's namespaces elsewhere, and remove it",
+		Long: `Moves a shard's live namespaces to other shards, a few at a time, and removes the shard once it is
+empty. The removal continues if this command exits or nodes fail. Use 'shard keep' to cancel it.`,
 		Example: "  $ flotilla shard remove 7 --wait",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}, &placementcmd.Operation{
 		Question: func(args []string) string {
-			return "Move all namespaces of shard " + args[0] + " to others, and take it away?"
+			return "Move all namespaces of shard " + args[0] + " to other shards, and remove it?"
 		},
 		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 			_, err := client.RemoveShard(ctx, &adminv1.RemoveShardRequest{Shard: id})
@@ -123,7 +122,7 @@ shard away when it is empty. It goes on if this command ends, and while nodes fa
 func newKeepCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	return api.AdminAction(env, &cobra.Command{
-		Use: "keep SHARD", Short: "Keep a shard that is being taken away",
+		Use: "keep SHARD", Short: "Cancel the removal of a shard",
 		Example: "  $ flotilla shard keep 7",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {

@@ -46,14 +46,14 @@ type templateOptions struct {
 func NewCommand(env *term.Env) *cobra.Command {
 	opts := &templateOptions{all: templateEntry{AllowEmpty: new(bool)}}
 	cmd := &cobra.Command{
-		Use: "template [TEMPLATE:FILE]...", Short: "Keep files current that are made from keys, documents and services",
-		Long: `Writes each FILE from a Go template, and again whenever something changes that the template reads:
+		Use: "template [TEMPLATE:FILE]...", Short: "Render files from keys, documents and services, and keep them updated",
+		Long: `Renders each FILE from a Go template, and renders it again whenever the data it uses changes:
 
   {{key "motd"}}  {{(config "limits").orders_max}}  {{range service "orders"}}{{.HostPort}} {{end}}
 
-A new file is checked, takes the place of the old one at once, and is followed by one reload. The old
-file stays if data is missing, or if the template, the check or the reload fails. SIGHUP has the
-templates read again. docs/use/templates.md lists the functions.`,
+A new file is checked, replaces the old one atomically, and triggers one reload. The old file is
+kept if data is missing, or if the template, check or reload fails. SIGHUP rereads the templates.
+See docs/use/templates.md for the functions.`,
 		Example: `  $ flotilla template --dry-run haproxy.cfg.tmpl
   $ flotilla template haproxy.cfg.tmpl:haproxy.cfg --check 'haproxy -c -f {}' --signal USR2 --pid-file haproxy.pid
   $ flotilla template orders.tmpl:/etc/nginx/conf.d/orders.conf --reload 'nginx -t && nginx -s reload'
@@ -62,16 +62,16 @@ templates read again. docs/use/templates.md lists the functions.`,
 	}
 	f := cmd.Flags()
 	opts.Bind(f)
-	f.StringVar(&opts.all.Check, "check", "", "command for sh that must accept a new file, whose path replaces {}")
-	f.StringVar(&opts.all.Reload, "reload", "", "command for sh to run after files have changed")
-	f.StringVar(&opts.all.Signal, "signal", "", "signal to send after files have changed, such as HUP; needs --pid-file")
-	f.StringVar(&opts.all.PIDFile, "pid-file", "", "file with the number of the process that gets --signal")
-	f.StringVar(&opts.all.Mode, "mode", "", "permissions of the files, such as 0640 (default: as they are; 0644 for new ones)")
+	f.StringVar(&opts.all.Check, "check", "", "shell command that validates a new file, whose path replaces {}")
+	f.StringVar(&opts.all.Reload, "reload", "", "shell command to run after files change")
+	f.StringVar(&opts.all.Signal, "signal", "", "signal to send after files change, such as HUP; requires --pid-file")
+	f.StringVar(&opts.all.PIDFile, "pid-file", "", "file with the ID of the process that receives --signal")
+	f.StringVar(&opts.all.Mode, "mode", "", "file permissions, such as 0640 (default: unchanged, or 0644 for new files)")
 	f.BoolVar(opts.all.AllowEmpty, "allow-empty", false, "write a file even if its template prints nothing")
 	f.StringVar(&opts.list, "templates", "", "YAML file that lists templates, each with its own file, check and reload")
-	f.BoolVar(&opts.once, "once", false, "write the files, reload, and end")
-	f.DurationVar(&opts.wait, "wait", 0, "with --once: how long to try again while a file cannot be written")
-	f.BoolVar(&opts.dryRun, "dry-run", false, "print what the files would be, and end; write and run nothing")
+	f.BoolVar(&opts.once, "once", false, "write the files, reload, and exit")
+	f.DurationVar(&opts.wait, "wait", 0, "with --once: how long to retry if a file cannot be written")
+	f.BoolVar(&opts.dryRun, "dry-run", false, "print the rendered files and exit, without writing or running anything")
 	config.OnCommandLine(f, "check", "reload", "signal", "pid-file", "mode", "allow-empty", "templates", "once", "wait", "dry-run")
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string, _ *api.OutageLog) error {
 		return opts.run(ctx, env, ns)
@@ -86,11 +86,11 @@ type ChangeFlags struct {
 
 // Bind adds the flags to f.
 func (c *ChangeFlags) Bind(f *pflag.FlagSet) {
-	f.DurationVar(&c.Quiet, "quiet-time", render.QuietDefault, "apply changes once there has been none for this long")
-	f.DurationVar(&c.DelayMax, "delay-max", render.DelayMaxDefault, "apply a change after this long even if more keep coming")
-	f.DurationVar(&c.Timeout, "command-timeout", render.TimeoutDefault, "after how long a check or a reload is killed")
-	f.StringVar(&c.serve.Subject, "subject", "", "as whom to read documents, for rollouts by percentage (default: the host name)")
-	f.StringToStringVar(&c.serve.Labels, "label", nil, "with which labels to read documents, as name=value")
+	f.DurationVar(&c.Quiet, "quiet-time", render.QuietDefault, "apply changes after this long without further changes")
+	f.DurationVar(&c.DelayMax, "delay-max", render.DelayMaxDefault, "maximum delay before a change is applied, even if changes continue")
+	f.DurationVar(&c.Timeout, "command-timeout", render.TimeoutDefault, "timeout for check and reload commands")
+	f.StringVar(&c.serve.Subject, "subject", "", "client identity for percentage rollouts (default: the host name)")
+	f.StringToStringVar(&c.serve.Labels, "label", nil, "client labels for rollouts, as name=value")
 }
 
 // ServeOptions returns the identity that rollouts use to select a version.
@@ -111,9 +111,9 @@ func (o *templateOptions) readFiles(args []string) error {
 	}
 	switch {
 	case len(entries) == 0:
-		return errors.New("name a template and its file as TEMPLATE:FILE, or give --templates")
+		return errors.New("specify TEMPLATE:FILE or --templates")
 	case o.wait != 0 && !o.once:
-		return errors.New("--wait goes with --once; --quiet-time and --delay-max say how long changes wait")
+		return errors.New("--wait requires --once; to delay changes, use --quiet-time and --delay-max")
 	}
 	for _, entry := range entries {
 		if entry.Template == "" || entry.File == "" && !o.dryRun {
@@ -203,7 +203,7 @@ func readTemplateList(path string) (entries []templateEntry, err error) {
 		if err := decoder.Decode(&more); errors.Is(err, io.EOF) {
 			return entries, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("%s takes a list of items with template, file, check, reload, signal, pid_file, mode and allow_empty: %s",
+			return nil, fmt.Errorf("%s must be a list of items with template, file, check, reload, signal, pid_file, mode and allow_empty: %s",
 				path, unknownField.ReplaceAllString(strings.Join(strings.Fields(err.Error()), " "), "$1 is unknown"))
 		}
 		entries = append(entries, more...)
@@ -222,7 +222,7 @@ func (e *templateEntry) file(flags *templateEntry) (file render.File, err error)
 	if text := cmp.Or(e.Mode, flags.Mode); text != "" {
 		mode, err := strconv.ParseUint(strings.TrimPrefix(text, "0o"), 8, 9)
 		if err != nil || mode&0o400 == 0 {
-			return file, fmt.Errorf("%q is not a mode that lets the owner read, such as 0640", text)
+			return file, fmt.Errorf("invalid mode %q: expected permissions that let the owner read, such as 0640", text)
 		}
 		file.Mode = fs.FileMode(mode)
 	}

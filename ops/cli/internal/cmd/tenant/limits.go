@@ -38,19 +38,18 @@ func newSetLimitsCommand(env *term.Env) *cobra.Command {
 	o := &setLimitsOptions{}
 	cmd := &cobra.Command{
 		Use:   "set-limits NAME",
-		Short: "Set a tenant's plan, its own limits and its weight",
-		Long: `Sets what is given; the rest stays. Limits of its own take the place of the
-plan's, and 0 gives the plan's back. They hold within two seconds. A limit below
-what is stored already keeps the tenant from storing more; nothing is lost.
-The exception is a lower history_seconds, which deletes older history. On a
-terminal that requires confirmation, unless --yes is given.`,
+		Short: "Set a tenant's plan, custom limits and weight",
+		Long: `Changes the given settings within two seconds, and keeps the others. Custom limits override the
+plan, and 0 restores the plan's value. A limit below the current usage prevents further growth, but
+deletes nothing. The exception is lowering history_seconds, which deletes older history. On a
+terminal, that requires confirmation unless --yes is given.`,
 		Example: `  $ flotilla tenant set-limits acme --plan standard
   $ flotilla tenant set-limits acme --limit stored_bytes_max=1073741824 --limit keys_max=0`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.plan, "plan", "", "free, standard or unlimited")
-	f.Uint32Var(&o.weight, "weight", 0, "share of a busy shard, as a multiple of others': 1 to 100")
-	f.BoolVar(&o.clear, "clear", false, "take all limits of its own away first")
+	f.Uint32Var(&o.weight, "weight", 0, "relative share of a busy shard, from 1 to 100")
+	f.BoolVar(&o.clear, "clear", false, "remove all custom limits first")
 	o.limits.bind(f)
 	o.yes = cmdline.BindYes(cmd)
 	o.flags = cmd.Flags()
@@ -78,7 +77,7 @@ func (o *setLimitsOptions) run(ctx context.Context, client api.AdminClient, out 
 		req.LimitNames = o.limits.names()
 	}
 	if req.Plan == nil && req.Weight == nil && req.GetLimits() == nil {
-		return exit.Usagef("nothing to set: give --plan, --limit, --weight or --clear")
+		return exit.Usagef("nothing to set: specify --plan, --limit, --weight or --clear")
 	}
 	if !*o.yes && out.Interactive() {
 		if err := confirmShorterHistory(ctx, out.Env, client, req); err != nil {
@@ -112,7 +111,7 @@ func confirmShorterHistory(ctx context.Context, env *term.Env, client api.AdminC
 type limitFlags struct{ given []string }
 
 func (l *limitFlags) bind(f *pflag.FlagSet) {
-	f.StringArrayVar(&l.given, "limit", nil, "a limit of its own as `name=value`, such as requests_per_second=500; plan or 0 gives the plan's back; can be given more often")
+	f.StringArrayVar(&l.given, "limit", nil, "custom limit as `name=value`, such as requests_per_second=500; plan or 0 restores the plan's value; can be repeated")
 	config.OnCommandLine(f, "limit")
 }
 
@@ -155,14 +154,14 @@ func (l *limitFlags) set(limits *flotillav1.Limits) error {
 		name, value, _ := strings.Cut(text, "=")
 		field := fields.ByName(protoreflect.Name(name))
 		if field == nil {
-			return exit.Usagef("--limit: there is no limit %q: it takes %s", name, strings.Join(limitNames(fields), ", "))
+			return exit.Usagef("--limit: unknown limit %q: expected one of %s", name, strings.Join(limitNames(fields), ", "))
 		}
 		if value == "plan" {
 			value = "0"
 		}
 		number, err := strconv.ParseUint(value, 10, 63)
 		if err != nil {
-			return exit.Usagef("--limit: %s takes a whole number, or plan for what the plan says, not %q", name, value)
+			return exit.Usagef("--limit: %s must be a whole number, or plan for the plan's value, not %q", name, value)
 		}
 		message.Set(field, protoreflect.ValueOfUint64(number))
 	}
@@ -181,7 +180,7 @@ func (l *limitFlags) reportPlanLimits(env *term.Env, tenant *adminv1.Tenant) {
 		if n := holds.Get(holds.Descriptor().Fields().ByName(protoreflect.Name(name))).Uint(); n > 0 {
 			limit = output.Int(n)
 		}
-		env.Notef("%s is what the plan %s says: %s", name, tenant.GetPlan(), limit)
+		env.Notef("%s now follows the %s plan: %s", name, tenant.GetPlan(), limit)
 	}
 }
 

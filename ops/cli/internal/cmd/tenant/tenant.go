@@ -20,7 +20,7 @@ import (
 
 // NewCommand returns `flotilla tenant`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("tenant", "Create, limit, suspend and delete tenants, as an operator",
+	return cmdline.Group("tenant", "Create, limit, suspend and delete tenants (operators only)",
 		newCreateCommand(env), newListCommand(env), newGetCommand(env), newSetLimitsCommand(env),
 		newSuspendCommand(env), newResumeCommand(env), newDeleteCommand(env), newUsageCommand(env),
 		newBillCommand(env))
@@ -41,10 +41,10 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.tenant.Plan, "plan", "", "free, standard or unlimited (default standard)")
-	f.StringVar(&o.tenant.Description, "description", "", "what operators call it")
-	f.Uint32Var(&o.tenant.Weight, "weight", 0, "share of a busy shard, as a multiple of others': 1 to 100 (default 1)")
-	f.BoolVar(&o.tenant.WithoutNamespace, "without-namespace", false, `leave out the namespace "default"`)
-	f.BoolVar(&o.tenant.WithoutKey, "without-key", false, "leave out the first API key")
+	f.StringVar(&o.tenant.Description, "description", "", "description for operators")
+	f.Uint32Var(&o.tenant.Weight, "weight", 0, "relative share of a busy shard, from 1 to 100 (default 1)")
+	f.BoolVar(&o.tenant.WithoutNamespace, "without-namespace", false, `do not create the "default" namespace`)
+	f.BoolVar(&o.tenant.WithoutKey, "without-key", false, "do not create an API key")
 	o.limits.bind(f)
 	return api.AdminCommand(env, cmd, o.run)
 }
@@ -67,7 +67,7 @@ func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *ou
 		return out.PrintJSON(made)
 	}
 	if made.GetSecret() != "" {
-		term.Writeln(out.Err, "This is the only time that the key is shown:")
+		term.Writeln(out.Err, "Save this API key. It is shown only once:")
 		return out.Println(made.GetSecret())
 	}
 	return out.Printf("%s is created\n", made.GetTenant().GetName())
@@ -76,10 +76,10 @@ func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *ou
 func newListCommand(env *term.Env) *cobra.Command {
 	var removed bool
 	cmd := &cobra.Command{
-		Use: "list", Short: "List the tenants, or those that are gone",
-		Example: "  $ flotilla tenant list\n  $ flotilla tenant list --removed     # with the numbers that 'tenant usage' takes",
+		Use: "list", Short: "List current or removed tenants",
+		Example: "  $ flotilla tenant list\n  $ flotilla tenant list --removed     # shows the numbers for 'tenant usage'",
 	}
-	cmd.Flags().BoolVar(&removed, "removed", false, "list the tenants that were removed with their data, and whose usage is still kept")
+	cmd.Flags().BoolVar(&removed, "removed", false, "list removed tenants whose usage records are still kept")
 	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 		if removed {
 			return printRemovedTenants(ctx, out, client)
@@ -177,7 +177,7 @@ func printTenant(out *output.Printer, t *adminv1.Tenant) error {
 }
 
 func newSuspendCommand(env *term.Env) *cobra.Command {
-	return stateCommand(env, "suspend NAME", "Refuse a tenant's credentials; its data stays", "is suspended",
+	return stateCommand(env, "suspend NAME", "Reject a tenant's credentials, but keep its data", "is suspended",
 		func(ctx context.Context, client api.AdminClient, name string) (*adminv1.Tenant, error) {
 			response, err := client.SuspendTenant(ctx, &adminv1.SuspendTenantRequest{Tenant: name})
 			return response.GetTenant(), err
@@ -185,7 +185,7 @@ func newSuspendCommand(env *term.Env) *cobra.Command {
 }
 
 func newResumeCommand(env *term.Env) *cobra.Command {
-	return stateCommand(env, "resume NAME", "Let a tenant in again that is suspended or being deleted", "is resumed",
+	return stateCommand(env, "resume NAME", "Reactivate a tenant that is suspended or pending deletion", "is resumed",
 		func(ctx context.Context, client api.AdminClient, name string) (*adminv1.Tenant, error) {
 			response, err := client.ResumeTenant(ctx, &adminv1.ResumeTenantRequest{Tenant: name})
 			return response.GetTenant(), err
@@ -209,8 +209,8 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 			response, err := client.DeleteTenant(ctx, &adminv1.DeleteTenantRequest{Tenant: name, Grace: durationpb.New(grace)})
 			return response.GetTenant(), err
 		})
-	cmd.Flags().DurationVar(&grace, "grace", 7*24*time.Hour, "how long it can be resumed, such as 7d, up to 90d; a plain number is seconds; for 1h or less a terminal asks first")
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete without asking, even with a short --grace")
+	cmd.Flags().DurationVar(&grace, "grace", 7*24*time.Hour, "how long the tenant can still be resumed, such as 7d, up to 90d; a plain number means seconds; 1h or less asks for confirmation on a terminal")
+	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt for a short --grace")
 	return cmd
 }
 

@@ -30,29 +30,27 @@ func newUsageCommand(env *term.Env) *cobra.Command {
 	o := &usageOptions{}
 	cmd := &cobra.Command{
 		Use:   "usage NAME",
-		Short: "Show what a tenant has used, hour by hour",
-		Long: `Shows requests, read and write units, bytes, watch hours and stored byte hours.
-The bars are of request units, read and write units together. With -o json, the
-numbers are as an invoice needs them.
+		Short: "Show a tenant's hourly usage",
+		Long: `Shows requests, read and write units, bytes, watch hours and stored byte-hours. The bars show the
+sum of read and write units. -o json prints exact numbers for billing.
 
-A tenant that was removed is named by its number, which 'flotilla tenant list
---removed' tells: another one may have its name now. The hours are then the last
-ones before it was removed.`,
+Select a removed tenant by its number from 'flotilla tenant list --removed', because its name may
+have been reused. The report then covers the hours before its removal.`,
 		Example: `  $ flotilla tenant usage acme --hours 48
   $ flotilla tenant usage --number 17 --hours 744`,
 		Args: cobra.MaximumNArgs(1),
 	}
-	cmd.Flags().IntVar(&o.hours, "hours", 24, "how many hours, this one included, up to 744")
-	cmd.Flags().Uint64Var(&o.number, "number", 0, "the number of a tenant that was removed, in the place of its name")
+	cmd.Flags().IntVar(&o.hours, "hours", 24, "number of hours including the current one, up to 744")
+	cmd.Flags().Uint64Var(&o.number, "number", 0, "number of a removed tenant, instead of NAME")
 	return api.AdminCommand(env, cmd, o.run)
 }
 
 func (o *usageOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 	if o.hours < 1 || o.hours > 744 {
-		return exit.Usagef("--hours is %d, and takes 1 to 744", o.hours)
+		return exit.Usagef("invalid --hours %d: must be 1 to 744", o.hours)
 	}
 	if (len(args) == 1) == (o.number != 0) {
-		return exit.Usagef("give the name of a tenant, or with --number the number of one that was removed")
+		return exit.Usagef("specify either a tenant name, or --number for a removed tenant")
 	}
 	req, end := &adminv1.GetUsageRequest{Number: o.number}, time.Now()
 	if o.number == 0 {
@@ -123,22 +121,21 @@ func newBillCommand(env *term.Env) *cobra.Command {
 	o := &billOptions{}
 	cmd := &cobra.Command{
 		Use:   "bill",
-		Short: "Show what each tenant has used in a month",
-		Long: `Shows one line for each tenant that has used anything in a calendar month (UTC),
-also for those that were removed since. With --csv or -o json, the numbers are
-as an invoice needs them. Requests of the last ten seconds may be missing.`,
+		Short: "Show each tenant's monthly usage",
+		Long: `Shows one line per tenant with usage in a calendar month (UTC), including removed tenants. --csv and
+-o json print exact numbers for billing. Requests from the last ten seconds may be missing.`,
 		Example: `  $ flotilla tenant bill
   $ flotilla tenant bill --month 2026-11 --csv > november.csv`,
 	}
-	cmd.Flags().StringVar(&o.month, "month", "", "the month, such as 2026-11; default this one, until now")
-	cmd.Flags().BoolVar(&o.asCSV, "csv", false, "print comma-separated values, line by line as they come")
+	cmd.Flags().StringVar(&o.month, "month", "", "month such as 2026-11 (default: the current month to date)")
+	cmd.Flags().BoolVar(&o.asCSV, "csv", false, "stream the output as CSV")
 	o.flags = cmd.Flags()
 	return api.LongAdminCommand(env, cmd, o.run)
 }
 
 func (o *billOptions) run(ctx context.Context, client api.AdminClient, out *output.Printer, _ []string) error {
 	if o.asCSV && out.JSON {
-		return exit.Usagef("--csv and -o json are two formats: give one")
+		return exit.Usagef("--csv cannot be combined with -o json")
 	}
 	if !o.flags.Changed("month") {
 		o.month = time.Now().UTC().Format("2006-01")
@@ -171,7 +168,7 @@ func (o *billOptions) run(ctx context.Context, client api.AdminClient, out *outp
 func monthOf(text string, now time.Time) (*flotillav1.GetUsageRequest, error) {
 	start, err := time.Parse("2006-1", text)
 	if err != nil || start.Unix() < 0 || start.After(now) {
-		return nil, fmt.Errorf("--month is %q: give the current month or an earlier one, such as %s", text, now.UTC().Format("2006-01"))
+		return nil, fmt.Errorf("invalid --month %q: expected the current month or an earlier one, such as %s", text, now.UTC().Format("2006-01"))
 	}
 	return &flotillav1.GetUsageRequest{StartTime: timestamppb.New(start), EndTime: timestamppb.New(start.AddDate(0, 1, 0).Add(-time.Second))}, nil
 }

@@ -26,7 +26,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 func newHoldCommand(env *term.Env) *cobra.Command {
 	return api.AdminCommand(env, &cobra.Command{
 		Use:   "hold [REASON]",
-		Short: "Keep the feature level from rising, so that every node can go back",
+		Short: "Hold the feature level, so that nodes can be downgraded",
 		Long: `By default, the cluster raises its feature level as soon as the last node is
 upgraded, and the previous version can no longer run on its data. A hold keeps the
 level and all stored formats unchanged until "upgrade finalize". Features that

@@ -36,11 +36,10 @@ func NewCommand(env *term.Env) *cobra.Command {
 	o := &verifyOptions{}
 	cmd := &cobra.Command{
 		Use:   "verify",
-		Short: "Check that a running cluster keeps its promises",
-		Long: `Uses keys, watches, leases, locks, elections, queues, services, configuration and
-work groups through all URLs at once, and checks the answers against what each
-of them promises. It works in scratch namespaces, which it deletes at the end,
-and touches nothing else. Nodes may be stopped or cut off while it runs.
+		Short: "Check the consistency guarantees of a running cluster",
+		Long: `Exercises keys, watches, leases, locks, elections, queues, services, configuration and work groups
+through all URLs concurrently, and checks the responses against their guarantees. It uses only
+scratch namespaces, which it deletes afterwards. You can stop or partition nodes while it runs.
 
 Exit codes: 0 passed; 6 VIOLATED, and the history is written to a file;
 5 inconclusive: too few calls succeeded, or the checker gave up;
@@ -53,13 +52,13 @@ Exit codes: 0 passed; 6 VIOLATED, and the history is written to a file;
 	}
 	f := cmd.Flags()
 	o.out = output.Bind(env, cmd)
-	f.DurationVar(&o.Duration, "duration", 30*time.Second, "for how long to make calls, 30m at most")
-	f.Float64Var(&o.Rate, "rate", 500, "about how many calls a second; never more than half of the tenant's limit")
-	f.StringSliceVar(&o.Only, "only", nil, "what to check, by comma: "+strings.Join(verify.Primitives(), ", ")+" (default: all)")
-	f.DurationVar(&o.Patience, "patience", 30*time.Second, "how long to go on while too few calls have succeeded, and then to wait for the last ones")
-	f.DurationVar(&o.CheckTime, "check-timeout", time.Minute, "how long the checker may take")
-	f.Uint64Var(&o.Seed, "seed", 0, "number that chooses the calls (default: a random one)")
-	f.StringVar(&o.historyDir, "history-dir", ".", "where to write the history of a violation")
+	f.DurationVar(&o.Duration, "duration", 30*time.Second, "how long to send requests, up to 30m")
+	f.Float64Var(&o.Rate, "rate", 500, "approximate calls per second, capped at half of the tenant's limit")
+	f.StringSliceVar(&o.Only, "only", nil, "comma-separated features to check: "+strings.Join(verify.Primitives(), ", ")+" (default: all)")
+	f.DurationVar(&o.Patience, "patience", 30*time.Second, "extra time to run if too few calls have succeeded, and to wait for outstanding calls")
+	f.DurationVar(&o.CheckTime, "check-timeout", time.Minute, "timeout for the checker")
+	f.Uint64Var(&o.Seed, "seed", 0, "seed for generating calls (default: random)")
+	f.StringVar(&o.historyDir, "history-dir", ".", "directory for the history of a violation")
 	config.OnCommandLine(f, "duration", "rate", "only", "patience", "check-timeout", "seed")
 	return api.ClientCommand(env, cmd, o.run)
 }
@@ -94,7 +93,7 @@ func (o *verifyOptions) run(ctx context.Context, client *flotilla.Client, cfg fl
 			return err
 		}
 		defer cluster.Close()
-		env.Notef("up to about %.0f calls a second for %s through %s, with --seed %d", o.BoundedRate(), o.Duration, strings.Join(cfg.URLs, ", "), o.Seed)
+		env.Notef("sending up to about %.0f calls per second for %s through %s, with --seed %d", o.BoundedRate(), o.Duration, strings.Join(cfg.URLs, ", "), o.Seed)
 		report, err := verify.Run(ctx, cluster, prefix, o.Config)
 		if line.Clear(); err != nil {
 			return err
@@ -119,7 +118,7 @@ func (o *verifyOptions) describe(p verify.Progress) string {
 	case len(p.Ending) > 0:
 		return fmt.Sprintf("%s: finishing and checking %s", elapsed, strings.Join(p.Ending, ", "))
 	case len(p.Short) > 0:
-		return fmt.Sprintf("%s: going on, as too few calls have succeeded for %s", elapsed, strings.Join(p.Short, ", "))
+		return fmt.Sprintf("%s: continuing, because too few calls have succeeded for %s", elapsed, strings.Join(p.Short, ", "))
 	default:
 		return fmt.Sprintf("%s of %s: %d results to check", elapsed, o.Duration, p.Succeeded)
 	}
@@ -136,7 +135,7 @@ func (o *verifyOptions) saveHistory(env *term.Env, f verify.Finding, prefix stri
 		}
 		path := filepath.Join(o.historyDir, "flotilla-"+prefix+"-"+f.Name+file.extension)
 		if err := os.WriteFile(path, file.content, 0o600); err != nil {
-			env.Notef("the history is not kept: %s", err)
+			env.Notef("failed to save the history: %s", err)
 			continue
 		}
 		files = append(files, path)
@@ -161,7 +160,7 @@ func (o *verifyOptions) print(env *term.Env, report *verify.Report, prefix strin
 	}
 	for i, answered := range report.Answered {
 		if nodes = append(nodes, output.Object{{"url", urls[i]}, {"answered", int(answered)}}); answered == 0 {
-			notes = append(notes, urls[i]+" answered no call: nothing is known of that node")
+			notes = append(notes, urls[i]+" never responded, so that node was not checked")
 		}
 	}
 	if o.out.JSON {

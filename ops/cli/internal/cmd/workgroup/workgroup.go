@@ -19,7 +19,7 @@ import (
 
 // NewCommand returns `flotilla workgroup`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("workgroup", "See who works on which part",
+	return cmdline.Group("workgroup", "Manage work groups and view partition assignments",
 		newListCommand(env), newShowCommand(env), newSetCommand(env), newDeleteCommand(env))
 }
 
@@ -42,7 +42,7 @@ const barMax = 40
 
 func newShowCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "show NAME", Short: "Show the workers of a group, and what each has",
+		Use: "show NAME", Short: "Show a group's workers and their partitions",
 		Example: "  $ flotilla workgroup show indexers",
 	}
 	out := output.Bind(env, cmd)
@@ -105,15 +105,15 @@ func workGroupJSON(info *flotilla.WorkGroupInfo) map[string]any {
 func newSetCommand(env *term.Env) *cobra.Command {
 	var settings flotilla.WorkGroupSettings
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Create a work group, or change one",
-		Long:    "Creates a work group, or changes one. What is not given is the default.",
+		Use: "set NAME", Short: "Create or update a work group",
+		Long:    "Creates or updates a work group. Omitted settings are reset to their defaults.",
 		Example: "  $ flotilla workgroup set indexers --partitions 32 --grace 1m",
 	}
 	f := cmd.Flags()
-	f.IntVar(&settings.Partitions, "partitions", 0, "how many partitions there are, 1 to 4096")
-	f.DurationVar(&settings.Grace, "grace", 0, "for how long the partitions of a worker that is gone wait for it")
+	f.IntVar(&settings.Partitions, "partitions", 0, "number of partitions, from 1 to 4096")
+	f.DurationVar(&settings.Grace, "grace", 0, "how long to reserve a lost worker's partitions for its return")
 	config.OnCommandLine(f, "grace")
-	f.DurationVar(&settings.ProgressWithin, "progress-within", 0, "after how long without progress a worker loses its partitions; 0 is never")
+	f.DurationVar(&settings.ProgressWithin, "progress-within", 0, "reassign a worker's partitions after this long without progress; 0 disables it")
 	_ = cmd.MarkFlagRequired("partitions")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return ns.WorkGroups.Set(ctx, args[0], settings)
@@ -122,12 +122,12 @@ func newSetCommand(env *term.Env) *cobra.Command {
 
 func newDeleteCommand(env *term.Env) *cobra.Command {
 	return api.DeleteCommand(env, &cobra.Command{
-		Use: "delete NAME", Short: "Remove a work group; its workers lose their partitions",
+		Use: "delete NAME", Short: "Delete a work group; its workers lose their partitions",
 		Example: "  $ flotilla workgroup delete indexers",
 	}, "the work group %q with its settings and assignments", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		deleted, err := ns.WorkGroups.Delete(ctx, args[0])
 		if err == nil && !deleted {
-			err = exit.NotFoundf("there is no work group %q", args[0])
+			err = exit.NotFoundf("work group %q not found", args[0])
 		}
 		return err
 	})
