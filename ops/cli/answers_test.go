@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// TestPortsThatEncryptAndThoseThatDoNot: who takes one for the other is told once what to write, by every command.
+// Every command prints exactly one hint if the URL has the wrong scheme.
 func TestPortsThatEncryptAndThoseThatDoNot(t *testing.T) {
 	t.Parallel()
 	encrypted, plain := httptest.NewUnstartedServer(http.NotFoundHandler()), httptest.NewServer(http.NotFoundHandler())
@@ -47,7 +47,7 @@ func TestPortsThatEncryptAndThoseThatDoNot(t *testing.T) {
 	}
 }
 
-// TestNothingCommandsATerminal, nor shows a text in another order than it has.
+// Output cannot control a terminal or reorder the displayed text.
 func TestNothingCommandsATerminal(t *testing.T) {
 	t.Parallel()
 	const wild = "a\x1b[31m\u009b2J\u202eb\x7f"

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 )
 
-// TestProgressBarComesLate: what takes less than a second shows none.
+// No bar is shown during the first second.
 func TestProgressBarComesLate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -24,12 +24,12 @@ func TestProgressBarComesLate(t *testing.T) {
 		require.Empty(t, shown.String())
 		<-time.After(time.Second)
 		bar.Draw(2, 4, "keys")
-		bar.Draw(3, 4, "keys") // in a log, one now and then
+		bar.Draw(3, 4, "keys") // rate-limited without a terminal
 		require.Equal(t, "██████████░░░░░░░░░░ 2 of 4 keys\n", shown.String())
 	})
 }
 
-// TestPrune shows what it would do, and does it.
+// Prune prints its plan, and then applies it.
 func TestPrune(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -57,7 +57,7 @@ func TestPrune(t *testing.T) {
 	require.Contains(t, out, "20261219")
 }
 
-// TestRestoreDoesNotChooseACluster: the newest backup may be that of a new one, which has nothing.
+// The latest backup may belong to a new, empty cluster.
 func TestRestoreDoesNotChooseACluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

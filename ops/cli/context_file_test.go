@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 )
 
-// TestNodesThatStartTogetherAreAllKnown, and those whose data is gone are forgotten.
+// Nodes that start concurrently are all registered, and nodes without a data directory are dropped.
 func TestNodesThatStartTogetherAreAllKnown(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)

@@ -21,7 +21,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestMain is the guard too, which a program runs itself as.
+// TestMain lets the test binary act as the supervisor of child commands.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == child.SupervisorCommand {
 		os.Exit(Main(context.Background(), System(), os.Args[1:]))
@@ -33,14 +33,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// heldForever is a lock that nobody takes away.
+// heldForever is a lock that is never lost.
 type heldForever struct{}
 
 func (heldForever) Token() uint64         { return 1 }
 func (heldForever) Lost() <-chan struct{} { return nil }
 func (heldForever) LostBy() time.Time     { return time.Now().Add(time.Hour) }
 
-// TestSignalsAreNotMissed has them come whenever no command runs that could have them.
+// Signals are handled even when no command is running.
 func TestSignalsAreNotMissed(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(nil)

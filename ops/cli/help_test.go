@@ -14,8 +14,7 @@ import (
 
 var update = flag.Bool("update", false, "write testdata/help.txt anew")
 
-// The help of every command is a golden file: a change of a flag or a word is
-// seen in review. Run `go test ./ops/cli -update` after one that is meant.
+// The help is a golden file, so that changes show up in review. Update it with `go test ./ops/cli -update`.
 func TestHelp(t *testing.T) {
 	t.Parallel()
 	var all bytes.Buffer

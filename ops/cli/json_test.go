@@ -23,9 +23,8 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// TestAnswersInJSON runs testdata/json: commands with -o json (plain ones without), a "~" in them for each space, and
-// what the server answers, as types of messages with their texts. What follows "----" is what a command prints, byte for
-// byte: scripts read it.
+// Each case in testdata/json has a command line, in which "~" is a space, and the server's responses in text format.
+// "run" adds -o json. The output must match exactly, because scripts parse it.
 func TestAnswersInJSON(t *testing.T) {
 	t.Parallel()
 	datadriven.RunTest(t, "testdata/json", func(t *testing.T, d *datadriven.TestData) string {
@@ -48,10 +47,10 @@ func TestAnswersInJSON(t *testing.T) {
 	})
 }
 
-// answers are what a server says, by the types of its messages. Of a type that is not there it says the empty message.
+// answers maps message types to responses. Missing types get an empty response.
 type answers map[protoreflect.FullName]proto.Message
 
-// serveAnswers starts a server that answers every request as the text says, whatever it asks for.
+// serveAnswers starts a server that returns the fixed responses in text.
 func serveAnswers(t *testing.T, text string) string {
 	t.Helper()
 	said := make(answers)
@@ -85,7 +84,7 @@ func (a answers) of(kind protoreflect.MessageDescriptor) proto.Message {
 	return empty.New().Interface()
 }
 
-// ServeHTTP answers calls of Connect that are no streams.
+// ServeHTTP handles unary Connect calls.
 func (a answers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	method, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(r.URL.Path[1:], "/", ".")))
 	if err != nil {
@@ -105,7 +104,7 @@ type keysOf struct {
 	choose func(*flotillav1.Operation) answers
 }
 
-// Pipeline answers operations, of which those of procedures are packed.
+// Pipeline responds to key operations and packed procedure calls.
 func (k keysOf) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse]) error {
 	for {
 		message, err := stream.Receive()
@@ -143,7 +142,7 @@ type watchOf struct {
 	answers
 }
 
-// WatchOne tells what there is, and nothing from then on.
+// WatchOne sends one response, and then blocks.
 func (s watchOf) WatchOne(ctx context.Context, _ *flotillav1.WatchOneRequest, stream *connect.ServerStream[flotillav1.WatchOneResponse]) error {
 	said, _ := s.of((&flotillav1.WatchOneResponse{}).ProtoReflect().Descriptor()).(*flotillav1.WatchOneResponse)
 	if err := stream.Send(said); err != nil {

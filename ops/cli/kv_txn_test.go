@@ -16,7 +16,7 @@ func TestOperationsAreReadByWords(t *testing.T) {
 	t.Parallel()
 	put := func(key, value string) flotilla.Op { return flotilla.OpPut(key, []byte(value), nil) }
 	for text, want := range map[string]flotilla.Op{
-		// Without quotes, a value goes on to the end.
+		// An unquoted value extends to the end.
 		`put a 1`:                      put("a", "1"),
 		` put  a  two words  `:         put("a", " two words"),
 		`put a it's so`:                put("a", "it's so"),

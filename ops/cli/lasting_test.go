@@ -37,7 +37,7 @@ const (
 	denies
 )
 
-// A moodyServer gives empty answers, or none.
+// A moodyServer returns empty responses, or fails calls.
 type moodyServer struct {
 	flotillav1connect.UnimplementedLeaseServiceHandler
 	url       string
@@ -120,13 +120,13 @@ func (s *transcript) String() string {
 	return string(s.text)
 }
 
-// await returns once a text was written so many times.
+// await waits until text has been written the given number of times.
 func (s *transcript) await(t *testing.T, text string, times int) {
 	t.Helper()
 	require.Eventually(t, func() bool { return strings.Count(s.String(), text) >= times }, time.Minute, 10*time.Millisecond, "%q in: %s", text, s)
 }
 
-// A running is a command that was begun.
+// running is a command that runs in the background.
 type running struct {
 	out, err transcript
 	cancel   context.CancelFunc
@@ -149,7 +149,7 @@ const (
 	saysGoingOn     = "flotilla: resumed after "
 )
 
-// TestLastingCommandsSayWhenTheyAreInterrupted, and why, once.
+// Long-running commands report an outage and its cause once.
 func TestLastingCommandsSayWhenTheyAreInterrupted(t *testing.T) {
 	t.Parallel()
 	for mood, why := range map[mood]string{suspends: "SUSPENDED", hangsUp: ""} {
@@ -174,7 +174,7 @@ func TestLastingCommandsSayWhenTheyAreInterrupted(t *testing.T) {
 	}
 }
 
-// TestRegisterWaitsForTheServer while its command runs.
+// The command runs while the registration is retried.
 func TestRegisterWaitsForTheServer(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
@@ -195,14 +195,14 @@ func TestRegisterWaitsForTheServer(t *testing.T) {
 	require.Equal(t, exit.NotAllowed, <-s.begin(t, line).code, "a mistake ends it")
 }
 
-// TestKeepAliveOutlastsTheTTL: only the server's word ends it.
+// Keep-alive stops only when the server reports that the lease is gone.
 func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, serves)
 	r := s.begin(t, "lease keep-alive 7")
 	r.out.await(t, "lease 7 lasts", 1)
 	s.mood.Store(suspends)
-	s.resumed.await(t, "refused", 3) // which it asks only once the TTL is over
+	s.resumed.await(t, "refused", 3) // only sent after the TTL has passed
 	r.err.await(t, saysInterrupted, 1)
 	s.mood.Store(serves)
 	r.err.await(t, saysGoingOn, 1)
@@ -212,7 +212,7 @@ func TestKeepAliveOutlastsTheTTL(t *testing.T) {
 	require.Contains(t, r.err.String(), "does not exist or has expired")
 }
 
-// TestWatchedStatsOutlastARefusal, but not one of their first call.
+// --watch retries a rejected call, unless it is the first call.
 func TestWatchedStatsOutlastARefusal(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, suspends)
@@ -243,7 +243,7 @@ func TestPatienceEndsWithWhatCanNeverSucceed(t *testing.T) {
 	})
 }
 
-// TestNegativeLimitsAreWrongUsage, and not a way to remove them.
+// A negative value must not remove a limit.
 func TestNegativeLimitsAreWrongUsage(t *testing.T) {
 	t.Parallel()
 	s := newMoodyServer(t, serves)

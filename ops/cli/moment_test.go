@@ -10,12 +10,12 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 )
 
-// TestMomentsAsPeopleTypeThem are read, or refused with how to write them.
+// Common time formats are accepted, and others are rejected with an example.
 func TestMomentsAsPeopleTypeThem(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
-		local := time.Date(2026, 12, 20, 11, 42, 0, 0, time.Local) //nolint:gosmopolitan // as who types it means it
+		local := time.Date(2026, 12, 20, 11, 42, 0, 0, time.Local) //nolint:gosmopolitan // a time without a zone is local
 		utc := time.Date(2026, 12, 20, 11, 42, 0, 0, time.UTC)
 		for text, want := range map[string]time.Time{
 			"2026-12-20T11:42:00Z":      utc,

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
-// numbered is a cluster whose nodes have their names as ids. It notes what is asked of it.
+// numbered is a fake cluster that records requests. Node IDs equal node names.
 type numbered struct {
 	adminv1connect.UnimplementedAdminServiceHandler
 	nodes   []*adminv1.PlacementNode

@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 )
 
-// TestNodesThatAreAwayAreNotWaitedFor: the next one is asked the same, and the one that answers stays the one to ask.
+// A request fails over from an unreachable node, and later requests use the node that responded.
 func TestNodesThatAreAwayAreNotWaitedFor(t *testing.T) {
 	t.Parallel()
 	free, err := net.Listen("tcp", "127.0.0.1:0")
@@ -46,7 +46,7 @@ func TestNodesThatAreAwayAreNotWaitedFor(t *testing.T) {
 	require.Equal(t, "http://n1:7703", base)
 }
 
-// hanging is nodes, of which n1 does not answer, n2 stops in the middle of its answer, and n3 is well.
+// hanging simulates three nodes: n1 never responds, n2 stalls during its response, and n3 is healthy.
 type hanging struct{}
 
 func (hanging) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -68,7 +68,7 @@ func (s stalled) Read([]byte) (int, error) {
 	return 0, context.DeadlineExceeded
 }
 
-// TestNodesThatHangAreLeft by the request after the one that ran out of time.
+// After a timeout, the next request uses another node.
 func TestNodesThatHangAreLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

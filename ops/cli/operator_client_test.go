@@ -19,8 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/datadir"
 )
 
-// TestOperatorsCommandsFindTheNodeOfTheDirectory, all in the same way, whether they need a credential or not, and whose
-// ever it is: another's node may have the usual port.
+// All operator commands select the same node, whatever their credential. An unrelated node may use the default port.
 func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
@@ -32,7 +31,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 		w.WriteHeader(http.StatusForbidden)
 	}))
 	defer node.Close()
-	runs, err := datadir.Open(target.DataDirDefault, datadir.Options{}) // as a node that runs
+	runs, err := datadir.Open(target.DataDirDefault, datadir.Options{}) // holds the lock, like a running node
 	require.NoError(t, err)
 	defer func() { require.NoError(t, runs.Close()) }()
 	own := filepath.Join(home, "operator.token")
@@ -47,7 +46,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	}
 	for _, noun := range New(&Env{}).Commands() {
 		asksPort := slices.ContainsFunc(allCommands(noun), func(cmd *cobra.Command) bool { return cmd.Flags().Lookup("ops-url") != nil })
-		if noun.Name() != "context" && noun.Name() != "etcd" { // one names ports, the other has to read a snapshot before
+		if noun.Name() != "context" && noun.Name() != "etcd" { // context only stores URLs, and etcd needs a snapshot
 			require.Equal(t, asksPort, lines[noun.Name()] != "", "%s is tested if it asks the port", noun.Name())
 		}
 	}
@@ -72,7 +71,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	}
 }
 
-// TestCredentialsStayWhereTheirNodeIs: a context without an operators' port has none of another's be asked.
+// A context without an ops URL must not fall back to another node's port.
 func TestCredentialsStayWhereTheirNodeIs(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)

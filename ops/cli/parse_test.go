@@ -27,7 +27,7 @@ func run(t *testing.T, line ...string) (code int, out, errOut string) {
 	return code, stdout.String(), stderr.String()
 }
 
-// TestTimesOfTables: a time in a table says its zone, and the same everywhere.
+// Tables show times in UTC.
 func TestTimesOfTables(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, "-", output.Timestamp(nil))
@@ -67,14 +67,14 @@ func TestWrongUsageIsToldApart(t *testing.T) {
 	}
 }
 
-// Left in the environment, it would have every later start trust whatever copy it finds.
+// In the environment, the setting would also apply to every later start.
 func TestAnOlderCopyIsAcceptedOnTheCommandLineAlone(t *testing.T) {
 	t.Parallel()
 	var stderr bytes.Buffer
 	env := &Env{In: strings.NewReader(""), Out: &stderr, Err: &stderr, LookupEnv: func(name string) (string, bool) {
 		return "true", name == "FLOTILLA_ACCEPT_OLDER_COPY"
 	}}
-	// The port is wrong, so that no node starts whatever the rest.
+	// The invalid address ensures that no node starts.
 	require.Equal(t, exit.BadUsage, Main(t.Context(), env, []string{"serve", "--data-dir", t.TempDir(), "--listen-api", "7700"}))
 	require.Contains(t, stderr.String(), "FLOTILLA_ACCEPT_OLDER_COPY: this is for one start")
 }

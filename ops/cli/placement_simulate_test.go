@@ -16,7 +16,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// TestSimulateTellsTheSameForTheSameSeed, to the byte, in words and as a drawing.
+// The same seed produces identical text and charts.
 func TestSimulateTellsTheSameForTheSameSeed(t *testing.T) {
 	t.Parallel()
 	simulated := func(seed string) (told, drawn string) {
@@ -49,7 +49,7 @@ func TestSimulateTellsTheSameForTheSameSeed(t *testing.T) {
 	}
 }
 
-// TestSimulateARecordedCluster: with the names that its nodes have.
+// A recorded cluster keeps its node names.
 func TestSimulateARecordedCluster(t *testing.T) {
 	t.Parallel()
 	recorded := &adminv1.GetPlacementResponse{}
@@ -84,7 +84,7 @@ func TestSimulateARecordedCluster(t *testing.T) {
 	require.Contains(t, told.End, "nodes differ by 0 in replicas")
 }
 
-// TestSimulateSaysWhatToWrite in the place of what cannot be.
+// Errors explain how to fix the input.
 func TestSimulateSaysWhatToWrite(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")

@@ -56,7 +56,7 @@ n3            -
 `, "\n"), drawn)
 }
 
-// TestCommandsSayWhatTheyWaitFor: only for the node or the shard that they are about.
+// A command reports only the waits of its own node or shard.
 func TestCommandsSayWhatTheyWaitFor(t *testing.T) {
 	t.Parallel()
 	placement := &adminv1.GetPlacementResponse{
@@ -75,7 +75,7 @@ func TestCommandsSayWhatTheyWaitFor(t *testing.T) {
 	require.Len(t, placementcmd.WaitsOn(placement, nil), 6, "five waits and a line about the rest")
 }
 
-// TestLoadIsDrawn shows load as far as it is known: n3 does not say, and n2 lags.
+// n3 reports no load, and n2 lags.
 func TestLoadIsDrawn(t *testing.T) {
 	t.Parallel()
 	on := func(node string, behind uint64) *adminv1.PlacementReplica {

@@ -14,7 +14,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestLinesOfTablesEndWithWhatTheySay, with no spaces behind it.
+// Table rows have no trailing spaces.
 func TestLinesOfTablesEndWithWhatTheySay(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
@@ -22,8 +22,7 @@ func TestLinesOfTablesEndWithWhatTheySay(t *testing.T) {
 	require.Equal(t, "NAME    WHAT\na       long\nbcdefg\n\n", out.String())
 }
 
-// TestUsageTable: every column has a heading, also that of the bars, and little is not
-// told as nothing.
+// Every column has a heading, and small values are not rounded to 0.
 func TestUsageTable(t *testing.T) {
 	t.Parallel()
 	used := &flotillav1.Usage{Requests: 3, ReadUnits: 2, WriteUnits: 1, BytesIn: 10, BytesOut: 2048, WatchSeconds: 1800, StoredByteSeconds: 19}
@@ -50,7 +49,7 @@ func TestByteHours(t *testing.T) {
 	}
 }
 
-// TestTenantTable has every limit, as JSON has.
+// The table and the JSON output both contain every limit.
 func TestTenantTable(t *testing.T) {
 	t.Parallel()
 	tenant := &adminv1.Tenant{Name: "acme", Limits: &flotillav1.Limits{KeysMax: 7, MessagesMax: 9}, OwnLimits: &flotillav1.Limits{KeysMax: 7}}

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/target"
 )
 
-// TestTenantsAndOperatorsAreToldTheSame: a command about a tenant prints the same for its administrator and for an operator.
+// Tenant commands print the same output for administrators and operators.
 func TestTenantsAndOperatorsAreToldTheSame(t *testing.T) {
 	t.Parallel()
 	const key, replaced = `api_key { id: "abc" description: "billing" }`, `replaced { id: "old" expire_time { seconds: 7 } }`
@@ -42,7 +42,7 @@ func TestTenantsAndOperatorsAreToldTheSame(t *testing.T) {
 	}
 }
 
-// TestActsOfOperatorsAnswerInJSON: also commands that only say that something is done.
+// Commands that only print a confirmation also support -o json.
 func TestActsOfOperatorsAnswerInJSON(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{

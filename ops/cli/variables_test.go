@@ -9,8 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/config"
 )
 
-// TestAVariableMeansOneThing: what is in the environment for one command is not taken by others whose flags have the
-// same name for something else, such as those that run under a lock.
+// A variable for one command must not set an unrelated flag with the same name, as in a command that runs under a lock.
 func TestAVariableMeansOneThing(t *testing.T) {
 	t.Parallel()
 	for flag, cases := range map[string]struct {

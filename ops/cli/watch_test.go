@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A watch that has no connection waits for one, and says so.
+// A watch reports that it is waiting for a connection.
 func TestAWatchThatWaitsSaysWhatFor(t *testing.T) {
 	t.Parallel()
 	says, stderr := io.Pipe()

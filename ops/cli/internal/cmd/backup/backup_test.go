@@ -35,7 +35,7 @@ func TestRewindWarnsOnOlderClusters(t *testing.T) {
 	require.False(t, revivesStaleTokens(t.Context(), clusterAtLevel{level: 10}))
 }
 
-// TestListTellsWhatBackupsNeed, and lack.
+// The state shows a backup's dependencies and missing parts.
 func TestListTellsWhatBackupsNeed(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, stateText(backupJSON{}, ""))
@@ -44,7 +44,7 @@ func TestListTellsWhatBackupsNeed(t *testing.T) {
 	require.Equal(t, "is damaged", stateText(backupJSON{Error: "is damaged", Encrypted: true}, "whole"))
 }
 
-// TestNewKeysAreShownAtOnce, not when all tenants are there: the command may die before.
+// Each key is printed immediately, because the command may die before all tenants are restored.
 func TestNewKeysAreShownAtOnce(t *testing.T) {
 	t.Parallel()
 	plan := &backup.TenantPlan{Tenant: "boats-of-acme", Set: &backup.Found{Manifest: &backup.Manifest{}}}
@@ -88,7 +88,7 @@ func (halfRestored) ExportTenant(_ context.Context, req *adminv1.ExportTenantReq
 	return &adminv1.ExportTenantResponse{}, nil
 }
 
-// TestCreateFailsWithWhatIsMissing, and the backup is there nevertheless.
+// An incomplete backup is an error, but is kept.
 func TestCreateFailsWithWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer

@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/node"
 )
 
-// TestEachNodeHasItsAddresses, and a free port where none is given.
+// A node without an address uses a free port.
 func TestEachNodeHasItsAddresses(t *testing.T) {
 	t.Parallel()
 	opts := &devOptions{nodes: 3}

@@ -30,7 +30,7 @@ func TestLogFormat(t *testing.T) {
 	require.Equal(t, 3, bytes.Count(out.Bytes(), []byte{'\n'}))
 }
 
-// A file that was moved away gets what comes until that is noticed, and then a new one does.
+// Lines go to a rotated file until the rotation is detected.
 func TestLogFileIsMadeAnew(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "access.log")
@@ -57,7 +57,7 @@ func TestLogFileIsMadeAnew(t *testing.T) {
 	require.ErrorContains(t, err, "open log file")
 }
 
-// TestNamesInCapitalLetters: formats are taken as levels are.
+// Log formats are case-insensitive, like log levels.
 func TestNamesInCapitalLetters(t *testing.T) {
 	t.Parallel()
 	var format logFormat
@@ -66,7 +66,7 @@ func TestNamesInCapitalLetters(t *testing.T) {
 	require.Error(t, format.Set("xml"))
 }
 
-// The flag after one without its value is not taken for a file.
+// If the value is omitted, the next flag must not be used as a file name.
 func TestLogFileIsNoFlag(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -49,7 +49,7 @@ func TestMemoryIsDivided(t *testing.T) {
 	}
 }
 
-// TestChosenCacheCounts, wherever it was chosen.
+// The cache size can come from a flag, the environment or a file.
 func TestChosenCacheCounts(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "settings.yaml")
@@ -80,7 +80,7 @@ func TestChosenCacheCounts(t *testing.T) {
 	}
 }
 
-// TestContainerIsNotOverfull: whatever the nodes and Go take, an eighth of the container is left.
+// An eighth of the container's memory always stays free.
 func TestContainerIsNotOverfull(t *testing.T) {
 	t.Parallel()
 	for nodes := 1; nodes <= devClusterMax; nodes++ {

@@ -22,7 +22,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestHealthIsSaid: whatever a command prints can be stored, and what was not stored is told, once.
+// Any output of a check makes a valid note, and a failed update is reported once.
 func TestHealthIsSaid(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
@@ -51,7 +51,7 @@ func TestCheckPassesWhileItsOutputStaysOpen(t *testing.T) {
 	require.NoError(t, check.once(t.Context(), &flotilla.Instance{}))
 }
 
-// TestASignalEndsTheWaitToRegister, with nothing to remove.
+// A signal cancels a pending registration.
 func TestASignalEndsTheWaitToRegister(t *testing.T) {
 	t.Parallel()
 	suspended := connect.NewError(connect.CodePermissionDenied, errors.New("the tenant is suspended"))
