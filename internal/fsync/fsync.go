@@ -188,6 +188,3 @@ func ignore(err error, targets ...error) error {
 	}
 	return err
 }
-
-// File makes the content of a file, or the names in a directory, durable.
-func File(file *os.File) error { return syncFile(file) }

@@ -155,25 +155,5 @@ func writeJSON(path string, value any) error {
 
 // WriteSecret atomically and durably replaces a file that only its owner can read. Concurrent writers are safe.
 func WriteSecret(path string, data []byte) error {
-	return WriteSecretWith(path, data, fsync.File)
-}
-
-// WriteSecretWith is WriteSecret with a replaceable sync function, for tests.
-func WriteSecretWith(path string, data []byte, sync func(*os.File) error) error {
-	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.new")
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(data)
-	if err = errors.Join(err, sync(file), file.Close()); err == nil {
-		err = os.Rename(file.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(file.Name()))
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(sync(dir), dir.Close())
+	return fsync.WriteShared(path, data, 0o600)
 }
