@@ -118,7 +118,7 @@ type Addresses struct {
 	EtcdPortOptional bool
 	// ListenSQS is the address of the SQS API; "" disables it.
 	ListenSQS string
-	// ListenOps is the address of the operator port. Default 127.0.0.1:7703.
+	// ListenOps is the address of the ops port. Default 127.0.0.1:7703.
 	ListenOps string
 	// ListenPeer is the address for RPCs between nodes. Without it, the node is standalone.
 	ListenPeer string

@@ -56,16 +56,16 @@ func (l listener) allFlags(dev bool) []Flag {
 	if dev && l.internal {
 		return nil
 	}
-	usage := "listen address of " + l.title + "; port 0 picks a free port"
+	usage := "listen address for " + l.title + "; port 0 picks a free port"
 	if l.defaultAddress == "" {
-		usage = fmt.Sprintf("listen address of %s, such as %s; uses the certificate of %s (default none)", l.title, l.example, l.cert.title)
+		usage = fmt.Sprintf("listen address for %s, such as %s; uses the certificate of %s (default none)", l.title, l.example, l.cert.title)
 	}
 	flags := append([]Flag{{Name: l.listenFlag(), Usage: usage, initial: l.defaultAddress}}, l.flags...)
 	if dev && !l.dropIn {
 		return flags
 	}
 	if l.advertised {
-		usage = "host:port to advertise for " + l.title + " (default the listen address, with the host name in place of a wildcard)"
+		usage = "host:port to advertise for " + l.title + " (default: the listen address, with the host name in place of a wildcard)"
 		flags = append(flags, Flag{Name: l.advertiseFlag(), Usage: usage})
 	}
 	return append(flags, l.cert.flags()...)

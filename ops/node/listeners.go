@@ -70,7 +70,7 @@ const (
 func (c Config) listeners() []listener {
 	apiCert := certSpec{name: "api", title: "the API", clientNames: "an API key ID", config: (*tlsfiles.Identity).API}
 	etcdCert := certSpec{name: "etcd", title: "the etcd v3 API", clientNames: "an API key ID or a user name", config: (*tlsfiles.Identity).Etcd}
-	opsCert := certSpec{name: "ops", title: "the operator port", config: (*tlsfiles.Identity).Ops}
+	opsCert := certSpec{name: "ops", title: "the ops port", config: (*tlsfiles.Identity).Ops}
 	clusterCert := certSpec{name: "cluster", title: "connections between nodes", mutual: true}
 	return append([]listener{{
 		name: apiListener, title: "the API", label: "API", console: "tenants", defaultAddress: "127.0.0.1:7700",
@@ -82,12 +82,12 @@ func (c Config) listeners() []listener {
 		validate: Config.checkEtcd, extraAddresses: c.ListenEtcdNamespaces, extraFlag: "listen-etcd-namespaces",
 		publish: func(r *internalv1.NodeRecord, p *port) { r.EtcdUrl = p.endpoint() },
 	}, {
-		name: sqsListener, title: "the SQS API", label: "SQS", hint: "'key create --aws' creates an AWS access key", example: "127.0.0.1:9324",
+		name: sqsListener, title: "the SQS API", label: "SQS", hint: "create an access key with 'key create --aws'", example: "127.0.0.1:9324",
 		cert: apiCert, stage: stageClients, newServer: newSQSServer, validate: Config.checkSQS,
 		flags: []Flag{{Name: "sqs-region", Usage: "region that SQS clients sign requests for; must be the same on all nodes", initial: sqs.RegionDefault}},
 	}, {
-		name: opsListener, title: "the operator port", label: "operators", console: "operators",
-		hint: "/console/ /readyz /status /metrics /debug/pprof", defaultAddress: "127.0.0.1:7703",
+		name: opsListener, title: "the ops port", label: "operators", console: "operators",
+		hint: "/readyz /status /metrics /debug/pprof", defaultAddress: "127.0.0.1:7703",
 		cert: opsCert, stage: stageProbes, newServer: newOpsServer, newStartupServer: (*startupServer).newHTTPServer,
 	}, {
 		name: peerListener, title: "the peer port", label: "peers", defaultAddress: "127.0.0.1:7701", internal: true,

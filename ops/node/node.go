@@ -147,7 +147,7 @@ func (n *Node) Endpoints() (list []Endpoint) {
 // APIURL returns the advertised base URL of the API.
 func (n *Node) APIURL() string { return n.ports.get(apiListener).endpoint() }
 
-// OpsURL returns the base URL of the operator port.
+// OpsURL returns the base URL of the ops port.
 func (n *Node) OpsURL() string { return n.ports.get(opsListener).endpoint() }
 
 // EtcdURL returns the advertised URL of the etcd v3 API, which MemberList also reports.

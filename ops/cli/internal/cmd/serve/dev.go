@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,8 +34,7 @@ const (
 	// DevShards is the default number of data shards on dev nodes.
 	DevShards     = 4
 	devClusterMax = 9
-	// These flag names are used in several places.
-	listenEtcdFlag = "listen-etcd"
+
 	dataShardsFlag = "data-shards"
 )
 
@@ -43,8 +43,6 @@ type devOptions struct {
 	nodeOptions
 	config node.Config
 	nodes  int
-	// others holds the addresses of all nodes after the first.
-	others []node.Addresses
 }
 
 // NewDevCommand returns `flotilla dev`. See NewCommand for embedded.
@@ -55,8 +53,8 @@ func NewDevCommand(env *term.Env, embedded *node.System) *cobra.Command {
 		Short: "Run a local node or small cluster for development",
 		Long: `Runs a durable local node with a tenant "dev", a namespace "default" and an API key, and prints how
 to connect. Data is kept across restarts with the same data directory. --nodes 3 runs three fully
-replicated nodes, each with its own directory and ports. --listen-api, --listen-ops, --listen-etcd
-and --listen-sqs accept a comma-separated address per node. Nodes without an address use free ports.
+replicated nodes, each with its own directory and ports. Each --listen flag for a single port
+accepts a comma-separated address per node. Nodes without an address use free ports.
 
 Every flag can also be set in the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML
 file given by --config (listen_api).`,
@@ -65,10 +63,9 @@ file given by --config (listen_api).`,
   $ flotilla dev --data-dir /tmp/three --nodes 3
   $ flotilla dev --data-dir /tmp/two --nodes 2 --listen-api 127.0.0.1:7700,127.0.0.1:7710`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			opts.config.EtcdPortOptional = !cmd.Flags().Changed(listenEtcdFlag)
 			opts.apply(&opts.config)
 			opts.config.Name = "dev"
-			if err := errors.Join(opts.checkNodes(), opts.divideAddresses()); err != nil {
+			if err := errors.Join(opts.checkNodes(), opts.checkConfigs()); err != nil {
 				return exit.Usage(err)
 			}
 			return withLogging(env, &opts.nodeOptions, &opts.config, func(env *term.Env) error { return runDev(cmd.Context(), env, opts) })
@@ -78,8 +75,7 @@ file given by --config (listen_api).`,
 	f.StringVar(&opts.config.DataDir, "data-dir", target.DataDirDefault, "data directory")
 	f.IntVar(&opts.nodes, "nodes", 1, "number of nodes; cannot be changed after the first start")
 	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "number of data shards; can be raised but not lowered (default: 4 in a new directory, otherwise unchanged)")
-	bindAddresses(f, &opts.config.Addresses)
-	bindEtcdTLS(f, &opts.config.TLS)
+	bindListeners(f, opts.config.ListenerFlags(true))
 	opts.config.AllowOrigins = []string{"tenants"} // makes 'flotilla origin set' take effect
 	opts.bind(f, &opts.config, slog.LevelWarn)
 	return cmd
@@ -112,43 +108,13 @@ func (o *devOptions) checkNodes() error {
 	return nil
 }
 
-// divideAddresses distributes the comma-separated listen addresses among the nodes.
-func (o *devOptions) divideAddresses() error {
-	if o.nodes > 1 && o.nodes <= devClusterMax {
-		o.others = make([]node.Addresses, o.nodes-1)
+// checkConfigs validates the configuration of each node. checkNodes reports an invalid number of nodes.
+func (o *devOptions) checkConfigs() error {
+	configs, err := o.config.SplitAddresses(min(max(o.nodes, 1), devClusterMax))
+	for _, cfg := range configs {
+		err = cmp.Or(err, cfg.WithDefaults().Validate())
 	}
-	for _, port := range []struct {
-		flag string
-		of   func(*node.Addresses) *string
-	}{
-		{"listen-api", func(a *node.Addresses) *string { return &a.ListenAPI }},
-		{"listen-ops", func(a *node.Addresses) *string { return &a.ListenOps }},
-		{listenEtcdFlag, func(a *node.Addresses) *string { return &a.ListenEtcd }},
-		{"listen-sqs", func(a *node.Addresses) *string { return &a.ListenSQS }},
-	} {
-		if port.flag == "listen-sqs" && o.config.ListenSQS == "" {
-			continue
-		}
-		given := strings.Split(*port.of(&o.config.Addresses), ",")
-		if len(given) > len(o.others)+1 {
-			return fmt.Errorf("--%s has %d addresses, but --nodes is %d", port.flag, len(given), o.nodes)
-		}
-		*port.of(&o.config.Addresses) = strings.TrimSpace(given[0])
-		for i := range o.others {
-			if *port.of(&o.others[i]) = "127.0.0.1:0"; i+1 < len(given) {
-				*port.of(&o.others[i]) = strings.TrimSpace(given[i+1])
-			}
-		}
-	}
-	errs := []error{o.config.WithDefaults().Validate()}
-	for _, addresses := range o.others {
-		other := o.config
-		other.Addresses = addresses
-		if err := other.WithDefaults().Validate(); err != nil && errs[0] == nil {
-			errs = append(errs, err)
-		}
-	}
-	return errors.Join(errs...)
+	return err
 }
 
 func runDev(ctx context.Context, env *term.Env, opts *devOptions) error {
@@ -157,11 +123,14 @@ func runDev(ctx context.Context, env *term.Env, opts *devOptions) error {
 	cfg.Etcd.Anonymous = &etcd.Anonymous{Tenant: devTenant, Namespace: tenancy.DefaultNamespace}
 	cfg.Etcd.Reflection = true
 	cfg.Bootstrap = true
-	var err error
+	configs, err := cfg.SplitAddresses(opts.nodes)
+	if err != nil {
+		return err
+	}
 	if opts.nodes > 1 {
-		err = runDevCluster(ctx, env, cfg, opts.others)
+		err = runDevCluster(ctx, env, cfg.DataDir, configs)
 	} else {
-		err = node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error { return devReady(ctx, env, cfg.DataDir, n) })
+		err = node.Run(ctx, configs[0], func(ctx context.Context, n *node.Node) error { return devReady(ctx, env, cfg.DataDir, n) })
 	}
 	if err == nil {
 		term.Writeln(env.Err, "flotilla stopped; the data is kept")
@@ -202,33 +171,19 @@ func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node
 	if err := target.SaveDevNode(file); err != nil {
 		env.Notef("other commands will not find this node automatically: %s", err)
 	}
-	return printDev(env, info, dataDir, header)
+	return printDev(env, info, banner(true, nodes...), dataDir, header)
 }
 
-func printDev(env *term.Env, info target.TenantFile, dataDir, header string) error {
+func printDev(env *term.Env, info target.TenantFile, ports, dataDir, header string) error {
 	key := info.APIKey
 	if !env.Terminal { // keep the key out of logs
 		key = "$(cut -d ' ' -f 3 " + term.ShellQuote(header) + ")"
 	}
-	apis, etcds := info.APIURL, info.EtcdURL
-	if len(info.APIURLs) > 0 {
-		apis, etcds = strings.Join(info.APIURLs, ","), strings.Join(info.EtcdURLs, ",")
-	}
-	var sqs string // part of the format string
-	if len(info.SQSURLs) > 0 {
-		sqs = "  SQS        %[11]s   (create an access key with 'key create --aws')\n"
-	}
-	var trust string // likewise
+	etcds, trust := cmp.Or(strings.Join(info.EtcdURLs, ","), info.EtcdURL), ""
 	if strings.HasPrefix(info.EtcdURL, "https://") {
 		trust = " --cacert=CA-FILE"
 	}
-	err := env.Printf(`flotilla is ready
-
-  API        %[8]s
-  console    %[1]s/console/
-  etcd v3    %[7]s
-`+sqs+`  operators  %[2]s   (/console/ /readyz /status /metrics /debug/pprof)
-  tenant     %[3]s, namespace %[4]s
+	return env.Printf(`%[2]s  tenant     %[3]s, namespace %[4]s
   data       %[6]s
 
 In another terminal:
@@ -238,21 +193,18 @@ In another terminal:
   curl -H @%[9]s -X PUT --data-binary hello $FLOTILLA_API_URL/v1/kv/greeting
   curl -H @%[9]s $FLOTILLA_API_URL/v1/kv/greeting
   %[10]s kv get greeting
-  etcdctl --endpoints=%[7]s`+trust+` get greeting
+  etcdctl --endpoints=%[7]s%[8]s get greeting
 
 Press Ctrl-C to stop.
-`, info.APIURL, info.OpsURL, info.Tenant, info.Namespace, key, dataDir, etcds, apis, term.ShellQuote(header), term.ProgramName(os.Args[0]), strings.Join(info.SQSURLs, ","))
-	return err
+`, info.APIURL, ports, info.Tenant, info.Namespace, key, dataDir, etcds, trust, term.ShellQuote(header), term.ProgramName(os.Args[0]))
 }
 
-// runDevCluster runs several independent nodes in this process. The first uses the addresses in cfg.
-func runDevCluster(ctx context.Context, env *term.Env, cfg node.Config, others []node.Addresses) error {
-	count := len(others) + 1
+// runDevCluster runs several independent nodes in this process.
+func runDevCluster(ctx context.Context, env *term.Env, dataDir string, configs []node.Config) error {
+	count := len(configs)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	cfg.Log = slog.New(untilStop{cfg.Log.Handler(), ctx.Done()})
-	configs, err := devConfigs(ctx, cfg, others)
-	if err != nil {
+	if err := linkDevNodes(ctx, configs); err != nil {
 		return err
 	}
 	nodes := make([]*node.Node, count)
@@ -276,7 +228,7 @@ func runDevCluster(ctx context.Context, env *term.Env, cfg node.Config, others [
 	starting.Wait()
 	var ready error
 	if ctx.Err() == nil {
-		ready = devReady(ctx, env, cfg.DataDir, nodes...)
+		ready = devReady(ctx, env, dataDir, nodes...)
 	}
 	if ready != nil {
 		stop()
@@ -312,28 +264,22 @@ func (h untilStop) WithGroup(name string) slog.Handler {
 	return untilStop{h.Handler.WithGroup(name), h.stops}
 }
 
-// devConfigs returns a configuration for each node. The peer ports can differ from those of an earlier start.
-func devConfigs(ctx context.Context, cfg node.Config, others []node.Addresses) ([]node.Config, error) {
-	count := len(others) + 1
-	ports, err := freePorts(ctx, 2*count)
+// linkDevNodes turns the configurations into those of one cluster. The peer ports can differ from an earlier start.
+func linkDevNodes(ctx context.Context, configs []node.Config) error {
+	ports, err := freePorts(ctx, 2*len(configs))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	configs := make([]node.Config, count)
 	for i := range configs {
-		c := cfg
+		c := &configs[i]
 		c.Name = fmt.Sprintf("n%d", i+1)
-		c.DataDir = filepath.Join(cfg.DataDir, c.Name)
+		c.DataDir, c.Log = filepath.Join(c.DataDir, c.Name), slog.New(untilStop{c.Log.Handler(), ctx.Done()})
 		c.ListenPeer, c.ListenRaft = ports[2*i], ports[2*i+1]
 		if i > 0 {
-			c.Bootstrap = false
-			c.ListenAPI, c.ListenOps, c.ListenEtcd, c.AdvertiseEtcd = others[i-1].ListenAPI, others[i-1].ListenOps, others[i-1].ListenEtcd, ""
-			c.ListenSQS = others[i-1].ListenSQS
-			c.Join = []string{ports[0]}
+			c.Bootstrap, c.Join = false, []string{ports[0]}
 		}
-		configs[i] = c
 	}
-	return configs, nil
+	return nil
 }
 
 // The ports are below the ephemeral range, so that an outgoing connection cannot take one before its node listens.

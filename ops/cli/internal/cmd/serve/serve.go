@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/flotillakv/flotilla/gateway/sqs"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
@@ -95,13 +94,8 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 	f.DurationVar(&c.ReplaceAfter, "replace-after", 5*time.Minute, "how long a node may be dead before its replicas are replaced")
 	f.DurationVar(&c.ScrubInterval, "scrub-interval", node.ScrubIntervalDefault, "how often the node verifies the checksums of all its files, and compares its rows with other replicas")
 	f.StringVar(&opts.tenant, "tenant", "", "create this tenant, and write its API key to tenant-NAME.json in the data directory")
-	bindAddresses(f, &c.Addresses)
-	f.StringVar(&c.ListenPeer, "listen-peer", "127.0.0.1:7701", "listen address for RPCs between nodes")
-	f.StringVar(&c.ListenRaft, "listen-raft", "127.0.0.1:7702", "listen address for Raft traffic")
-	f.StringVar(&c.AdvertiseAPI, "advertise-api", "", "host:port that clients use for the API (default: the listen address, with the host name in place of a wildcard)")
-	f.StringVar(&c.AdvertisePeer, "advertise-peer", "", "host:port that other nodes use for the peer port (default: the listen address, with the host name in place of a wildcard)")
-	f.StringVar(&c.AdvertiseRaft, "advertise-raft", "", "host:port that other nodes use for the Raft port (default: the listen address, with the host name in place of a wildcard)")
-	bindTLS(f, &c.TLS)
+	bindListeners(f, c.ListenerFlags(false))
+	f.StringVar(&c.TLS.Dir, "cert-dir", "", "directory with ca.crt, node-NAME.crt and node-NAME.key from 'flotilla cert'; used by all ports without their own certificate")
 	f.BoolVar(&c.PrivateIssuers, "allow-private-issuers", false, "allow tenants to use OpenID Connect issuers at non-public addresses")
 	f.StringSliceVar(&c.TrustedProxies, "trusted-proxies", nil, "comma-separated addresses and ranges (10.0.0.0/8) of load balancers whose X-Forwarded-For header is trusted (default none)")
 	f.BoolVar(&c.Insecure, "insecure", false, "allow remote access to unencrypted ports")
@@ -142,32 +136,40 @@ func runServe(ctx context.Context, env *term.Env, opts *serveOptions) error {
 	defer TuneRuntime(env, opts.embedded, &cfg, 1)()
 	return node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
 		if opts.tenant == "" {
-			return printServe(env, n, "")
+			return env.Printf("%s", banner(false, n))
 		}
 		file := filepath.Join(cfg.DataDir, "tenant-"+opts.tenant+".json")
 		if _, err := prepareTenant(ctx, n, tenancy.TenantID(opts.tenant), file); err != nil {
 			return fmt.Errorf("prepare the tenant %s: %w", opts.tenant, err)
 		}
-		return printServe(env, n, file)
+		return env.Printf("%s  API key    in %s\n", banner(false, n), file)
 	})
 }
 
-func printServe(env *term.Env, n *node.Node, tenantFile string) error {
-	err := env.Printf(`flotilla is ready
-
-  API        %[1]s
-  etcd v3    %[2]s
-  operators  %[3]s
-  peers      %[4]s
-  consoles   %[1]s/console/ for tenants, %[3]s/console/ for operators
-`, n.APIURL(), n.EtcdURL(), n.OpsURL(), n.PeerAddress())
-	if err == nil && n.SQSURL() != "" {
-		err = env.Printf("  SQS        %s\n", n.SQSURL())
+// banner lists the nodes' ports. With dev, it adds hints and omits internal ports.
+func banner(dev bool, nodes ...*node.Node) string {
+	var text strings.Builder
+	var consoles []string
+	for _, e := range nodes[0].Endpoints() {
+		if dev && e.Internal {
+			continue
+		}
+		fmt.Fprintf(&text, "\n  %-10s %s", e.Label, e.Address)
+		for _, n := range nodes[1:] {
+			for _, other := range n.Endpoints() {
+				if other.Label == e.Label {
+					fmt.Fprintf(&text, ",%s", other.Address)
+				}
+			}
+		}
+		if dev && e.Hint != "" {
+			fmt.Fprintf(&text, "   (%s)", e.Hint)
+		}
+		if e.Console != "" {
+			consoles = append(consoles, e.Address+"/console/ for "+e.Console)
+		}
 	}
-	if err == nil && tenantFile != "" {
-		err = env.Printf("  API key    in %s\n", tenantFile)
-	}
-	return err
+	return fmt.Sprintf("flotilla is ready\n%s\n  consoles   %s\n", &text, strings.Join(consoles, ", "))
 }
 
 // backupRate leaves most of a node's disk and network bandwidth for clients.
@@ -191,7 +193,7 @@ func (o *nodeOptions) bind(f *pflag.FlagSet, c *node.Config, level slog.Level) {
 	f.DurationVar(&c.Etcd.ProgressInterval, "etcd-watch-progress-interval", 10*time.Minute, "interval between progress notifications for idle etcd watches that request them")
 	f.StringSliceVar(&c.EtcdOperators, "etcd-operators", nil, "comma-separated `operators` who may manage users and roles through the etcd v3 API; COMMON-NAME=OPERATOR maps a client certificate to an operator, as in root=kamaji (default none)")
 	f.StringSliceVar(&c.EtcdServerNames, "etcd-server-names", nil, "comma-separated TLS server `names` that select a namespace on the etcd port, as in events=events.etcd.example.com (default none)")
-	f.StringVar(&c.SQSRegion, "sqs-region", sqs.RegionDefault, "region that SQS clients sign requests for; must be the same on all nodes")
+	f.StringSliceVar(&c.ListenEtcdNamespaces, "listen-etcd-namespaces", nil, "additional comma-separated etcd v3 API `addresses` that each select a namespace, as in events=127.0.0.1:2381 (default none)")
 	f.Int64Var(&c.Store.CacheBytes, "cache-bytes", 0, "size of the store's cache; 0 means a quarter of the available memory")
 	f.Uint64Var(&o.reserve, "disk-reserve-bytes", 0, "reject writes when free disk space falls below this; 0 means 512 MiB")
 	o.logLevel = level
@@ -217,35 +219,11 @@ func (o *nodeOptions) apply(c *node.Config) {
 	}
 }
 
-// bindAddresses adds the flags for the client and ops ports.
-func bindAddresses(f *pflag.FlagSet, a *node.Addresses) {
-	f.StringVar(&a.ListenAPI, "listen-api", "127.0.0.1:7700", "listen address for the API; port 0 picks a free port")
-	f.StringVar(&a.ListenOps, "listen-ops", "127.0.0.1:7703", "listen address for the ops port")
-	f.StringVar(&a.ListenEtcd, listenEtcdFlag, "127.0.0.1:2379", "listen address for the etcd v3 API; port 0 picks a free port")
-	f.StringSliceVar(&a.ListenEtcdNamespaces, "listen-etcd-namespaces", nil, "additional comma-separated etcd v3 API `addresses` that each select a namespace, as in events=127.0.0.1:2381 (default none)")
-	f.StringVar(&a.ListenSQS, "listen-sqs", "", "listen address for the SQS protocol, such as 127.0.0.1:9324; uses the API's certificate (default none)")
-	f.StringVar(&a.AdvertiseEtcd, "advertise-etcd", "", "host:port that clients use for the etcd v3 API (default: the listen address, with the host name in place of a wildcard)")
-}
-
-// bindTLS adds the certificate flags for all ports.
-func bindTLS(f *pflag.FlagSet, t *node.TLS) {
-	f.StringVar(&t.Dir, "cert-dir", "", "directory with ca.crt, node-NAME.crt and node-NAME.key from 'flotilla cert'; used by all ports without their own certificate")
-	f.StringVar(&t.Cluster.CAFile, "cluster-ca-file", "", "PEM file with the CA that signs node certificates")
-	f.StringVar(&t.Cluster.CertFile, "cluster-cert-file", "", "PEM certificate that the node presents to other nodes")
-	f.StringVar(&t.Cluster.KeyFile, "cluster-key-file", "", "PEM private key for the corresponding certificate")
-	f.StringVar(&t.API.CertFile, "api-cert-file", "", "PEM certificate that enables TLS for the API")
-	f.StringVar(&t.API.KeyFile, "api-key-file", "", "PEM private key for the corresponding certificate")
-	f.StringVar(&t.API.CAFile, "api-client-ca-file", "", "PEM file with the CA for client certificates, which authenticate by API key ID")
-	f.StringVar(&t.Ops.CertFile, "ops-cert-file", "", "PEM certificate that enables TLS for the ops port")
-	f.StringVar(&t.Ops.KeyFile, "ops-key-file", "", "PEM private key for the corresponding certificate")
-	bindEtcdTLS(f, t)
-}
-
-// bindEtcdTLS adds the certificate flags for the etcd port.
-func bindEtcdTLS(f *pflag.FlagSet, t *node.TLS) {
-	f.StringVar(&t.Etcd.CertFile, "etcd-cert-file", "", "PEM certificate that enables TLS for the etcd v3 API")
-	f.StringVar(&t.Etcd.KeyFile, "etcd-key-file", "", "PEM private key for the corresponding certificate")
-	f.StringVar(&t.Etcd.CAFile, "etcd-client-ca-file", "", "PEM file with the CA for client certificates, which authenticate by API key ID or user name")
+// bindListeners adds the flags that follow from the node's listener table.
+func bindListeners(f *pflag.FlagSet, flags []node.Flag) {
+	for _, flag := range flags {
+		f.Var(flag, flag.Name, flag.Usage)
+	}
 }
 
 func (o *nodeOptions) setLogLevel(name string) error {
