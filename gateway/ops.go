@@ -21,34 +21,33 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 )
 
-// Health is what the operators' port tells of the node.
+// Health provides the node's state to the operator port.
 type Health interface {
-	// Ready returns nil when the node serves, and otherwise why it does not.
+	// Ready returns nil if the node is ready, and otherwise the reason.
 	Ready() error
-	// Status is told as JSON.
+	// Status returns a value that is served as JSON.
 	Status() any
 }
 
-// A DiskError is why a node is not ready that still serves what its disk allows. /readyz?exclude=disk ignores it: if all disks
-// fill up, or the only node is damaged, callers still have to reach a node.
+// DiskError means that a node is not ready, but still serves the requests that its disk allows. /readyz?exclude=disk
+// ignores it, because clients must reach a node even if all disks are full or the only node is damaged.
 type DiskError string
 
 func (e DiskError) Error() string { return string(e) }
 
-// ErrReadOnly is why a node is not ready that serves all but writes.
+// ErrReadOnly means that the node serves everything except writes.
 var ErrReadOnly error = DiskError("read-only: the disk is nearly full")
 
-// Inspected is a Health that tells more to its own machine, at /debug/inspect.
+// Inspected is a Health that also serves diagnostics to local callers, at /debug/inspect.
 type Inspected interface {
 	// Inspect profiles the node for profileSeconds, and returns its diagnostic files by name.
 	Inspect(ctx context.Context, profileSeconds uint32) map[string][]byte
 }
 
-// OpsHandler serves the operators' port: /healthz (the process lives), /readyz
-// (it serves), /status, /metrics, /debug/pprof, the files of /console, and gRPC health checks and
-// reflection. These have no authentication: the port belongs on loopback or a
-// network of the operators. Admin is AdminService, which has. The proxies are believed
-// in where a request came from.
+// OpsHandler serves the operator port: /healthz (liveness), /readyz (readiness), /status, /metrics, /debug/pprof,
+// /console, and gRPC health checks and reflection. These are unauthenticated, so bind the port to loopback or a
+// private network. admin serves AdminService, which does authenticate. The proxies are trusted to report the
+// client's address.
 func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, proxies intercept.Proxies) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "ok") })
@@ -70,7 +69,7 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 	mux.Handle("GET /metrics", checkTextQuery(promhttp.HandlerFor(metrics, promhttp.HandlerOpts{})))
 	if node, ok := health.(Inspected); ok {
 		mux.Handle("GET /debug/inspect", fromHere(func(w http.ResponseWriter, r *http.Request) {
-			seconds, _ := strconv.ParseUint(r.URL.Query().Get("seconds"), 10, 32) // none is 0
+			seconds, _ := strconv.ParseUint(r.URL.Query().Get("seconds"), 10, 32) // defaults to 0
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(node.Inspect(r.Context(), uint32(seconds)))
 		}))
@@ -93,12 +92,11 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 func writeText(w http.ResponseWriter, status int, text string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.WriteHeader(status)
-	_, _ = w.Write([]byte(text + "\n")) //nolint:gosec // no browser takes plain text for a page
+	_, _ = w.Write([]byte(text + "\n")) //nolint:gosec // browsers do not render plain text as HTML
 }
 
-// fromHere serves callers on this machine alone: the port asks nobody who they are,
-// and profiles tell more than an operator's dashboard needs. Whom a proxy speaks for has
-// no port, and so is never on this machine, whatever address the proxy tells.
+// fromHere serves only loopback clients, because the port is unauthenticated and profiles are sensitive. An
+// address reported by a proxy has no port, so it never counts as local.
 func fromHere(serve http.HandlerFunc) http.Handler {
 	checked := checkTextQuery(serve, "seconds", "debug", "gc")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -111,8 +109,7 @@ func fromHere(serve http.HandlerFunc) http.Handler {
 	})
 }
 
-// checkTextQuery refuses a request for text whose query cannot be read, or has a
-// parameter that must be a number and is none: it would count as left out.
+// checkTextQuery rejects a malformed query or numeric parameter, which next would silently ignore.
 func checkTextQuery(next http.Handler, numbers ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		query, err := rest.QueryOf(r)

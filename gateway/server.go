@@ -27,45 +27,42 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// Config is how the gateway serves. Zero fields take the defaults.
+// Config configures the gateway. Zero fields use the defaults.
 type Config struct {
-	// ClusterID is the cluster's UUID, which the tokens that it gives out name.
+	// ClusterID is the cluster's UUID, which appears in the tokens that it issues.
 	ClusterID string
-	// RequestBytesMax is the largest request, in bytes; a tenant may have a smaller one of
-	// its own. A message in JSON may be a third larger, for the sake of its base64.
-	// Default 4 MiB.
+	// RequestBytesMax is the maximum request size. A tenant's limit may be lower. JSON requests may be a third
+	// larger, to allow for base64. Default 4 MiB.
 	RequestBytesMax int
-	// TLS encrypts the port if it is set. Callers with a verified certificate need no
-	// credential besides it.
+	// TLS encrypts the port if it is set. A verified client certificate counts as a credential.
 	TLS *tls.Config
 	// ErrorLog receives the HTTP server's errors, such as failed TLS handshakes. By default they are logged at debug level.
 	ErrorLog *stdlog.Logger
-	// WatchProgressInterval is after how long without events a watch that asked
-	// for it is told the revision. Default 10 min.
+	// WatchProgressInterval is how often an idle watch gets the progress notifications that it requested. Default 10
+	// min.
 	WatchProgressInterval time.Duration
-	// WatchSilenceMax is how long a stream of watches may be silent, before one of them
-	// tells the revision. Default watch.SilenceMax.
+	// WatchSilenceMax is how long a watch stream may be idle before it gets a progress notification. Default
+	// watch.SilenceMax.
 	WatchSilenceMax time.Duration
-	// APIURL is the base URL of another node's API, "" if it is not known: callers are
-	// told where the leader of what they ask for is. Nil tells nobody.
+	// APIURL returns another node's base URL, or "" if it is unknown. Clients use it to find a namespace's leader. If
+	// it is nil, they get no leader hints.
 	APIURL func(node string) string
-	// StallMax is how long a caller may take to take one message of a stream,
-	// before the stream is ended. Default 30 s.
+	// StallMax is how long a client may leave a message unread before its stream is closed. Default 30 s.
 	StallMax time.Duration
 	// PingAfter is how long an HTTP/2 client may be silent before it gets a ping, and how long it then has to respond. Default 25 s.
 	PingAfter time.Duration
-	// Ready returns nil when the node serves, which health checks of gRPC are told. By default it does.
+	// Ready returns nil while the node is ready, for gRPC health checks. By default the node is always ready.
 	Ready func() error
-	// Access logs the calls; nil does not.
+	// Access is the access log. It may be nil.
 	Access *access.Log
-	// Tracing makes spans of calls; nil is none.
+	// Tracing creates a span for each sampled call. It may be nil.
 	Tracing *traces.Tracer
-	// Proxies are believed in where a request came from.
+	// Proxies are trusted to report the client's address.
 	Proxies intercept.Proxies
-	// Origins are the sites whose pages may call from a browser.
+	// Origins are the sites that may make cross-origin requests.
 	Origins intercept.Origins
-	// Unread bounds the answers that were not taken, and what callers wait for. Default one of the
-	// server's own, of unread.BytesMax.
+	// Unread limits the memory of unread responses and pending waits. By default the server has its own buffer of
+	// unread.BytesMax.
 	Unread *unread.Answers
 }
 
@@ -76,7 +73,7 @@ type Server struct {
 	watches    watching.Open
 }
 
-// New makes the API's server.
+// New returns the API server.
 func New(
 	cfg Config, kv *route.Executor, cat *catalog.Catalog, authenticator *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
 ) *Server {
@@ -134,16 +131,14 @@ func (s *Server) Serve(listener net.Listener) error {
 	return intercept.Serve(s.http, meter.Listener(listener))
 }
 
-// ServeHTTP serves on a listener, encrypted if the server has a TLS configuration.
-// Its error is never nil; it is http.ErrServerClosed once the server was stopped.
+// ServeHTTP serves on a listener, with TLS if the server is configured for it. It always returns an error, which
+// is http.ErrServerClosed after a shutdown.
 func ServeHTTP(server *http.Server, listener net.Listener) error {
 	return cmp.Or(intercept.Serve(server, listener), http.ErrServerClosed)
 }
 
-// Stop lets the requests that were begun come to their end, for at most as
-// long as ctx lasts. Pipelines take no more operations: their callers get a
-// retryable error once those that were taken are answered. Watches end with one
-// at once.
+// Stop waits for running requests until ctx is done. Pipelines finish the operations that they have accepted, and
+// then fail with a retryable error. Watches fail with that error immediately.
 func (s *Server) Stop(ctx context.Context) error {
 	s.watches.End(shards.ErrStopping)
 	return s.middleware.Shutdown(ctx, s.http)

@@ -14,32 +14,27 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A Call is one command on its way through a shard. It is submitted once.
+// Call is a command submitted to a shard. It can be submitted only once.
 type Call struct {
-	// Tenant is in whose line the call waits.
+	// Tenant selects the queue in which the call waits.
 	Tenant tenancy.TenantID
-	// Weight is the tenant's share of a busy shard, as a multiple of others', at most
-	// fair.WeightMax; 0 is the one that its line has.
+	// Weight is the tenant's relative share of a busy shard, up to fair.WeightMax. 0 keeps the current weight.
 	Weight int
 	// Command is the encoded internal.v1.Command.
 	Command []byte
-	// Deadline is until when the call may wait in line; after it the call is
-	// refused with context.DeadlineExceeded, and was not applied. Zero is the
-	// proposal timeout from now.
+	// Deadline limits the time in the queue. After it, the call fails with context.DeadlineExceeded and was not
+	// applied. The default is the proposal timeout.
 	Deadline time.Time
 	// FreesSpace lets the call through when the node's disk is nearly full.
 	FreesSpace bool
-	// Done is called exactly once with the result, unless Cancel returned
-	// true. It runs on a goroutine that others wait for: it must not block.
-	// Its error may be a refusal or one of this package's.
+	// Done is called exactly once, unless Cancel returns true. It runs on a shared goroutine and must not block. The
+	// result's error is a refusal or one of this package's errors.
 	Done func(machine.Result)
-	// TellsSlow says that whoever submits the call tells the log if it was slow, and knows
-	// more of it. Of others the host does.
+	// TellsSlow is true if the submitter logs the call when it is slow. Otherwise the host does, with less detail.
 	TellsSlow bool
 
 	state atomic.Uint32
-	// submitted is when the call came to its line, and entry what its log entry went
-	// through; nil before it is in one.
+	// submitted is when the call was queued. entry holds the timings of its log entry, once it has one.
 	submitted Moment
 	entry     atomic.Pointer[EntryTimes]
 }
@@ -51,27 +46,23 @@ const (
 	callCanceled
 )
 
-// Cancel takes a call out of its line. It returns false if the call is on its
-// way already: Done is or will be called, and the command may be applied.
+// Cancel removes a call from its queue. It returns false if the call is already in flight. Done is then called,
+// and the command may be applied.
 func (c *Call) Cancel() bool { return c.state.CompareAndSwap(callWaiting, callCanceled) }
 
-// Take takes a call out of its line to bring it on its way. It returns false if
-// the call was canceled: Done must not be called then. It is for those who hold
-// lines of calls.
+// Take marks a queued call as in flight. If it returns false, the call was canceled and Done must not be called.
 func (c *Call) Take() bool { return c.state.CompareAndSwap(callWaiting, callTaken) }
 
-// Fail answers a call with an error.
+// Fail completes a call with an error.
 func (c *Call) Fail(err error) { c.Done(machine.Result{Err: err}) }
 
-// callOverheadBytes is what a call costs in line besides its command, so that
-// many small commands count too.
+// callOverheadBytes is added to each call's cost, so that many small commands also fill a queue.
 const callOverheadBytes = 128
 
-// Cost is what the call takes in its tenant's line, in bytes.
+// Cost returns the call's size in its tenant's queue, in bytes.
 func (c *Call) Cost() int { return len(c.Command) + callOverheadBytes }
 
-// Encode encodes a command. The same one is always the same bytes, also if it has maps: retries are
-// compared with it.
+// Encode encodes a command deterministically, even with maps, because retries are compared by their bytes.
 func Encode(command *internalv1.Command) ([]byte, error) {
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(command)
 	if err != nil {
@@ -80,9 +71,8 @@ func Encode(command *internalv1.Command) ([]byte, error) {
 	return encoded, nil
 }
 
-// Await submits a command as a call and waits for its answer. When ctx ends while
-// the call is in line it was not applied; when it ends later the error is
-// ErrOutcomeUnknown. The deadline of ctx is the call's.
+// Await submits a command with the deadline of ctx, and waits for its response. If ctx is done while the call is
+// queued, it was not applied. After that, the error is ErrOutcomeUnknown.
 func Await(ctx context.Context, tenant tenancy.TenantID, command *internalv1.Command, submit func(*Call) error) (proto.Message, error) {
 	encoded, err := Encode(command)
 	if err != nil {
@@ -110,10 +100,9 @@ func Await(ctx context.Context, tenant tenancy.TenantID, command *internalv1.Com
 	}
 }
 
-// FreesSpace tells which commands are let in on a full disk. Those that renew
-// and end leases write what was there before, or remove it; without them all
-// leases of the node's tenants would end, or none. The rest of maintenance waits
-// for a level to be raised.
+// FreesSpace reports whether a command is accepted on a nearly full disk. Lease renewal and expiry only overwrite
+// or remove rows, and without them either all leases would expire or none. Raising the feature level is accepted
+// because other maintenance waits for it.
 func FreesSpace(c *internalv1.Command) bool {
 	switch op := c.GetOperation().(type) {
 	case *internalv1.Command_CompactAged, *internalv1.Command_PurgeSlice, *internalv1.Command_ExpireLeases,

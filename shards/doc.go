@@ -1,6 +1,5 @@
-// Package shards has what callers and shards say to each other, on whichever nodes they are: a Call is a command on its way, a
-// Query reads, a Wait waits for its answer, and errors say what came of them. Package host runs the replicas that answer. Nothing
-// here needs the Raft engine.
+// Package shards defines the types that shards and their callers share: Call for a command, Query for a read,
+// Wait for a blocking read, and their errors. It does not depend on Raft. Package host runs the replicas.
 package shards
 
 // ShardID names a shard: one Raft group, on which many namespaces live.

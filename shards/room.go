@@ -9,26 +9,24 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Room is what the node's disk has room for. Each value includes those after it.
+// Room determines which writes the node's free disk space allows. Each value is stricter than the previous.
 type Room uint32
 
 const (
 	// RoomForAll is the normal state.
 	RoomForAll Room = iota
-	// RoomForDeletions lets in what removes keys, and refuses other commands with
-	// ErrDiskFull: a deletion costs room at first, and gives back more once the
-	// revisions before it are dropped.
+	// RoomForDeletions accepts deletions, and rejects other writes with ErrDiskFull. A deletion uses space at first,
+	// but frees more after compaction.
 	RoomForDeletions
-	// RoomForMaintenance lets in what drops old revisions, what keeps and ends leases,
-	// and what the platform writes itself: without its records nodes could not come
-	// back to take over.
+	// RoomForMaintenance accepts compaction, lease renewal and expiry, and system writes, which nodes need in order
+	// to rejoin and take over.
 	RoomForMaintenance
-	// RoomForNothing refuses all commands, and takes no entries from other nodes: the
-	// consensus library ends the process when it cannot write its log.
+	// RoomForNothing rejects all commands and replicated entries, because the Raft library exits the process if it
+	// cannot write its log.
 	RoomForNothing
 )
 
-// Admits reports whether the disk has room for a call.
+// Admits reports whether there is enough disk space for a call.
 func (r Room) Admits(c *Call) bool {
 	maintains := c.FreesSpace || c.Tenant == tenancy.SystemTenant
 	switch r {
@@ -43,7 +41,7 @@ func (r Room) Admits(c *Call) bool {
 	}
 }
 
-// deletionBytesMax bounds the commands that are looked at: what is larger has values.
+// deletionBytesMax is the largest command that deletes decodes. Larger commands contain values.
 const deletionBytesMax = 1 << 20
 
 // deletes reports whether an encoded command only removes keys.
@@ -53,7 +51,7 @@ func deletes(encoded []byte) bool {
 	}
 	var c internalv1.Command
 	if proto.Unmarshal(encoded, &c) != nil {
-		return false // whoever decodes it next says so
+		return false // the next decoder reports the error
 	}
 	if FreesSpace(&c) {
 		return true
@@ -63,7 +61,7 @@ func deletes(encoded []byte) bool {
 	if op == nil {
 		return false
 	}
-	for op := range machine.Parts(op, req) { // those of all ways through a transaction
+	for op := range machine.Parts(op, req) { // covers every branch of a transaction
 		if op == nil || !op.StoresNothing && !op.FreesSpace {
 			return false
 		}

@@ -1,6 +1,5 @@
-// Package tenancy owns the words and rules of the customer boundary: tenants,
-// namespaces, principals, permissions and limits. It reads no clock and does no
-// IO; records are stored by catalog.
+// Package tenancy defines tenants, namespaces, principals, permissions and limits. It reads no clock and does no
+// I/O. Package catalog stores the records.
 package tenancy
 
 // TenantID names a tenant: [a-z0-9-], 1 to 63 characters.

@@ -1,5 +1,5 @@
-// Package access writes the access log: who called what, when, and how it ended, one line in
-// JSON for each call of any door. Keys, values, credentials and URLs are no part of it.
+// Package access writes the access log, with one JSON line per call in any protocol. A line has the caller,
+// procedure, time and outcome, but never keys, values, credentials or URLs.
 package access
 
 import (

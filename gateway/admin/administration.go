@@ -26,13 +26,12 @@ const (
 	overlapMax          = 30 * 24 * time.Hour
 )
 
-// administration is what can be done to a tenant, by its own administrators through
-// TenantService and by operators through AdminService.
+// administration implements the tenant operations that TenantService and AdminService share.
 type administration struct {
 	catalog *catalog.Catalog
 	kv      *route.Executor
 	now     func() time.Time
-	// summing is for the usage of tenants with many namespaces.
+	// summing limits concurrent usage queries for tenants with many namespaces.
 	summing *turns.Turns
 }
 
@@ -74,8 +73,7 @@ func checkNames(names []string) error {
 	return nil
 }
 
-// listNamespaces answers one page of a tenant's namespaces, and the token of the
-// next one.
+// listNamespaces returns one page of a tenant's namespaces, and the next page token.
 func (a *administration) listNamespaces(ctx context.Context, tenant tenancy.TenantID, size uint32, token string) ([]*flotillav1.Namespace, string, error) {
 	limit, err := page(size, token)
 	if err != nil {
@@ -92,7 +90,7 @@ func (a *administration) listNamespaces(ctx context.Context, tenant tenancy.Tena
 	return namespacesOf(list), next, nil
 }
 
-// page checks what a request says of a page whose token is a name.
+// page validates a page token that is a name, and returns the page size.
 func page(size uint32, token string) (limit uint64, err error) {
 	if token != "" {
 		if err := tenancy.ValidateName("page token", token); err != nil {
@@ -113,8 +111,8 @@ func namespacesOf(list []catalog.Namespace) []*flotillav1.Namespace {
 	return out
 }
 
-// keepsNamespaces reports whether the caller may not delete namespaces. Then no credential
-// may that it makes: what somebody may not do is not to be had by way of a key.
+// keepsNamespaces reports whether the caller is forbidden to delete namespaces. Credentials that it creates
+// inherit the restriction, which prevents privilege escalation.
 func keepsNamespaces(ctx context.Context) bool {
 	if principal, ok := tenancy.FromContext(ctx); ok {
 		return principal.KeepsNamespaces
@@ -153,7 +151,7 @@ func (a *administration) createAPIKey(ctx context.Context, tenant tenancy.Tenant
 	return &flotillav1.CreateAPIKeyResponse{ApiKey: apiKeyOf(&created, time.Time{}), Secret: secret, Aws: pair}, nil
 }
 
-// pairOf returns the pair of a new key; nil if it is not wanted.
+// pairOf returns the AWS access key for a new API key, or nil if none was requested.
 func (a *administration) pairOf(ctx context.Context, key *catalog.APIKey, wanted bool) (*flotillav1.AWSPair, error) {
 	if !wanted {
 		return nil, nil //nolint:nilnil // none
@@ -165,7 +163,7 @@ func (a *administration) pairOf(ctx context.Context, key *catalog.APIKey, wanted
 	return &flotillav1.AWSPair{AccessKeyId: auth.AccessKeyID(key.ID), SecretAccessKey: from.Secret(key.ID, key.SecretHash)}, nil
 }
 
-// newAPIKey makes a key that is not stored yet, and its text with the secret.
+// newAPIKey generates a key without storing it, and also returns its secret form.
 func newAPIKey(ctx context.Context, tenant tenancy.TenantID) (*catalog.APIKey, string, error) {
 	key, secret, err := auth.GenerateAPIKey(rand.Reader)
 	if err != nil {
@@ -182,7 +180,7 @@ func checkDescription(text string) error {
 	return nil
 }
 
-// expiry is when a credential shall end; zero if the request does not say.
+// expiry validates a credential's expiry time. It returns the zero time if none is set.
 func (a *administration) expiry(at *timestamppb.Timestamp) (time.Time, error) {
 	if at == nil {
 		return time.Time{}, nil
@@ -221,7 +219,7 @@ func apiKeyOf(key *catalog.APIKey, used time.Time) *flotillav1.APIKey {
 	}
 }
 
-// timestampOf is absent for the zero time.
+// timestampOf returns nil for the zero time.
 func timestampOf(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil

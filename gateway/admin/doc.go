@@ -1,6 +1,6 @@
-// Package admin is what administrators do: operators to the whole cluster, by AdminService, and tenants to themselves, by
-// TenantService. What both may do to a tenant is written once, as administration.
+// Package admin serves AdminService for operators and TenantService for tenant administrators. The administration
+// type implements the operations that they share.
 //
-// An act and its entry in the audit log are one transaction of the catalog. Each procedure of operators takes a role, which
-// a table in service.go tells; one that is not in it is refused to everybody.
+// An administrative action and its audit log entry are one catalog transaction. A table in service.go gives the
+// role that each operator procedure requires. Unlisted procedures are always rejected.
 package admin

@@ -16,8 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TenantHandler serves flotilla.v1.TenantService, with which tenants administer themselves, and returns the path under
-// which it does.
+// TenantHandler returns the path and handler of flotilla.v1.TenantService, the API for tenant administrators.
 func TenantHandler(kv *route.Executor, cat *catalog.Catalog, auth *intercept.Authenticator, options connect.HandlerOption) (path string, handler http.Handler) {
 	return flotillav1connect.NewTenantServiceHandler(
 		&tenantHandler{auth: auth, administration: newAdministration(cat, kv, time.Now)},
@@ -32,8 +31,7 @@ type tenantHandler struct {
 	auth *intercept.Authenticator
 }
 
-// administrators lets only those call who may administrate their tenant, at the rate that is theirs: see meter.Meter.Act.
-// Anybody may ask for the limits.
+// administrators requires the admin permission and applies the administrative rate limit, except to GetLimits.
 func administrators(m *meter.Meter) connect.UnaryInterceptorFunc {
 	return func(next connect.UnaryFunc) connect.UnaryFunc {
 		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
@@ -55,7 +53,7 @@ func administrators(m *meter.Meter) connect.UnaryInterceptorFunc {
 	}
 }
 
-// caller is who makes a call that administrators has let through.
+// caller returns the principal that administrators has authorized.
 func caller(ctx context.Context) *tenancy.Principal {
 	principal, _ := tenancy.FromContext(ctx)
 	return principal

@@ -27,39 +27,38 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// adminBytesMax is the largest request of an operator, in bytes: a restore brings each value whole.
+// adminBytesMax is the maximum request size. A restore sends each value in one piece.
 const adminBytesMax = 8 << 20
 
-// Config is what AdminService is served with.
+// Config holds the dependencies of AdminService.
 type Config struct {
 	Catalog *catalog.Catalog
-	// ClusterID is the cluster's UUID, which operators' tokens name.
+	// ClusterID is the cluster's UUID, which appears in operator tokens.
 	ClusterID string
-	// Operators checks the credentials of operators. Default those of the catalog.
+	// Operators looks up operator credentials. The default is the catalog.
 	Operators intercept.Operators
-	// KV reaches the shards, and what was counted.
+	// KV provides access to the shards and the meter.
 	KV *route.Executor
 	// Leader is the node that leads a shard, "" if this node does not know. It may be nil.
 	Leader func(shards.ShardID) string
-	// Loads are what nodes have to do.
+	// Loads holds the load reports of nodes.
 	Loads *placement.Loads
-	// ShortenLog has a node's replica of a shard make its state durable, and shorten its log.
+	// ShortenLog makes a node's replica persist its state and compact its log.
 	ShortenLog func(ctx context.Context, node string, shard shards.ShardID) (*internalv1.ShortenLogResponse, error)
 	// Inspect returns a node's diagnostic files by name.
 	Inspect func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
 	// Scrub starts a scrub of a node's files, or returns the progress of a pass.
 	Scrub func(ctx context.Context, node string, pass uint64) (*internalv1.ScrubResponse, error)
-	// Policy is that of placement, for what PlanPlacement tells.
+	// Policy is the placement policy that PlanPlacement uses.
 	Policy plan.Policy
-	// Guard slows those down who try credentials.
+	// Guard rate-limits failed logins.
 	Guard   *intercept.Guard
 	Metrics *intercept.Metrics
 	Now     func() time.Time
 	Log     *slog.Logger
 }
 
-// Handler serves flotilla.admin.v1.AdminService, and returns the path under
-// which it does.
+// Handler returns the path and handler of flotilla.admin.v1.AdminService.
 func Handler(cfg Config) (path string, handler http.Handler) {
 	if cfg.Operators == nil {
 		cfg.Operators = cfg.Catalog
@@ -77,8 +76,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	)
 }
 
-// roles are the least roles that the procedures take. One that is not in it is
-// refused to everybody.
+// roles maps procedures to their minimum roles. Unlisted procedures are always rejected.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var roles = map[string]catalog.Role{
@@ -137,12 +135,12 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceEndRestoreProcedure:          catalog.RoleOperator,
 	adminv1connect.AdminServiceSleepNamespaceProcedure:      catalog.RoleOperator,
 	adminv1connect.AdminServiceWakeNamespaceProcedure:       catalog.RoleOperator,
-	// These delete what a namespace has.
+	// These delete a namespace's data.
 	adminv1connect.AdminServiceReplaceNamespaceProcedure: catalog.RoleOwner,
 	adminv1connect.AdminServiceSendNamespaceProcedure:    catalog.RoleOwner,
 	adminv1connect.AdminServiceReceiveNamespaceProcedure: catalog.RoleOwner,
-	// Nobody finds a secret of 256 random bits from its hash, so backups can be made without an owner's credential. What is
-	// restored may delete namespaces.
+	// A random 256-bit secret cannot be recovered from its hash, so backups do not require an owner. Restores do,
+	// because restored credentials may delete namespaces.
 	adminv1connect.AdminServiceMarkClusterProcedure:        catalog.RoleOperator,
 	adminv1connect.AdminServiceListChangedProcedure:        catalog.RoleOperator,
 	adminv1connect.AdminServiceReadPackedProcedure:         catalog.RoleOperator,
@@ -155,8 +153,8 @@ var roles = map[string]catalog.Role{
 
 func roleOf(procedure string) catalog.Role { return roles[procedure] }
 
-// operatorHandler serves flotilla.admin.v1.AdminService: what is about operators and
-// the cluster here, what is about tenants in tenants.go, and what is about placement in placement.go.
+// operatorHandler serves flotilla.admin.v1.AdminService. This file covers operators and the cluster. See also
+// tenants.go and placement.go.
 type operatorHandler struct {
 	adminv1connect.UnimplementedAdminServiceHandler
 	administration
@@ -164,7 +162,7 @@ type operatorHandler struct {
 	leader   func(shards.ShardID) string
 	policy   plan.Policy
 	loads    *placement.Loads
-	// clusterID, inspect, scrub and shortenLog are those of Config.
+	// See Config for these fields.
 	scrub      func(ctx context.Context, node string, pass uint64) (*internalv1.ScrubResponse, error)
 	clusterID  string
 	inspect    func(ctx context.Context, node string, profileSeconds uint32) (map[string][]byte, error)
@@ -174,8 +172,8 @@ type operatorHandler struct {
 // actorBytesMax is longer than any actor's name.
 const actorBytesMax = 256
 
-// checkActor checks whose acts are asked for; "" is everybody's. A name that nobody can
-// have would only look as if nothing had been done.
+// checkActor validates an audit log filter, where "" matches everyone. An impossible name is rejected, because an
+// empty result would be misleading.
 func checkActor(actor string) error {
 	if len(actor) > actorBytesMax {
 		return &mvcc.InvalidError{Field: "actor", Message: fmt.Sprintf("takes up to %d bytes", actorBytesMax)}

@@ -1,9 +1,7 @@
-// Package apierr turns the errors of the platform into those of the API: status
-// code, reason, details for programs, when to try again, and a message for
-// people. The platform's errors carry all of this (tenancy/refusal); for errors of libraries,
-// and the unknown outcome of a write, there is a table here. Any other error is a fault of
-// the platform: callers get a fixed message and the request's id, and only the log
-// has the cause.
+// Package apierr converts errors to API responses, with a status code, reason, metadata, retry delay and message.
+// Flotilla's own errors declare these (tenancy/refusal), and a table covers library errors and unknown write
+// outcomes. Any other error is internal: the client gets a fixed message and the request ID, and only the log has
+// the cause.
 //
-// It decides nothing about retries inside the platform and logs nothing.
+// The package neither logs nor decides on internal retries.
 package apierr

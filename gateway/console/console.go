@@ -1,7 +1,7 @@
-// Package console serves the files of the console: one page for tenants on the API's port, and the same for operators on theirs.
+// Package console serves the web console's static files, on the API port and the operator port.
 //
-// The console is a client of the API like any other, so nothing here knows of credentials or data. Its source is in sdk/ts/console,
-// from which `make generate` makes the folder "page". That is committed, so that Go alone builds the program.
+// The console is an ordinary API client, so this package handles no credentials or data. `make generate` builds
+// the "page" folder from sdk/ts/console. The result is committed, so that building the binary requires only Go.
 package console
 
 import (

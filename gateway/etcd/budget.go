@@ -16,19 +16,17 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// hold is what one answer has of what its tenant's callers may leave unread: while it
-// is gathered, and until it was taken. While an answer is encoded it is in memory
-// twice, and counted once. Not safe for concurrent use.
+// hold is a response's share of its tenant's response buffer, from assembly until the client has read it. The
+// second copy that exists during encoding is not counted. It is not safe for concurrent use.
 type hold struct {
 	*unread.Hold
-	// whole is the bytes of those parts of the answer that are gathered already.
+	// whole is the size of the completed parts of the response.
 	whole int
-	// asJSON says that the answer is told as JSON.
+	// asJSON is true if the response is sent as JSON.
 	asJSON bool
 }
 
-// tooLarge reports whether an answer is larger than allowed. bytes is its size without the
-// parts that are complete.
+// tooLarge reports whether the response exceeds the limit. bytes excludes the completed parts.
 func (h *hold) tooLarge(bytes int) bool { return h.weigh(h.whole+bytes) > answerBytesMax }
 
 func (h *hold) weigh(bytes int) int {
@@ -38,8 +36,7 @@ func (h *hold) weigh(bytes int) int {
 	return bytes
 }
 
-// resize sets the size of the answer that is held, or refuses with etcd's "too many requests".
-// bytes does not include the parts that are complete.
+// resize sets the reserved size, or fails with etcd's "too many requests". bytes excludes the completed parts.
 func (h *hold) resize(bytes int) error {
 	bytes = h.weigh(h.whole + bytes)
 	if bytes <= intercept.SmallAnswerBytes {
@@ -69,8 +66,7 @@ func (h *hold) reserve(request, response any) error {
 	return err
 }
 
-// attach returns the message such that the hold lasts until the message was
-// written to the connection, or dropped with it. The hold is empty then.
+// attach transfers the reservation to the returned message, which releases it once it is written or dropped.
 func (h *hold) attach(response any) any {
 	message, ok := response.(proto.Message)
 	if !ok || h.Bytes() == 0 {
@@ -80,14 +76,13 @@ func (h *hold) attach(response any) any {
 	return heldMessage{message: message, buffer: held}
 }
 
-// heldMessage is a message that counts until it was written.
+// heldMessage is a message that counts toward the response buffer until it is written.
 type heldMessage struct {
 	message proto.Message
 	buffer  *heldBuffer
 }
 
-// heldBuffer is where the only buffer of an encoded message goes when it was
-// written, see mem.NewBuffer.
+// heldBuffer is the pool that receives a message's buffer after it is written. See mem.NewBuffer.
 type heldBuffer struct {
 	mem.BufferPool
 	release func()
@@ -99,9 +94,8 @@ func (b *heldBuffer) Put(buffer *[]byte) {
 	b.release()
 }
 
-// encode encodes the message into one buffer. grpc does not let go of what it
-// had not begun to write when a connection ended, but forgets it: then the
-// collector gives the bytes back.
+// encode encodes the message into one buffer. grpc-go does not free unsent buffers when a connection closes, so a
+// cleanup function releases those during garbage collection.
 func (m heldMessage) encode() (mem.BufferSlice, error) {
 	buffer := m.buffer.Get(proto.Size(m.message))
 	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*buffer)[:0], m.message)
@@ -114,7 +108,7 @@ func (m heldMessage) encode() (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(buffer, m.buffer)}, nil
 }
 
-// answerBytes is about how much an answer takes that may be large.
+// answerBytes estimates the size of a response that may be large.
 func answerBytes(answer any) int {
 	switch a := answer.(type) {
 	case *pb.RangeResponse:

@@ -20,36 +20,34 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// caller is who makes a request, and the namespace that is its etcd.
+// caller is an authenticated client, and the namespace that acts as its etcd cluster.
 type caller struct {
 	principal *tenancy.Principal
 	namespace string
 	place     catalog.Route
-	// answer is what the answer of a unary request takes while it is not taken.
+	// answer reserves memory for a unary response until the client reads it.
 	answer hold
-	// operator says that the caller is an operator, who has none of the above.
+	// operator is true for an operator. The other fields are then unset.
 	operator bool
 }
 
 type callerKey struct{}
 
-// callerFrom is the caller whom the interceptors found. Every handler but those
-// of public procedures has one.
+// callerFrom returns the authenticated caller. It is nil only in public procedures.
 func callerFrom(ctx context.Context) *caller {
 	c, _ := ctx.Value(callerKey{}).(*caller)
 	return c
 }
 
-// Anonymous is the tenant and namespace of callers on this machine who name
-// nobody.
+// Anonymous is the tenant and namespace of local callers without a credential.
 type Anonymous struct {
 	Tenant    tenancy.TenantID
 	Namespace string
-	// Permissions are what they may do. Default everything.
+	// Permissions defaults to full access.
 	Permissions tenancy.Permissions
 }
 
-// door finds out who calls.
+// door identifies callers and their namespaces.
 type door struct {
 	auth      *intercept.Authenticator
 	exec      *route.Executor
@@ -73,7 +71,7 @@ func (d *door) arrive(ctx context.Context, c *caller) (_ context.Context, err er
 	return context.WithValue(ctx, callerKey{}, c), nil
 }
 
-// connectionOf is the connection that a request came on; nil if it is not counted.
+// connectionOf returns the request's connection, or nil if it is not metered.
 func connectionOf(ctx context.Context) *meter.Connection {
 	if p, ok := peer.FromContext(ctx); ok {
 		if connection := meter.ConnectionOf(p.Addr); connection != nil {
@@ -84,9 +82,8 @@ func connectionOf(ctx context.Context) *meter.Connection {
 	return connection
 }
 
-// placeOf is where the namespace is that a caller has named. Some procedures tell of
-// it without asking for a permission of their own, so who has none there is refused
-// here, whether it exists or not.
+// placeOf returns the route of the caller's namespace. Some procedures describe a namespace without checking a
+// permission, so callers with no access to it are rejected here, whether or not it exists.
 func (d *door) placeOf(ctx context.Context, principal *tenancy.Principal, namespace string) (catalog.Route, error) {
 	if !principal.Permissions.Reach(namespace) {
 		return catalog.Route{}, tenancy.ErrPermissionDenied
@@ -94,13 +91,12 @@ func (d *door) placeOf(ctx context.Context, principal *tenancy.Principal, namesp
 	return d.exec.Place(ctx, namespace)
 }
 
-// newHold is a hold of the principal's tenant that has nothing yet.
+// newHold returns an empty hold for the principal's tenant.
 func (d *door) newHold(principal *tenancy.Principal) hold {
 	return hold{Hold: d.answers.Hold(principal.Tenant)}
 }
 
-// identify takes the first that there is: a token, a certificate of the client,
-// or, where that is allowed, nobody on this machine.
+// identify uses the token, or else the client certificate, or else anonymous local access if that is enabled.
 func (d *door) identify(ctx context.Context, address string) (*tenancy.Principal, string, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -133,7 +129,7 @@ func (d *door) identify(ctx context.Context, address string) (*tenancy.Principal
 	return nil, "", rpctypes.ErrGRPCUserEmpty
 }
 
-// vouched finds the principal of a certificate, whose common name is that of an API key or of a user.
+// vouched returns the principal of a certificate whose common name identifies an API key or a user.
 func (d *door) vouched(ctx context.Context, name string) (*tenancy.Principal, string, error) {
 	if user, err := intercept.ParseUser(name); err == nil {
 		principal, err := d.auth.Vouched(ctx, user)
@@ -155,8 +151,7 @@ func (d *door) user(ctx context.Context, name string) (*catalog.Tenant, error) {
 	return d.catalog.EtcdUser(ctx, name)
 }
 
-// tokenOf is the caller's token, which etcd's clients send as "token", and
-// others as "authorization".
+// tokenOf returns the caller's token. etcd clients send it as "token", and others as "authorization".
 func tokenOf(ctx context.Context) string {
 	if values := metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC); len(values) > 0 {
 		return values[0]
@@ -180,7 +175,7 @@ func commonName(p *peer.Peer) string {
 	return info.State.VerifiedChains[0][0].Subject.CommonName
 }
 
-// address is where a request came from; empty if that is not known.
+// address returns the client's address, or "" if it is unknown.
 func (d *door) address(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -189,14 +184,13 @@ func (d *door) address(ctx context.Context) string {
 	return d.proxies.Client(p.Addr.String(), metadata.ValueFromIncomingContext(ctx, intercept.ForwardedFor))
 }
 
-// isLoopback reports whether the other side of a connection is this machine. Whom a
-// proxy speaks for has no port, and never is.
+// isLoopback reports whether the client is local. An address reported by a proxy has no port, and never is.
 func isLoopback(address string) bool {
 	from, err := netip.ParseAddrPort(address)
 	return err == nil && from.Addr().Unmap().IsLoopback()
 }
 
-// checkVersion refuses clients whose version is not valid text, as etcd does.
+// checkVersion rejects a client version that is not valid UTF-8, as etcd does.
 func checkVersion(ctx context.Context) error {
 	values := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)
 	if len(values) > 0 && !utf8.ValidString(values[0]) {
@@ -205,8 +199,7 @@ func checkVersion(ctx context.Context) error {
 	return nil
 }
 
-// requiresLeader says whether the caller would rather be refused than wait for
-// a leader.
+// requiresLeader reports whether the client prefers an error to waiting for a leader.
 func requiresLeader(ctx context.Context) bool {
 	values := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
 	return len(values) > 0 && values[0] == rpctypes.MetadataHasLeader

@@ -1,28 +1,24 @@
-// Package etcd serves the etcd v3 API: to its clients each namespace of a
-// tenant is an etcd cluster of its own. The package only translates: requests
-// become those of flotilla.v1, which gateway/route runs as for every other
-// front door, and answers and errors become etcd's.
+// Package etcd serves the etcd v3 API, in which each namespace behaves like its own etcd cluster. The package
+// only translates requests, responses and errors. As in every protocol, calls pass through gateway/intercept
+// (intercept.go) and run in gateway/route.
 //
-// Each service of etcd has a file: kv.go, watch.go, lease.go, maintenance.go, cluster.go, auth.go, lock.go and
+// Each etcd service has a file: kv.go, watch.go, lease.go, maintenance.go, cluster.go, auth.go, lock.go and
 // election.go. server.go registers them.
 //
-// Operators can take the place of etcd's root (operator.go): they manage users and roles, of which the catalog makes
-// tenants (users.go), and reach the keys of one user at a time (home.go). The address of a connection can
-// choose the namespace (namespaces.go).
+// Operators replace etcd's root user (operator.go). They manage users and roles, which the catalog maps to
+// tenants (users.go), and access one user's keys at a time (home.go). A connection's address can select the
+// namespace (namespaces.go).
 //
-// What comes in is checked by etcd's rules, in etcd's order and with etcd's
-// errors, before it is translated. docs/migrate/etcd.md lists what cannot be
-// as in etcd.
+// Requests are validated before translation, with the same rules, order and errors as in etcd.
+// docs/migrate/etcd.md lists the differences.
 //
 // # The life of a call
 //
-// It is served by grpc-go, because a unary call costs a third there of what it costs through Connect.
-// The engine's meaning is etcd's wherever both have a word for it: a transaction's comparisons are
-// decided before its writes, revisions begin at 1, an absent key has revision 0. What etcd sorts,
-// counts and checks differently is done in the translation. tests/conformance runs the same cases
-// against an etcd and compares.
+// grpc-go serves the call, because its unary calls cost a third as much as Connect's. The engine follows etcd's
+// semantics where the two overlap: a transaction's comparisons precede its writes, revisions start at 1, and a
+// missing key has revision 0. The translation handles differences in sorting, counting and validation.
+// tests/conformance compares the results with a real etcd.
 //
-// HTTP has the same port: gateway/etcd/split tells by a connection's first bytes, or by what its
-// client offers in TLS, whether it is gRPC's, which then costs no more than without. What comes as
-// JSON becomes a call in the process, which the same interceptors let in and count.
+// HTTP shares the port. gateway/etcd/split detects gRPC from a connection's first bytes or its TLS handshake, at
+// no cost per call. A JSON request becomes an in-process call through the same middleware.
 package etcd

@@ -50,8 +50,7 @@ func electionService() *grpc.ServiceDesc {
 	}
 }
 
-// campaign waits until the caller leads. A caller that leaves gives its place
-// up.
+// campaign waits until the caller is the leader. A caller that disconnects loses its position.
 func (s *electionServer) campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
 	response, err := s.win(ctx, r)
 	return response, withoutCode(err)
@@ -113,7 +112,7 @@ func (s *electionServer) put(ctx context.Context, leader *v3electionpb.LeaderKey
 	return response.GetHeader(), nil
 }
 
-// resign gives leadership up; without it, it does nothing.
+// resign gives up leadership. It does nothing if the caller is not the leader.
 func (s *electionServer) resign(ctx context.Context, r *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {
 	if r.GetLeader() == nil {
 		return nil, errMissingLeaderKey
@@ -135,7 +134,7 @@ func (s *electionServer) giveUp(ctx context.Context, leader *v3electionpb.Leader
 	return response.GetHeader(), err
 }
 
-// leader tells who leads.
+// leader returns the current leader.
 func (s *electionServer) leader(ctx context.Context, r *v3electionpb.LeaderRequest) (*v3electionpb.LeaderResponse, error) {
 	kv, header, err := s.queues.first(ctx, r.GetName())
 	if err != nil {
@@ -147,8 +146,7 @@ func (s *electionServer) leader(ctx context.Context, r *v3electionpb.LeaderReque
 	return &v3electionpb.LeaderResponse{Header: header, Kv: kv}, nil
 }
 
-// observe tells who leads and what it proclaims, and then who follows, until
-// the caller leaves.
+// observe streams each leader and its values until the client disconnects.
 func (s *electionServer) observe(ctx context.Context, r *v3electionpb.LeaderRequest, send func(*v3electionpb.LeaderResponse) error) error {
 	for {
 		kv, header, err := s.queues.first(ctx, r.GetName())
@@ -169,7 +167,7 @@ func (s *electionServer) observe(ctx context.Context, r *v3electionpb.LeaderRequ
 	}
 }
 
-// awaitCandidate waits for the first key of an election without any.
+// awaitCandidate waits for the first key of an empty election.
 func (s *electionServer) awaitCandidate(ctx context.Context, name []byte, header *pb.ResponseHeader) (kv *mvccpb.KeyValue, _ *pb.ResponseHeader, err error) {
 	prefix := queuePrefix(name)
 	err = s.queues.follow(ctx, &flotillav1.WatchCreate{
@@ -183,7 +181,7 @@ func (s *electionServer) awaitCandidate(ctx context.Context, name []byte, header
 	return kv, header, err
 }
 
-// observeOne tells what a leader proclaims until its key is deleted.
+// observeOne streams a leader's values until its key is deleted.
 func (s *electionServer) observeOne(ctx context.Context, key []byte, header *pb.ResponseHeader, send func(*v3electionpb.LeaderResponse) error) error {
 	c := callerFrom(ctx)
 	return s.queues.follow(ctx, &flotillav1.WatchCreate{

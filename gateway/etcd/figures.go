@@ -19,10 +19,10 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// metricsPath is also the name under which requests for it are counted.
+// metricsPath is also the procedure label of its requests.
 const metricsPath = "/metrics"
 
-// figure is one that etcd has too, by its name there.
+// figure is a metric with the same name as in etcd.
 type figure struct {
 	name, help string
 	value      float64
@@ -30,8 +30,7 @@ type figure struct {
 	labelled   string
 }
 
-// serveFigures tells Prometheus of the caller's namespace, and of no other: the node's own
-// metrics are the operators'.
+// serveFigures serves metrics for the caller's namespace only. Node metrics are reserved for operators.
 func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	if credential := r.Header.Get("Authorization"); credential != "" {
@@ -50,7 +49,7 @@ func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request) {
 	})
 	if err != nil {
 		code := status.Code(err)
-		if err == rpctypes.ErrGRPCUserEmpty { //nolint:errorlint // it is this very value
+		if err == rpctypes.ErrGRPCUserEmpty { //nolint:errorlint // never wrapped
 			code = codes.Unauthenticated
 		}
 		if code == codes.Unauthenticated {
@@ -59,7 +58,7 @@ func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, rpctypes.ErrorDesc(err), runtime.HTTPStatusFromCode(code))
 		return
 	}
-	if ofProcess { // which runs for this tenant; `etcdctl check datascale` asks for its memory
+	if ofProcess { // the process serves this tenant; `etcdctl check datascale` reads its memory use
 		registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	}
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)

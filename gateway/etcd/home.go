@@ -21,12 +21,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// An operator has no namespace. Its gets, puts and deletions go to the tenant whose home, a prefix /NAME/, the keys are in.
+// An operator has no namespace. Its gets, puts and deletes go to the tenant whose home prefix, /NAME/, contains the keys.
 
 var errNoHome = status.Error(codes.Unimplemented,
 	"flotilla: an operator's keys must lie under one prefix /NAME/, by which their user is found: ask for one user's keys at a time")
 
-// answerInHome answers an operator's Range, Put or DeleteRange.
+// answerInHome runs an operator's Range, Put or DeleteRange.
 func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
 	home, err := homeOf(req)
 	if err != nil {
@@ -76,7 +76,7 @@ func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHa
 	return c.answer.attach(response), nil
 }
 
-// homeOf is the home that has all keys of a request.
+// homeOf returns the home that contains all keys of a request.
 func homeOf(req any) ([]byte, error) {
 	var keys tenancy.Span
 	switch r := req.(type) {
@@ -99,7 +99,7 @@ func spanOf(key, end []byte) tenancy.Span {
 	return tenancy.Span{Start: keys.GetStart(), End: keys.GetEnd()}
 }
 
-// openHome finds a place for keys that are put under a prefix that nobody has.
+// openHome assigns a tenant to a prefix that has no owner yet.
 func (s *Server) openHome(ctx context.Context, home []byte) (*catalog.Tenant, error) {
 	if err := checkName("prefix", string(home)); err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (s *Server) openHome(ctx context.Context, home []byte) (*catalog.Tenant, er
 // deletedAtOnce is how many keys an operator's deletion removes in one revision.
 const deletedAtOnce = 10_000
 
-// deleteInHome deletes a range of any size, a part at a time: Kamaji deletes a whole control plane with one call.
+// deleteInHome deletes a range of any size in batches, because Kamaji deletes a whole control plane in one call.
 func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (any, error) {
 	c, keys := callerFrom(ctx), &kvServer{Server: s}
 	var total *pb.DeleteRangeResponse
@@ -143,7 +143,7 @@ func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (an
 	return total, nil
 }
 
-// patiently waits for the tenant's rates instead of failing: tools that copy keys as root do not try again.
+// patiently waits for the tenant's rate limits, because tools that copy keys as root do not retry.
 func patiently[T any](ctx context.Context, call func() (T, error)) (T, error) {
 	for {
 		response, err := call()

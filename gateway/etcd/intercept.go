@@ -145,19 +145,17 @@ func (c *call) Fail(ctx context.Context, err error) (_ connect.Code, internal bo
 	return connect.Code(status.Code(c.err)), internal && ctx.Err() == nil
 }
 
-// answerPlainly keeps grpc from compressing the answers to requests that were compressed. What
-// is compressed is a copy of its own: it would not count while it is not taken, and the events
-// that many watches are told would be there for each.
+// answerPlainly stops grpc-go from compressing responses to compressed requests. A compressed copy would not
+// count toward the response buffer, and watches could not share encoded events.
 func answerPlainly(ctx context.Context) {
 	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ RecvCompress() string })
 	if ok && stream.RecvCompress() != "" {
-		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // everybody takes that
+		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // all clients support it
 	}
 }
 
-// streamEnd is how a stream's caller is told of its end. Clients give up for good what a
-// stream brought that ends for want of a leader, which only those are told who asked
-// for it; the others go on with a new stream.
+// streamEnd returns the final error of a stream. Clients do not reconnect after "no leader", so only those that
+// require a leader get that error.
 func streamEnd(ctx context.Context, method string, err error) error {
 	if away, ok := errors.AsType[elsewhereStatus](err); ok {
 		if method == pb.KV_RangeStream_FullMethodName {
@@ -171,8 +169,7 @@ func streamEnd(ctx context.Context, method string, err error) error {
 	return err
 }
 
-// stillLed ends the streams of those that would rather be told than wait, once the
-// shard has had no leader for a while. Others keep theirs.
+// stillLed fails a stream that requires a leader once its shard has had none for a while.
 func (s *Server) stillLed(ctx context.Context, shard shards.ShardID) error {
 	if requiresLeader(ctx) && s.leaderlessFor(shard) > shards.LeaderlessMax {
 		return rpctypes.ErrGRPCNoLeader
@@ -180,23 +177,23 @@ func (s *Server) stillLed(ctx context.Context, shard shards.ShardID) error {
 	return nil
 }
 
-// leaderlessFor is for how long the shard has had no leader as its replica here knows
-// it, 0 if it has one; where there is no replica, the request will find out.
+// leaderlessFor returns how long the local replica has been without a leader. It is 0 if there is a leader or no
+// local replica.
 func (s *Server) leaderlessFor(shard shards.ShardID) time.Duration {
 	replica, _ := s.node.ShardStatus(shard)
 	return replica.Leaderless
 }
 
-// enteredStream is a stream whose caller is known.
+// enteredStream is a stream with an authenticated context.
 type enteredStream struct {
 	grpc.ServerStream
-	ctx context.Context //nolint:containedctx // what a stream is for
+	ctx context.Context //nolint:containedctx // grpc.ServerStream requires it
 }
 
 // Context implements grpc.ServerStream.
 func (s *enteredStream) Context() context.Context { return s.ctx }
 
-// isPublic says whether a procedure needs no caller.
+// isPublic reports whether a procedure needs no credential.
 func isPublic(method string) bool {
 	return method == "/etcdserverpb.Auth/Authenticate" || strings.HasPrefix(method, "/grpc.")
 }

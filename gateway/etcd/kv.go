@@ -125,8 +125,7 @@ func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	return answer, nil
 }
 
-// Compact implements KV. It does not wait until what was dropped is reclaimed,
-// also when `physical` asks for that.
+// Compact implements KV. It does not wait for space to be reclaimed, even with `physical`.
 func (s *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	if r.GetRevision() <= 0 {
 		return nil, rpctypes.ErrGRPCCompacted

@@ -27,7 +27,7 @@ type leaseServer struct {
 }
 
 const (
-	// ttlSecondsMin is the shortest lease: etcd lengthens shorter ones to it.
+	// ttlSecondsMin is the minimum TTL. As in etcd, shorter TTLs are rounded up.
 	ttlSecondsMin = 2
 	// ttlSecondsMax is the longest lease.
 	ttlSecondsMax = 9_000_000_000
@@ -65,8 +65,7 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest)
 	return &pb.LeaseRevokeResponse{Header: s.header(c, response.GetRevision())}, nil
 }
 
-// LeaseTimeToLive implements Lease. A lease that does not exist has a TTL of -1,
-// which is no error.
+// LeaseTimeToLive implements Lease. A missing lease has a TTL of -1, and is not an error.
 func (s *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	c := callerFrom(ctx)
 	lease, err := s.getLease(ctx, c, r)
@@ -118,11 +117,10 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 	}
 }
 
-// renewalsMax bounds the renewals of a stream that are made at once.
+// renewalsMax limits the renewals in one batch.
 const renewalsMax = 1000
 
-// LeaseKeepAlive implements Lease. The renewals that wait are made together, and
-// are answered in their order.
+// LeaseKeepAlive implements Lease. It batches pending renewals, and responds in order.
 func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]) error {
 	return s.guard(stream.Context(), "the keep-alive stream", func(g *guard) error { return s.renewAll(stream, g) })
 }
@@ -136,7 +134,7 @@ func (s *leaseServer) renewAll(stream grpc.BidiStreamingServer[pb.LeaseKeepAlive
 	for {
 		select {
 		case id, ok := <-requests:
-			if !ok { // receiving ended: what came before was answered
+			if !ok { // receiving ended, and all responses were sent
 				if err := <-failed; !errors.Is(err, io.EOF) {
 					return err
 				}
@@ -172,7 +170,7 @@ func receiveRenewals(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, p
 	}
 }
 
-// waitingIDs are the first id and those that wait behind it.
+// waitingIDs returns the first ID and those queued behind it.
 func waitingIDs(first int64, requests <-chan int64) []int64 {
 	ids := []int64{first}
 	for len(ids) < renewalsMax {
@@ -192,8 +190,8 @@ func waitingIDs(first int64, requests <-chan int64) []int64 {
 // renewalWaitMax is how long renewals wait for their tenant's rate.
 const renewalWaitMax = 5 * time.Second
 
-// keepAlive renews leases, if need be after a wait for the tenant's rate: clients of
-// etcd take a stream that ends with a refusal for the end of all their leases.
+// keepAlive renews leases, and waits for the tenant's rate limit if necessary. If the stream failed instead, etcd
+// clients would consider all their leases lost.
 func (s *leaseServer) keepAlive(ctx context.Context, request *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
 	for until := time.Now().Add(renewalWaitMax); ; {
 		response, err := s.exec.KeepAliveEach(ctx, proto.CloneOf(request))
@@ -214,8 +212,7 @@ func (s *leaseServer) keepAlive(ctx context.Context, request *flotillav1.KeepAli
 	}
 }
 
-// renew renews leases and answers each. A lease that does not exist is answered
-// with a TTL of 0.
+// renew renews leases and sends a response for each. A missing lease gets a TTL of 0.
 func (s *leaseServer) renew(ctx context.Context, c *caller, ids []int64, send func(*pb.LeaseKeepAliveResponse) error) error {
 	request := &flotillav1.KeepAliveRequest{Namespace: c.namespace}
 	for _, id := range ids {

@@ -16,23 +16,20 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// maintenanceServer serves etcdserverpb.Maintenance for one namespace at a
-// time. What is about the platform itself is not the tenants' to do.
+// maintenanceServer serves etcdserverpb.Maintenance for the caller's namespace. Cluster operations are rejected.
 type maintenanceServer struct {
 	pb.UnimplementedMaintenanceServer
 	*Server
 }
 
-// storageVersion is the version of etcd whose files snapshots are.
+// storageVersion is the etcd version whose file format snapshots use.
 const storageVersion = "3.7.0"
 
-// quotaBytesDefault is what Status tells as the quota of a namespace without one:
-// etcd's own default.
+// quotaBytesDefault is etcd's default quota, which Status reports for an unlimited namespace.
 const quotaBytesDefault = 2 << 30
 
-// Status implements Maintenance. Sizes are what counts towards the namespace's quota. Its
-// revision is told as the index of the log: that is shared by the shard's namespaces, and would
-// tell how much the others write.
+// Status implements Maintenance. Sizes are those that count toward the quota. It reports the revision as the Raft
+// index, because the real index would reveal how much other namespaces on the shard write.
 func (s *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	c := callerFrom(ctx)
 	state, leader, err := s.exec.StateAndLeader(ctx, c.namespace, shards.Serializable)
@@ -42,11 +39,10 @@ func (s *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	return s.statusOf(c, state, leader), nil
 }
 
-// dbSizeMin is told as the size of an empty namespace: no etcd is empty, and etcdctl divides by
-// its size.
+// dbSizeMin is the reported size of an empty namespace, because etcdctl divides by the size.
 const dbSizeMin = 1
 
-// statusOf tells of a namespace what was read of it, and the leader that was named with that.
+// statusOf builds the status from a namespace's state and the leader that was reported with it.
 func (s *Server) statusOf(c *caller, state mvcc.State, leader string) *pb.StatusResponse {
 	replica, here := s.node.ShardStatus(c.place.Shard)
 	response := &pb.StatusResponse{
@@ -56,7 +52,7 @@ func (s *Server) statusOf(c *caller, state mvcc.State, leader string) *pb.Status
 		RaftIndex:   uint64(state.Revision), RaftAppliedIndex: uint64(state.Revision), RaftTerm: replica.Term,
 		DowngradeInfo: &pb.DowngradeInfo{},
 	}
-	if here { // this member knows it by itself, also if another one was asked
+	if here { // prefer the local view, even if another node served the read
 		leader = replica.LeaderNode
 	}
 	if leader != "" {
@@ -73,8 +69,7 @@ func (s *Server) statusOf(c *caller, state mvcc.State, leader string) *pb.Status
 	return response
 }
 
-// alarms are those that are on for the caller: NOSPACE while writes are refused for
-// want of disk, or his namespace holds all that it may.
+// alarms returns NOSPACE if the disk is nearly full or the caller's namespace has reached its quota.
 func (s *Server) alarms(c *caller, state mvcc.State) []*pb.AlarmMember {
 	limits := &c.principal.Limits
 	full := limits.StoredBytesMax > 0 && state.LiveBytes >= uint64(limits.StoredBytesMax) ||
@@ -85,8 +80,7 @@ func (s *Server) alarms(c *caller, state mvcc.State) []*pb.AlarmMember {
 	return []*pb.AlarmMember{{MemberID: s.identity.member, Alarm: pb.AlarmType_NOSPACE}}
 }
 
-// Alarm implements Maintenance. Alarms come and go by themselves: raising one
-// is refused, and disarming one changes nothing.
+// Alarm implements Maintenance. Alarms are automatic, so activating one fails and disarming one has no effect.
 func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	c := callerFrom(ctx)
 	state, err := s.exec.State(ctx, c.namespace, shards.Serializable)
@@ -108,14 +102,12 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	return response, nil
 }
 
-// Defragment implements Maintenance: there is nothing to do, storage compacts
-// itself.
+// Defragment implements Maintenance. It does nothing, because the store reclaims space automatically.
 func (s *maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	return &pb.DefragmentResponse{Header: s.header(callerFrom(ctx), 0)}, nil
 }
 
-// Hash implements Maintenance: the hash of the namespace at its newest
-// revision.
+// Hash implements Maintenance. It hashes the namespace at its latest revision.
 func (s *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
 	hashed, err := s.HashKV(ctx, new(pb.HashKVRequest))
 	if err != nil {
@@ -124,9 +116,8 @@ func (s *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Ha
 	return &pb.HashResponse{Header: hashed.GetHeader(), Hash: hashed.GetHash()}, nil
 }
 
-// HashKV implements Maintenance: CRC-32C over the keys that exist at a revision,
-// each as a length and an encoded KeyValue. It is the same on every node, and
-// not the number that etcd computes.
+// HashKV implements Maintenance. It computes a CRC-32C over the length and encoded KeyValue of each key at a
+// revision. The result is the same on every node, but differs from etcd's.
 func (s *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
 	c := callerFrom(ctx)
 	state, err := s.exec.State(ctx, c.namespace, shards.Linearizable)
@@ -159,7 +150,7 @@ func (s *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*p
 	}, nil
 }
 
-// compactRevision is as etcd tells it: -1 while nothing was compacted.
+// compactRevision returns -1 before the first compaction, as etcd does.
 func compactRevision(state mvcc.State) int64 {
 	if state.CompactRevision == 0 {
 		return -1
@@ -167,12 +158,12 @@ func compactRevision(state mvcc.State) int64 {
 	return int64(state.CompactRevision)
 }
 
-// MoveLeader implements Maintenance: it is refused.
+// MoveLeader implements Maintenance. It always fails.
 func (*maintenanceServer) MoveLeader(context.Context, *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "flotilla: leaders are not moved by clients: the platform's placement does")
 }
 
-// Downgrade implements Maintenance: it is refused.
+// Downgrade implements Maintenance. It always fails.
 func (*maintenanceServer) Downgrade(context.Context, *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "flotilla: versions are not changed by clients: the platform's operators do")
 }

@@ -19,22 +19,22 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// Operators are those who may manage users and roles on this port, as root does in etcd.
+// Operators lists who may manage users and roles on this port, like etcd's root user.
 type Operators struct {
 	// Names are the operators who may log in with their credentials.
 	Names []string
-	// Certificates are the names of operators by the common names of the certificates that stand for them.
+	// Certificates maps certificate common names to operator names.
 	Certificates map[string]string
 }
 
-// operatorCalls are the procedures that operators may call, and the least role that each takes.
+// operatorCalls maps the procedures that operators may call to their minimum roles.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var operatorCalls = map[string]catalog.Role{
 	"Cluster/MemberList":        catalog.RoleViewer,
 	"Auth/AuthStatus":           catalog.RoleViewer,
 	"Auth/AuthEnable":           catalog.RoleViewer, // it is always on
-	"Auth/AuthDisable":          catalog.RoleViewer, // and this is refused
+	"Auth/AuthDisable":          catalog.RoleViewer, // always rejected
 	"Auth/UserGet":              catalog.RoleViewer,
 	"Auth/UserList":             catalog.RoleViewer,
 	"Auth/RoleGet":              catalog.RoleViewer,
@@ -47,13 +47,13 @@ var operatorCalls = map[string]catalog.Role{
 	"Auth/RoleDelete":           catalog.RoleOperator,
 	"Auth/RoleGrantPermission":  catalog.RoleOperator,
 	"Auth/RoleRevokePermission": catalog.RoleOperator,
-	"KV/Range":                  catalog.RoleOperator, // who can make a tenant's API keys can do these anyway
+	"KV/Range":                  catalog.RoleOperator, // this role can create tenant API keys anyway
 	"KV/Put":                    catalog.RoleOperator,
 	"KV/DeleteRange":            catalog.RoleOperator,
 	"Auth/UserDelete":           catalog.RoleOwner, // it deletes a tenant
 }
 
-// operator finds the operator who makes a call; nil if the caller does not claim to be one.
+// operator returns the calling operator, or nil if the caller does not claim to be one.
 func (d *door) operator(ctx context.Context) (*catalog.Operator, error) {
 	if len(d.operators.Names) == 0 {
 		return nil, nil //nolint:nilnil // the caller is a tenant
@@ -64,7 +64,7 @@ func (d *door) operator(ctx context.Context) (*catalog.Operator, error) {
 	p, ok := peer.FromContext(ctx)
 	request, _ := ctx.Value(requestKey{}).(*http.Request)
 	if !ok || request != nil && intercept.FromPage(request) {
-		return nil, nil //nolint:nilnil // identify refuses it
+		return nil, nil //nolint:nilnil // identify rejects it
 	}
 	name, ok := d.operators.Certificates[commonName(p)]
 	if !ok {
@@ -78,7 +78,7 @@ func (d *door) operator(ctx context.Context) (*catalog.Operator, error) {
 	return &operator.Operator, err
 }
 
-// operatorByKey finds the operator of a credential; nil if the text is not that of an operator of this port.
+// operatorByKey authenticates an operator. It returns nil if text is not a credential for one of this port's operators.
 func (d *door) operatorByKey(ctx context.Context, text string) (*catalog.Operator, error) {
 	key, malformed := auth.ParseOperatorKey(text)
 	if malformed != nil || !slices.Contains(d.operators.Names, key.Name()) {
@@ -88,7 +88,7 @@ func (d *door) operatorByKey(ctx context.Context, text string) (*catalog.Operato
 	return &operator.Operator, err
 }
 
-// answerOperator answers the call of an operator whose role allows it.
+// answerOperator runs an operator's call if the role allows it.
 func (s *Server) answerOperator(ctx context.Context, c *call) (any, error) {
 	o, actor, procedure := c.operator, "operator:"+c.operator.Name, strings.TrimPrefix(c.Procedure, "/etcdserverpb.")
 	access.From(ctx).By("", actor)
@@ -109,14 +109,14 @@ func (s *Server) answerOperator(ctx context.Context, c *call) (any, error) {
 	return c.handler(context.WithValue(ctx, callerKey{}, &caller{operator: true}), c.request)
 }
 
-// notForOperators refuses a procedure that is about one namespace.
+// notForOperators rejects a procedure that requires a namespace.
 func notForOperators(method string) error {
 	return status.Errorf(codes.Unimplemented,
 		"flotilla: %s is not served to operators, who manage users and roles, and get, put and delete keys under /NAME/: call it as a user",
 		method[strings.LastIndexByte(method, '/')+1:])
 }
 
-// authFailed is etcd's error for a login that is wrong, which does not say in what.
+// authFailed converts a failed login to etcd's generic authentication error.
 func authFailed(err error) error {
 	if errors.Is(err, tenancy.ErrUnauthenticated) || errors.Is(err, catalog.ErrEtcdUserNotFound) {
 		return rpctypes.ErrGRPCAuthFailed

@@ -18,12 +18,11 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// Locks and elections of etcd are queues of keys under a name, in the order of
-// their creation: the first one holds the lock or leads. Clients join the same
-// queues by themselves (clientv3's package concurrency), so the keys are
-// <name>/<lease in hexadecimal>, and each waits for the one just before it.
+// An etcd lock or election is a queue of keys in creation order, whose first key is the holder or leader. Clients
+// also join these queues directly (clientv3/concurrency), so the layout must match: keys are <name>/<hexadecimal
+// lease ID>, and each waits for its predecessor.
 
-// sessionTTLSeconds is the TTL of the lease of a caller that brings none.
+// sessionTTLSeconds is the TTL of the lease granted to a caller without one.
 const sessionTTLSeconds = 60
 
 // queues joins and watches queues for one caller.
@@ -31,7 +30,7 @@ type queues struct{ *Server }
 
 func (q queues) kv() *kvServer { return &kvServer{Server: q.Server} }
 
-// session is the lease of a caller: its own, or a new one.
+// session returns the caller's lease, or grants a new one.
 func (q queues) session(ctx context.Context, lease int64) (int64, error) {
 	if lease != 0 {
 		return lease, nil
@@ -46,19 +45,19 @@ func placeKey(name []byte, lease int64) []byte {
 	return strconv.AppendInt(queuePrefix(name), lease, 16)
 }
 
-// place is a caller's place in a queue.
+// place is a caller's position in a queue.
 type place struct {
 	key    []byte
 	prefix []byte
-	// revision is the one of the key's creation.
+	// revision is the key's create revision.
 	revision int64
-	// joined says that the key was made now; otherwise value is what it had.
+	// joined is true if this call created the key. Otherwise, value is its existing value.
 	joined bool
 	value  []byte
 	header *pb.ResponseHeader
 }
 
-// join takes a place in a queue, or finds the one that the lease has.
+// join joins a queue, or returns the lease's existing position.
 func (q queues) join(ctx context.Context, name []byte, lease int64, value []byte) (*place, error) {
 	p := &place{key: placeKey(name, lease), prefix: queuePrefix(name)}
 	response, err := q.kv().Txn(ctx, &pb.TxnRequest{
@@ -96,7 +95,7 @@ func (q queues) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse
 	return q.readRange(ctx, c, r, &hold)
 }
 
-// wait returns when no key before the place is left.
+// wait blocks until p is first in the queue.
 func (q queues) wait(ctx context.Context, p *place) error {
 	for {
 		before, err := q.read(ctx, &pb.RangeRequest{
@@ -169,8 +168,7 @@ func (q queues) follow(ctx context.Context, create *flotillav1.WatchCreate, visi
 	}
 }
 
-// Errors in etcd's words. Its services of locks and elections are clients of
-// the rest, and tell what that told them without its code.
+// These errors match etcd's. Its lock and election services are internal clients, and drop error codes.
 var (
 	errSessionExpired   = status.Error(codes.Unknown, "mutex: session is expired")
 	errNotLeader        = status.Error(codes.Unknown, "election: not leader")
@@ -178,7 +176,7 @@ var (
 	errMissingLeaderKey = status.Error(codes.Unknown, `"leader" field must be provided`)
 )
 
-// withoutCode is an error as those services tell it.
+// withoutCode drops an error's code, as those services do.
 func withoutCode(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err

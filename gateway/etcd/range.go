@@ -17,15 +17,13 @@ import (
 )
 
 const (
-	// answerBytesMax bounds an answer that is gathered from several reads.
+	// answerBytesMax limits a response that is assembled from several reads.
 	answerBytesMax = 128 << 20
-	// restartsMax is how often a range is begun anew because a compaction
-	// dropped its revision while it was read.
+	// restartsMax limits the attempts to read a range whose revision is compacted during the read.
 	restartsMax = 5
 )
 
-// readRange answers a range as etcd does: whole, however many reads that takes.
-// What was gathered is in the hold.
+// readRange returns a complete range, as etcd does, however many reads that takes. hold accounts for its memory.
 func (s *Server) readRange(ctx context.Context, c *caller, r *pb.RangeRequest, hold *hold) (*pb.RangeResponse, error) {
 	if isPoint(r) {
 		return s.readPoint(ctx, c, r)
@@ -39,7 +37,7 @@ func (s *Server) readRange(ctx context.Context, c *caller, r *pb.RangeRequest, h
 	}
 }
 
-// isPoint says whether a range is the reading of one key and nothing else.
+// isPoint reports whether a range is a plain read of one key.
 func isPoint(r *pb.RangeRequest) bool {
 	return len(r.GetRangeEnd()) == 0 && !r.GetCountOnly() && !hasFilters(r)
 }
@@ -56,7 +54,7 @@ func (s *Server) readPoint(ctx context.Context, c *caller, r *pb.RangeRequest) (
 	return response, nil
 }
 
-// pointResponse is the answer to the reading of one key, without a header.
+// pointResponse builds the response for one key, without a header.
 func pointResponse(r *pb.RangeRequest, got *flotillav1.GetResponse) *pb.RangeResponse {
 	response := new(pb.RangeResponse)
 	if kv := keyValue(got.GetKv()); kv != nil {
@@ -74,8 +72,7 @@ func (s *Server) readPages(ctx context.Context, c *caller, r *pb.RangeRequest, h
 		bareKeys(response.GetKvs(), r)
 		return response, err
 	}
-	// The pages of an answer in another order have no order among them, so the
-	// keys are gathered and sorted here.
+	// Pagination works only in key order, so collect the keys and sort them here.
 	plan.request.SortTarget, plan.request.Descending = flotillav1.SortTarget_SORT_TARGET_KEY, false
 	plan.request.KeysOnly = r.GetKeysOnly() && r.GetSortTarget() != pb.RangeRequest_VALUE
 	if !plan.limitFirst {
@@ -95,19 +92,19 @@ func (s *Server) readPages(ctx context.Context, c *caller, r *pb.RangeRequest, h
 	return response, nil
 }
 
-// gathering is the keys of an answer that takes several reads.
+// gathering accumulates the keys of a response that spans several reads.
 type gathering struct {
 	request *pb.RangeRequest
 	hold    *hold
-	// keysMax is how many keys of the request's order are needed, 0 for all.
+	// keysMax is the number of keys needed after sorting, or 0 for all.
 	keysMax int
 	kvs     []*mvccpb.KeyValue
 	bytes   int
-	// cut says that keys were left out for keysMax.
+	// cut is true if keys were dropped because of keysMax.
 	cut bool
 }
 
-// add adds a page, which follows those before in key order.
+// add appends the next page in key order.
 func (g *gathering) add(page []*flotillav1.KeyValue) error {
 	g.kvs = appendKeyValues(g.kvs, page)
 	g.bytes += keyValuesBytes(g.kvs[len(g.kvs)-len(page):])
@@ -123,7 +120,7 @@ func (g *gathering) add(page []*flotillav1.KeyValue) error {
 	return g.hold.resize(g.bytes)
 }
 
-// gather reads what a plan asks for.
+// gather executes a plan.
 func (s *Server) gather(ctx context.Context, c *caller, plan rangePlan, g *gathering) (*pb.RangeResponse, error) {
 	response := new(pb.RangeResponse)
 	plan.request.Namespace = c.namespace
@@ -146,18 +143,17 @@ func (s *Server) gather(ctx context.Context, c *caller, plan rangePlan, g *gathe
 	return response, nil
 }
 
-// rangePlan is how a range of etcd is asked for.
+// rangePlan is the translation of an etcd range request.
 type rangePlan struct {
 	request *flotillav1.RangeRequest
-	// sorted says that the answer is not in key order.
+	// sorted is true if the response is not in key order.
 	sorted bool
-	// limitFirst says that the limit is applied before the order: so does etcd
-	// when a target is given without an order. The request asks for one key
-	// more than the limit, from which cutRange tells that there are more.
+	// limitFirst applies the limit before sorting, as etcd does for a sort target without an order. The request
+	// fetches one extra key, so that cutRange can set More.
 	limitFirst bool
 }
 
-// planRange translates a range, all but its namespace.
+// planRange translates a range request, except for the namespace.
 func planRange(r *pb.RangeRequest) rangePlan {
 	plan := rangePlan{
 		request: &flotillav1.RangeRequest{
@@ -188,7 +184,7 @@ func planRange(r *pb.RangeRequest) rangePlan {
 	return plan
 }
 
-// revisionOf is a revision of etcd, where less than 0 says the same as 0.
+// revisionOf converts an etcd revision. Negative values mean 0.
 func revisionOf(revision int64) uint64 { return uint64(max(revision, 0)) }
 
 func sortTarget(target pb.RangeRequest_SortTarget) flotillav1.SortTarget {
@@ -206,7 +202,7 @@ func sortTarget(target pb.RangeRequest_SortTarget) flotillav1.SortTarget {
 	return flotillav1.SortTarget_SORT_TARGET_KEY
 }
 
-// sortKeys sorts keys that are in key order; it stays the order among equals.
+// sortKeys sorts keys that are in key order. Ties keep that order.
 func sortKeys(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	slices.SortStableFunc(kvs, func(a, b *mvccpb.KeyValue) int {
 		if r.GetSortOrder() == pb.RangeRequest_DESCEND {
@@ -227,8 +223,7 @@ func sortKeys(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	})
 }
 
-// cutRange applies the limit to an answer that holds more, and leaves out the
-// values that were needed for the order alone.
+// cutRange applies the limit, and drops values that were read only for sorting.
 func cutRange(response *pb.RangeResponse, r *pb.RangeRequest) {
 	if limit := r.GetLimit(); limit > 0 && int64(len(response.GetKvs())) > limit {
 		response.Kvs, response.More = response.GetKvs()[:limit], true
@@ -236,8 +231,7 @@ func cutRange(response *pb.RangeResponse, r *pb.RangeRequest) {
 	bareKeys(response.GetKvs(), r)
 }
 
-// bareKeys leaves out what is not asked for with keys_only: the values, and as
-// in etcd also the leases, unless it read the values to sort by them.
+// bareKeys applies keys_only. As in etcd, it also drops leases, unless the keys are sorted by value.
 func bareKeys(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	if !r.GetKeysOnly() {
 		return
@@ -250,8 +244,7 @@ func bareKeys(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	}
 }
 
-// streamRange answers a range in parts, each with a hold of its own; the last
-// one has the header and the count.
+// streamRange sends a range in parts that reserve memory separately. The last has the header and count.
 func (s *Server) streamRange(ctx context.Context, c *caller, r *pb.RangeRequest, sendPart func(*pb.RangeStreamResponse, *hold) error) error {
 	hold := s.door.newHold(c.principal)
 	defer hold.Release()

@@ -36,57 +36,50 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Config is how the etcd v3 API is served. Zero fields take the defaults.
+// Config configures the etcd v3 API. Zero fields use the defaults.
 type Config struct {
-	// ClusterID and NodeID are the ids from which etcd's numbers are made.
+	// ClusterID and NodeID determine the etcd cluster and member IDs.
 	ClusterID, NodeID string
 	// Members lists the nodes that serve the API, this one included.
 	Members func() []Member
 	// HandshakeFailed, if set, is called for each failed TLS handshake.
 	HandshakeFailed func(client, reason string)
-	// TempDir is where snapshots are made ready to be sent.
+	// TempDir holds snapshots while they are built and sent.
 	TempDir string
-	// ProgressInterval is how often an idle watch that asks for it is told the
-	// revision. Default 10 min; at least 100 ms.
+	// ProgressInterval is how often an idle watch gets the progress notifications that it requested. Default 10 min,
+	// minimum 100 ms.
 	ProgressInterval time.Duration
-	// SilenceMax is how long a stream of watches may be silent before one that asked for it
-	// is told the revision. Default watch.SilenceMax.
+	// SilenceMax is how long a stream may be idle before such a watch is notified. Default watch.SilenceMax.
 	SilenceMax time.Duration
-	// StallMax is how long an answer of a watch, or of another stream that
-	// may be large or silent for long, may be on its way before the stream is
-	// ended, which frees what it holds. Default 30 s.
+	// StallMax is how long a client may leave a message unread before its stream is closed. Default 30 s.
 	StallMax time.Duration
-	// StreamsMax is the streams that a tenant may have open on this node, which hold
-	// memory also while nothing happens on them. More are refused. Default 100,000. One
-	// connection has room for as many requests beside; clients keep more back by
-	// themselves, without a word.
+	// StreamsMax limits a tenant's open streams on this node, because even idle streams use memory. Default 100,000.
+	// A connection allows as many additional requests, after which clients queue silently.
 	StreamsMax int
-	// Unread bounds the answers that this node gathers or keeps until they are
-	// taken, of more than 8 KiB each; more are refused. Default one of the
-	// server's own, of unread.BytesMax.
+	// Unread limits the memory of responses over 8 KiB that are being assembled or are unread. By default the server
+	// has its own buffer of unread.BytesMax.
 	Unread *unread.Answers
-	// TLS encrypts the port if it is set. Clients with a verified certificate
-	// need no password.
+	// TLS encrypts the port if it is set. Clients with a verified certificate need no password.
 	TLS *tls.Config
-	// Catalog has the users and roles that operators manage; without it there are none.
+	// Catalog stores the users and roles that operators manage. If it is nil, there are none.
 	Catalog *catalog.Catalog
-	// Operators may manage users and roles. Default nobody.
+	// Operators may manage users and roles. By default there are none.
 	Operators Operators
-	// Namespaces are chosen by server names and by further ports. Default none is.
+	// Namespaces optionally selects namespaces by TLS server name or port.
 	Namespaces Namespaces
-	// Proxies are believed in where a request came from.
+	// Proxies are trusted to report the client's address.
 	Proxies intercept.Proxies
-	// Origins are the sites whose pages see the answers as JSON.
+	// Origins are the sites that may make cross-origin JSON requests.
 	Origins intercept.Origins
-	// Anonymous lets callers on this machine in who name nobody.
+	// Anonymous allows local callers without a credential.
 	Anonymous *Anonymous
 	// Reflection serves gRPC reflection.
 	Reflection bool
-	// Ready returns nil while this node serves, for those who ask GET /readyz. Default always.
+	// Ready returns nil while the node is ready, for GET /readyz. By default the node is always ready.
 	Ready func() error
-	// Access logs the calls; nil does not.
+	// Access is the access log. It may be nil.
 	Access *access.Log
-	// Tracing makes spans of calls; nil is none.
+	// Tracing creates a span for each sampled call. It may be nil.
 	Tracing *traces.Tracer
 }
 
@@ -109,24 +102,19 @@ func (c Config) withDefaults() Config {
 }
 
 const (
-	// recvOverheadBytes is what a message may be larger than a write, as in
-	// etcd.
+	// recvOverheadBytes is how far a message may exceed the write limit, as in etcd.
 	recvOverheadBytes = 512 << 10
-	// windowBytes are the flow-control windows: large enough that a busy
-	// connection does not wait for the other side's updates.
+	// windowBytes is the flow-control window. It is large enough that busy connections do not wait for updates.
 	windowBytes = 1 << 20
-	// streamWorkers serve requests on goroutines that stay: new ones would each
-	// grow their stack anew, which took a twelfth of a busy server's time. What
-	// finds none free gets a goroutine of its own.
+	// streamWorkers is the size of the goroutine pool. Growing a new stack for each request used a twelfth of a busy
+	// server's CPU time. If all workers are busy, a request gets a new goroutine.
 	streamWorkers = 256
-	// keepaliveMin is how often clients may ask whether the connection lives,
-	// as in etcd.
+	// keepaliveMin is the minimum interval between client pings, as in etcd.
 	keepaliveMin = 5 * time.Second
-	// connectionTimeout is how long a connection may take to say what it speaks.
+	// connectionTimeout is the timeout for the handshake and protocol detection.
 	connectionTimeout = 20 * time.Second
-	// pingAfter is after how long without a word from a client it is asked whether it is
-	// there. What passes connections on without reading them, and ends idle ones, sees that
-	// this one is not.
+	// pingAfter is how long a client may be silent before it gets a ping. The pings also keep TCP proxies from
+	// closing the connection as idle.
 	pingAfter = 12 * time.Second
 	// pingTimeout is how long a client may take to respond to that ping.
 	pingTimeout = 20 * time.Second
@@ -151,11 +139,11 @@ type Server struct {
 	health     *healthServer
 	snapshots  *snapshots
 	streams    intercept.Streams
-	// stopping ends the streams and waits that would not end by themselves.
+	// stopping is closed at shutdown, to end streams and waits.
 	stopping <-chan struct{}
 }
 
-// New makes the server.
+// New returns a Server.
 func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Authenticator, reg prometheus.Registerer, log *slog.Logger) *Server {
 	cfg = cfg.withDefaults()
 	metrics := intercept.NewNamedMetrics(reg, "flotilla_etcd_request_duration_seconds", "flotilla_etcd_open_streams",
@@ -229,7 +217,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		others.Go(func() {
 			if err := s.grpc.Serve(port); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 				portErrs[i] = err
-				_ = listener.Close() // the node is to fail as a whole
+				_ = listener.Close() // stops the whole node
 			}
 		})
 	}
@@ -239,7 +227,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	if err != nil {
 		s.middleware.Stop()
 		s.grpc.Stop()
-		s.http.Close() //nolint:errcheck,gosec // why it ends is known
+		s.http.Close() //nolint:errcheck,gosec // err is reported instead
 	}
 	others.Wait()
 	if errors.Is(otherErr, http.ErrServerClosed) {
@@ -254,9 +242,8 @@ func (s *Server) Serve(listener net.Listener) error {
 // drainMax bounds how long a stop waits for requests.
 const drainMax = 5 * time.Second
 
-// Stop lets the requests that were begun come to their end, for a while. Watches
-// and other long streams end at once, such that their clients go on elsewhere;
-// streams that a client holds open without need do not hold up the stop.
+// Stop waits up to drainMax for running requests, so idle streams cannot block it. Watches and other long streams
+// end immediately, with an error that makes clients move to another node.
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
 	s.middleware.Stop()

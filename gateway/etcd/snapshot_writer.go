@@ -13,7 +13,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A database of etcd, as far as one is restored from it:
+// These are the parts of an etcd database that a restore needs:
 //
 //	bucket  key                                        value
 //	key     revision (8 B) '_' number in it (8 B)      mvccpb.KeyValue
@@ -23,7 +23,7 @@ import (
 //	        consistent_index, term                     8 B
 //	        storageVersion                             text
 //
-// All numbers are big-endian. The other buckets are there and empty.
+// All numbers are big-endian. The other buckets exist but are empty.
 //
 //nolint:gochecknoglobals // constants in all but their type
 var (
@@ -37,14 +37,14 @@ var (
 	}
 )
 
-// snapshotWriter writes a namespace into a database of etcd.
+// snapshotWriter writes a namespace to an etcd database.
 type snapshotWriter struct {
 	*Server
 	db     *bolt.DB
 	caller *caller
-	// revision is the one that is written; set by leases.
+	// revision is the snapshot's revision. The leases method sets it.
 	revision uint64
-	// changed is the newest revision that a row of a key has.
+	// changed is the highest mod revision written so far.
 	changed uint64
 }
 
@@ -72,9 +72,8 @@ func (w *snapshotWriter) write(ctx context.Context) error {
 	return w.meta()
 }
 
-// keys writes the keys at the revision at which the leases were read, so all
-// that have a lease have one of those. Each page is written in a transaction of
-// the database of its own.
+// keys writes the keys at the revision at which the leases were read, so that every referenced lease exists. Each
+// page uses its own database transaction.
 func (w *snapshotWriter) keys(ctx context.Context) error {
 	number := uint64(0)
 	return w.exec.Pages(ctx, &flotillav1.RangeRequest{
@@ -86,7 +85,7 @@ func (w *snapshotWriter) keys(ctx context.Context) error {
 				if err != nil {
 					return err
 				}
-				// No two keys have a number in common, so none of a revision.
+				// number is unique across all keys, and therefore within each revision.
 				if err := put(revisionKey(kv.GetModRevision(), number), encoded); err != nil {
 					return err
 				}
@@ -98,11 +97,9 @@ func (w *snapshotWriter) keys(ctx context.Context) error {
 	})
 }
 
-// reachRevision sees that the newest row has the namespace's revision. Tools take that
-// of a database from its newest row, and those that raise it for a restore count from
-// there: without this one, what was watched before the last deletions would come again.
-// It says that the empty key was deleted. No key of anybody's is empty, and no range or
-// watch reaches it.
+// reachRevision ensures that the last row has the namespace's revision. Tools take a database's revision from
+// that row, also when they bump it for a restore, so the revisions of recent deletions would otherwise be reused.
+// The added row is a tombstone for the empty key, which no range or watch can see.
 func (w *snapshotWriter) reachRevision() error {
 	if w.changed >= w.revision {
 		return nil
@@ -112,8 +109,7 @@ func (w *snapshotWriter) reachRevision() error {
 	})
 }
 
-// leasesAtOnce is how many leases are written in one transaction of the
-// database.
+// leasesAtOnce is the number of leases per database transaction.
 const leasesAtOnce = 10_000
 
 func (w *snapshotWriter) leases(ctx context.Context) error {

@@ -11,16 +11,15 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// A transaction is answered in one piece, which has a largest size for the sake of the others
-// on its shard. One that only reads may be larger: its ranges are then read page by page, at the
-// revision at which its comparisons were made, which is the same.
+// A transaction's response size is limited to protect other tenants on the shard. A read-only transaction may
+// exceed the limit. Its ranges are then paginated at the revision of its comparisons, with the same result.
 
-// answersTooMuch reports whether a transaction was refused for what it reads.
+// answersTooMuch reports whether a transaction was rejected for reading too much.
 func answersTooMuch(err error) bool {
 	return tooLarge("txn_answer_bytes_max", "txn_keys_max", "sort_keys_max", "sort_bytes_max", "answer_bytes_max")(err)
 }
 
-// onlyReads reports whether a transaction has nothing but ranges, and none that is nested.
+// onlyReads reports whether a transaction contains only ranges, without nesting.
 func onlyReads(r *pb.TxnRequest) bool {
 	for _, list := range [][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
 		for _, op := range list {
@@ -32,7 +31,7 @@ func onlyReads(r *pb.TxnRequest) bool {
 	return true
 }
 
-// readTxn answers a transaction that only reads.
+// readTxn runs a read-only transaction.
 func (s *Server) readTxn(ctx context.Context, c *caller, r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	for attempt := 1; ; attempt++ {
 		answer, err := s.readTxnOnce(ctx, c, r)

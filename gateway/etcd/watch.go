@@ -44,7 +44,7 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 	w := &watchStream{Server: s.Server, grpc: stream, caller: c, sends: newGuard(s.cfg.StallMax)}
 	w.watches = s.exec.NewWatches(ctx, watch.StreamConfig{
 		ProgressInterval: s.cfg.ProgressInterval, FromZero: true,
-		// Programs that did not ask for notices may take any for an event, so theirs stay silent.
+		// Clients that did not request progress notifications may mistake them for events, so they get none.
 		SilenceMax: s.cfg.SilenceMax,
 		StillValid: func(ctx context.Context) error {
 			if err := s.door.auth.StillValid(ctx); err != nil {
@@ -53,8 +53,7 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 			return s.stillLed(ctx, c.place.Shard)
 		},
 	})
-	// Both end with the stream. An answer that is stuck is let go when this
-	// function returns, which is why it does not wait for them.
+	// Both goroutines exit with the stream. Do not wait for them: only returning unblocks a stuck send.
 	received, sent := make(chan error, 1), make(chan error, 1)
 	go func() { received <- w.receive(ctx) }()
 	go func() {
@@ -64,7 +63,7 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 	for {
 		select {
 		case err := <-received:
-			if errors.Is(err, io.EOF) { // it asks no more, and still listens
+			if errors.Is(err, io.EOF) { // the client closed its side, but still reads
 				received = nil
 				continue
 			}
@@ -81,8 +80,7 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 	}
 }
 
-// watchEnd is the error that ends a stream: etcd has its own for a caller that
-// left.
+// watchEnd converts a client's cancellation to etcd's error for it.
 func watchEnd(err error) error {
 	if errors.Is(err, context.Canceled) || status.Code(err) == codes.Canceled {
 		return rpctypes.ErrGRPCWatchCanceled
@@ -90,8 +88,7 @@ func watchEnd(err error) error {
 	return err
 }
 
-// receive carries out what the caller asks, until it asks no more. What is
-// asked without a meaning is passed over, as in etcd.
+// receive handles requests until the client closes its side. As in etcd, unknown requests are ignored.
 func (w *watchStream) receive(ctx context.Context) (err error) {
 	defer intercept.Recovered(&err)
 	for {
@@ -113,8 +110,7 @@ func (w *watchStream) receive(ctx context.Context) (err error) {
 	}
 }
 
-// What refuses a watch, beside the errors of the table. etcd tells the reason in
-// these words.
+// These errors reject a watch, in addition to those in the error table. Their texts match etcd's.
 var (
 	errEmptyRange      = errors.New("mvcc: watcher range is empty")
 	errDuplicateID     = errors.New("mvcc: duplicate watch ID provided on the WatchStream")
@@ -125,7 +121,7 @@ var (
 func (w *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) {
 	key, end := r.GetKey(), r.GetRangeEnd()
 	if len(key) == 0 {
-		key = []byte{0} // the least key
+		key = []byte{0} // the smallest key
 	}
 	switch {
 	case r.GetStartRevision() < 0:

@@ -19,10 +19,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// noWatch is the id in answers that are about no watch, or about all.
+// noWatch is the ID in responses that apply to no watch or to all watches.
 const noWatch = -1
 
-// send sends what the watches have to tell until the stream ends.
+// send sends watch responses until the stream ends.
 func (w *watchStream) send(ctx context.Context) (err error) {
 	defer intercept.Recovered(&err)
 	var answers []watch.Answer
@@ -40,10 +40,8 @@ func (w *watchStream) send(ctx context.Context) (err error) {
 	}
 }
 
-// sendAnswer sends one answer. Its error ends the stream: so ends also a watch
-// that its client should begin again elsewhere, because etcd's clients take a
-// watch that is canceled for ended, and go on by themselves when the stream
-// ends.
+// sendAnswer sends one response. An error closes the stream, which is also how a watch moves to another node:
+// etcd clients treat a canceled watch as final, but resume their watches after a stream error.
 func (w *watchStream) sendAnswer(ctx context.Context, a *watch.Answer) error {
 	switch {
 	case len(a.Events) > 0:
@@ -65,7 +63,7 @@ func (w *watchStream) sendAnswer(ctx context.Context, a *watch.Answer) error {
 	return w.sends.send(w.grpc, response)
 }
 
-// sendCanceled tells that a watch ended, or was refused.
+// sendCanceled reports that a watch was canceled or rejected.
 func (w *watchStream) sendCanceled(ctx context.Context, a *watch.Answer) error {
 	if compacted, ok := errors.AsType[*mvcc.CompactedError](a.Err); ok {
 		return w.sends.send(w.grpc, &pb.WatchResponse{
@@ -74,7 +72,7 @@ func (w *watchStream) sendCanceled(ctx context.Context, a *watch.Answer) error {
 	}
 	response := &pb.WatchResponse{WatchId: a.WatchID, Canceled: true, Created: a.Created}
 	switch {
-	case errors.Is(a.Err, watch.ErrWatchNotFound): // etcd says nothing to that
+	case errors.Is(a.Err, watch.ErrWatchNotFound): // etcd sends no response either
 		return nil
 	case a.Created:
 		reason, err := notBegun(a.Err)
@@ -93,8 +91,8 @@ func (w *watchStream) sendCanceled(ctx context.Context, a *watch.Answer) error {
 	return w.sends.send(w.grpc, response)
 }
 
-// notBegun is why a watch is not begun, in etcd's words. What would go well
-// elsewhere or later is an error, which ends the stream.
+// notBegun returns etcd's reason for a rejected watch. Retryable failures return an error, which closes the
+// stream.
 func notBegun(err error) (reason string, _ error) {
 	switch {
 	case errors.Is(err, watch.ErrWatchIDInUse):
@@ -112,7 +110,7 @@ func notBegun(err error) (reason string, _ error) {
 	return "", err
 }
 
-// The fields of etcdserverpb.WatchResponse that go with events.
+// The field numbers of an etcdserverpb.WatchResponse with events.
 const (
 	fieldHeader   = protowire.Number(1)
 	fieldWatchID  = protowire.Number(2)
@@ -120,10 +118,10 @@ const (
 	fieldEvents   = protowire.Number(11)
 )
 
-// encode makes a WatchResponse of events.
+// encode encodes a WatchResponse with events.
 func (w *watchStream) encode(a *watch.Answer) encodedMessage {
 	b := make([]byte, 0, 64)
-	header, _ := proto.Marshal(w.header(w.caller, uint64(max(a.Revision, a.Latest)))) // it has nothing that could fail
+	header, _ := proto.Marshal(w.header(w.caller, uint64(max(a.Revision, a.Latest)))) // cannot fail
 	b = protowire.AppendTag(b, fieldHeader, protowire.BytesType)
 	b = protowire.AppendBytes(b, header)
 	if a.WatchID != 0 {
@@ -137,23 +135,21 @@ func (w *watchStream) encode(a *watch.Answer) encodedMessage {
 	return append(encodedMessage{b}, w.encoder.encode(a)...)
 }
 
-// encoder encodes the events of answers, each event once for all streams. It
-// remembers what it encoded last, because watches of a stream that see the same
-// are answered one after the other, though not all with as many events.
+// encoder encodes events, each only once for all streams. It also caches the last few batches, because similar
+// watches on a stream get their responses consecutively, though not always with the same number of events.
 type encoder struct {
 	last [4]encodedEvents
-	next int // the one of them to replace
+	next int // the next entry to evict
 }
 
-// encodedEvents is the events of an answer with their encoding.
+// encodedEvents is a batch of events and its encoding.
 type encodedEvents struct {
 	events  []*watch.Event
 	form    watch.Encoding
-	encoded [][]byte // not to be changed: they may still be on their way
+	encoded [][]byte // read-only, because a send may be in progress
 }
 
-// sharedBytesMin is how large an encoded event is that is sent as a part of its
-// own, which all streams share. Smaller ones are put together.
+// sharedBytesMin is the size from which streams share an event's buffer. Smaller events are copied.
 const sharedBytesMin = 4 << 10
 
 func (l *encoder) encode(a *watch.Answer) [][]byte {
@@ -195,7 +191,7 @@ func encodeEvents(events []*watch.Event, form watch.Encoding, encode func(*watch
 	return append(parts, b)
 }
 
-// forget lets go of the events, which are not kept beyond their answers.
+// forget clears the cache, so that events do not outlive their responses.
 func (l *encoder) forget() {
 	for i := range l.last {
 		e := &l.last[i]
@@ -221,6 +217,6 @@ func eventOf(e *watch.Event) *mvccpb.Event {
 }
 
 func encodeMvccEvent(event *mvccpb.Event) []byte {
-	encoded, _ := proto.Marshal(event) // it has no text that could fail
+	encoded, _ := proto.Marshal(event) // cannot fail without string fields
 	return encoded
 }

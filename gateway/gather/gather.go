@@ -1,6 +1,5 @@
-// Package gather has things of one kind wait while others of it are worked on,
-// and then go together: the more there is to do, the larger the groups, and a
-// lone one never waits for company.
+// Package gather batches items that arrive while others of the same kind are being processed. Batches grow with
+// the load, and a single item never waits for a batch to fill.
 package gather
 
 import (

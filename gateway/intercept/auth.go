@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// Records finds the records of credentials and tenants; it is the catalog.
+// Records looks up credentials and tenants. The catalog implements it.
 type Records interface {
 	APIKey(ctx context.Context, id string) (*catalog.APIKey, error)
 	Tenant(ctx context.Context, id tenancy.TenantID) (*catalog.Tenant, error)
@@ -21,29 +21,28 @@ type Records interface {
 	Issuers(ctx context.Context, tenant tenancy.TenantID) (*catalog.Issuers, error)
 }
 
-// IssuerKeys finds the public keys of OpenID Connect issuers; it is oidc.Keys.
+// IssuerKeys looks up the public keys of OpenID Connect issuers. oidc.Keys implements it.
 type IssuerKeys interface {
 	Find(ctx context.Context, url, id string) (*auth.IssuerKeys, error)
 	Failed(url string) bool
 }
 
-// AuthConfig is what an Authenticator needs.
+// AuthConfig holds the dependencies of an Authenticator.
 type AuthConfig struct {
 	Records Records
-	// ClusterID is the cluster whose tokens are let in.
+	// ClusterID identifies the cluster whose tokens are accepted.
 	ClusterID string
-	// Issuers finds keys that tenants have not given with their issuers; nil finds
-	// none.
+	// Issuers fetches the keys of issuers that were configured without any. It may be nil.
 	Issuers IssuerKeys
-	// Uses takes note of the keys that are used; nil does not.
+	// Uses records when API keys are used. It may be nil.
 	Uses *KeyUses
-	// Guard slows those down who try credentials.
+	// Guard rate-limits failed logins.
 	Guard *Guard
 	// Now is the clock.
 	Now func() time.Time
 }
 
-// An Authenticator finds out who makes a request. Safe for concurrent use.
+// Authenticator identifies the caller of a request. It is safe for concurrent use.
 type Authenticator struct {
 	records   Records
 	uses      *KeyUses
@@ -53,29 +52,27 @@ type Authenticator struct {
 	passwords *passwords
 }
 
-// NewAuthenticator makes an Authenticator.
+// NewAuthenticator returns an Authenticator.
 func NewAuthenticator(cfg AuthConfig) *Authenticator {
 	return &Authenticator{records: cfg.Records, uses: cfg.Uses, guard: cfg.Guard, now: cfg.Now, tokens: newTokens(cfg), passwords: newPasswords()}
 }
 
-// A Caller is what is known of who makes a request.
+// Caller holds the credentials and origin of a request.
 type Caller struct {
-	// Authorization is the value of the header of this name.
+	// Authorization is the value of the Authorization header.
 	Authorization string
 	// EventsToken is the token in the URL of an event stream; empty for all other requests.
 	EventsToken string
-	// Address is where the request came from.
+	// Address is the client's address.
 	Address string
-	// CommonName is that of the certificate that the caller has shown, and an
-	// authority has vouched for; empty if there is none.
+	// CommonName comes from the verified client certificate. It is empty without one.
 	CommonName string
 }
 
-// Authenticate finds the principal of a caller: by its credential, or by its
-// certificate if it sends none. The error wraps tenancy.ErrUnauthenticated if there is
-// none, and tells nothing of whether the key exists; it is tenancy.ErrTenantSuspended
-// if the credential is right, and its tenant is not let in, and a *tenancy.QuotaError
-// if too many logins have failed.
+// Authenticate returns the principal of the caller's credential or, without one, of its certificate. If neither
+// is valid, the error wraps tenancy.ErrUnauthenticated and does not reveal whether the key exists. It is
+// tenancy.ErrTenantSuspended for a valid credential of an inactive tenant, and a *tenancy.QuotaError after too
+// many failed logins.
 func (a *Authenticator) Authenticate(ctx context.Context, c Caller) (*tenancy.Principal, error) {
 	credential, err := auth.Bearer(c.Authorization)
 	if err == nil {
@@ -94,9 +91,8 @@ func (a *Authenticator) Authenticate(ctx context.Context, c Caller) (*tenancy.Pr
 	return guarded(a.guard, c.Address, "", func() (*tenancy.Principal, error) { return nil, err })
 }
 
-// Enter lets a caller in whose principal is known. It counts the connection of the request
-// against the limits of the tenant, and returns a context with the principal. Every request
-// of a tenant passes here, whichever API it uses.
+// Enter counts an authenticated caller's connection toward the tenant's limit, and returns a context that carries
+// the principal. Every tenant request passes through it, whatever the protocol.
 func (a *Authenticator) Enter(ctx context.Context, principal *tenancy.Principal, m *meter.Meter, connection *meter.Connection) (context.Context, error) {
 	if logged := access.From(ctx); logged != nil {
 		logged.By(principal.Tenant, principal.Actor())
@@ -111,8 +107,7 @@ func (a *Authenticator) Enter(ctx context.Context, principal *tenancy.Principal,
 	return tenancy.NewContext(ctx, principal), nil
 }
 
-// Credential finds the principal of an API key or a token that was sent from an
-// address. The error is as that of Authenticate.
+// Credential returns the principal of an API key or token. It fails like Authenticate.
 func (a *Authenticator) Credential(ctx context.Context, text, address string) (*tenancy.Principal, error) {
 	if auth.IsToken(text) {
 		return a.guardedToken(ctx, text, address, false)
@@ -130,7 +125,7 @@ func (a *Authenticator) Credential(ctx context.Context, text, address string) (*
 func (a *Authenticator) apiKey(ctx context.Context, key auth.APIKey) (*tenancy.Principal, error) {
 	record, err := a.records.APIKey(ctx, key.ID())
 	if errors.Is(err, tenancy.ErrUnauthenticated) {
-		key.Matches(make([]byte, auth.HashBytes)) // takes as long as for a key that exists
+		key.Matches(make([]byte, auth.HashBytes)) // same timing as for an existing key
 		return nil, tenancy.ErrUnauthenticated
 	}
 	if err != nil {
@@ -142,8 +137,8 @@ func (a *Authenticator) apiKey(ctx context.Context, key auth.APIKey) (*tenancy.P
 	return a.principalOf(ctx, record)
 }
 
-// Vouched finds the principal of an API key by its id alone: a certificate authority
-// has vouched for the caller. The error is as that of Authenticate.
+// Vouched returns the principal of the API key that a verified client certificate names, so no secret is checked.
+// It fails like Authenticate.
 func (a *Authenticator) Vouched(ctx context.Context, user User) (*tenancy.Principal, error) {
 	if user.KeyID == "" {
 		return nil, tenancy.ErrUnauthenticated
@@ -174,7 +169,7 @@ func (a *Authenticator) principalOf(ctx context.Context, key *catalog.APIKey) (*
 	}, nil
 }
 
-// tenant finds a tenant that is let in.
+// tenant returns a tenant if it is active.
 func (a *Authenticator) tenant(ctx context.Context, id tenancy.TenantID) (*catalog.Tenant, error) {
 	tenant, err := a.records.Tenant(ctx, id)
 	if errors.Is(err, tenancy.ErrTenantNotFound) {
@@ -189,8 +184,8 @@ func (a *Authenticator) tenant(ctx context.Context, id tenancy.TenantID) (*catal
 	return tenant, nil
 }
 
-// Anonymous is the principal of callers of a tenant who show no credential, where
-// that is allowed. It returns tenancy.ErrTenantSuspended if the tenant is not let in.
+// Anonymous returns a principal for callers without a credential, where those are allowed. It returns
+// tenancy.ErrTenantSuspended if the tenant is not active.
 func (a *Authenticator) Anonymous(ctx context.Context, id tenancy.TenantID, permissions tenancy.Permissions) (*tenancy.Principal, error) {
 	tenant, err := a.tenant(ctx, id)
 	if err != nil {
@@ -199,16 +194,14 @@ func (a *Authenticator) Anonymous(ctx context.Context, id tenancy.TenantID, perm
 	return &tenancy.Principal{Tenant: id, Number: tenant.Number, Permissions: permissions, Limits: tenant.Limits, Weight: tenant.Weight}, nil
 }
 
-// IssuerFailed reports whether this node could not fetch the keys of a tenant's issuer
-// when it last tried.
+// IssuerFailed reports whether this node's last attempt to fetch the issuer's keys failed.
 func (a *Authenticator) IssuerFailed(issuer *flotillav1.Issuer) bool {
 	return a.tokens.keys != nil && issuer.GetJwks() == "" && a.tokens.keys.Failed(issuer.GetIssuer())
 }
 
-// StillValid returns an error as that of Authenticate once the credential of a
-// stream's principal was revoked or has expired, or its tenant is not let in any
-// more; and has what follows on the stream held to the tenant's limits as they are. It
-// costs look-ups in memory.
+// StillValid fails like Authenticate once a stream's credential is revoked or expired, or its tenant is no longer
+// active. It also applies the tenant's current limits to the rest of the stream. Its lookups are served from
+// memory.
 func (a *Authenticator) StillValid(ctx context.Context) error {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
@@ -233,7 +226,7 @@ func (a *Authenticator) StillValid(ctx context.Context) error {
 			return err
 		}
 		if issuers.Revision != principal.IssuerRevision {
-			return tenancy.ErrUnauthenticated // it was changed or deleted: the token is to be shown again
+			return tenancy.ErrUnauthenticated // the issuer changed, so the token must be verified again
 		}
 	}
 	tenant, err := a.tenant(ctx, principal.Tenant)

@@ -33,16 +33,16 @@ func Interruptible(ctx context.Context, work func(context.Context) error) error 
 	return err
 }
 
-// WhileServed returns a context that ends, with the reason as its cause, when the caller's
-// credential does or the node begins to stop. It takes no goroutine: there are many callers.
-// whenStopping has a function called at that stop, unless it is taken back before. If it is nil, the call outlasts the stop.
+// WhileServed returns a context that is canceled, with a cause, when the credential becomes invalid or the node
+// starts to stop. It uses no goroutine, because many calls may wait. whenStopping registers a shutdown callback,
+// like context.AfterFunc. If it is nil, a shutdown does not cancel the context.
 func (a *Authenticator) WhileServed(ctx context.Context, whenStopping func(func()) (takeBack func() bool)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := func() bool { return false }
 	if whenStopping != nil {
 		stop = whenStopping(func() { cancel(shards.ErrStopping) })
 	}
-	var mu sync.Mutex // guards look, which looks again by itself
+	var mu sync.Mutex // protects the timer, which resets itself
 	var look *time.Timer
 	mu.Lock()
 	defer mu.Unlock()

@@ -17,30 +17,29 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// Operators finds the credentials of operators; it is the catalog.
+// Operators looks up operator credentials. The catalog implements it.
 type Operators interface {
 	Operator(ctx context.Context, name string) (*catalog.Operator, error)
 }
 
-// OperatorConfig is what the layers around operators' calls need.
+// OperatorConfig holds the dependencies of the middleware for operator calls.
 type OperatorConfig struct {
 	Operators Operators
-	// TokenKeys finds the keys that sign tokens, and ClusterID is the cluster that these name.
+	// TokenKeys looks up token signing keys. ClusterID is the cluster that tokens must name.
 	TokenKeys interface {
 		TokenKey(ctx context.Context, id string) (*catalog.TokenKey, error)
 	}
 	ClusterID string
-	// Role is the least role that a procedure takes; none for those that do not
-	// exist.
+	// Role returns the minimum role for a procedure, or 0 if the procedure is unknown.
 	Role func(procedure string) catalog.Role
-	// Guard slows those down who try credentials.
+	// Guard rate-limits failed logins.
 	Guard   *Guard
 	Metrics *Metrics
 	Log     *slog.Logger
 	Now     func() time.Time
 }
 
-// operatorTimeout is the deadline of an operator's call that brings none.
+// operatorTimeout applies to an operator call whose client sets no deadline.
 const operatorTimeout = 30 * time.Second
 
 // OperatorChain returns an option that runs a Connect service for operators through a new Middleware.
@@ -64,26 +63,26 @@ func authorizeOperator(ctx context.Context, cfg OperatorConfig, c Caller, proced
 	return &operator, nil
 }
 
-// An Operator is who makes a call, with the role that holds for it.
+// Operator is the calling operator, with the role that applies to this call.
 type Operator struct {
 	catalog.Operator
 
-	// FromToken says that the credential is a token, which cannot be exchanged for another.
+	// FromToken is true if the credential is a token, which cannot be exchanged for another.
 	FromToken bool
 }
 
 type operatorKey struct{}
 
-// OperatorFrom returns the operator who makes a call. It has no role if the caller is not an operator.
+// OperatorFrom returns the calling operator. Its role is 0 if the caller is not an operator.
 func OperatorFrom(ctx context.Context) Operator {
 	operator, _ := ctx.Value(operatorKey{}).(Operator)
 	return operator
 }
 
-// RoleFrom returns the role of the operator who makes a call; none if the caller is not an operator.
+// RoleFrom returns the calling operator's role, or 0 if the caller is not an operator.
 func RoleFrom(ctx context.Context) catalog.Role { return OperatorFrom(ctx).Role }
 
-// callingOperator finds who makes a call, by a credential or by a token for one.
+// callingOperator authenticates an operator by credential or token.
 func callingOperator(ctx context.Context, cfg OperatorConfig, c Caller) (Operator, error) {
 	if text, _ := auth.Bearer(c.Authorization); auth.IsToken(text) {
 		hash := sha256.Sum256([]byte(text))
@@ -98,7 +97,7 @@ func callingOperator(ctx context.Context, cfg OperatorConfig, c Caller) (Operato
 	})
 }
 
-// operatorOfToken finds the operator that a token was given to, as a viewer: tokens lie in browsers and stand in links.
+// operatorOfToken authenticates a token. It grants only the viewer role, because tokens end up in browsers and links.
 func operatorOfToken(ctx context.Context, cfg OperatorConfig, text string) (Operator, error) {
 	claims, err := auth.VerifyOperatorToken(text, TokenIssuer(cfg.ClusterID), cfg.Now(), func(id string) (ed25519.PublicKey, error) {
 		key, err := cfg.TokenKeys.TokenKey(ctx, id)
@@ -126,12 +125,11 @@ func hasEnded(o *catalog.Operator, now time.Time) bool {
 	return !o.Expire.IsZero() && !now.Before(o.Expire)
 }
 
-// operatorOf finds the operator that a credential stands for. Its error is
-// tenancy.ErrUnauthenticated if there is none, and tells nothing more.
+// operatorOf authenticates a credential. Every invalid one gets the same tenancy.ErrUnauthenticated.
 func operatorOf(ctx context.Context, cfg OperatorConfig, key auth.OperatorKey) (Operator, error) {
 	record, err := cfg.Operators.Operator(ctx, key.Name())
 	if errors.Is(err, tenancy.ErrUnauthenticated) {
-		key.Matches(make([]byte, auth.HashBytes)) // takes as long as for one that exists
+		key.Matches(make([]byte, auth.HashBytes)) // same timing as for an existing operator
 		return Operator{}, tenancy.ErrUnauthenticated
 	}
 	if err != nil {

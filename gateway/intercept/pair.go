@@ -7,13 +7,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// PairKeys finds the key from which the secrets of pairs are derived; it is the catalog.
+// PairKeys provides the key from which AWS secret access keys are derived. The catalog implements it.
 type PairKeys interface {
 	PairKey(ctx context.Context) (auth.PairKey, error)
 }
 
-// Signed finds the principal of a request that was signed with a pair, and sent from an address. verify is called only if there is
-// such a key. Its error is returned, and counts as a failed login if it wraps tenancy.ErrUnauthenticated. Other errors are as those of Authenticate.
+// Signed returns the principal of a request signed with an AWS access key, and fails like Authenticate. It calls verify
+// only if the key exists, and returns its error, which counts as a failed login if it wraps tenancy.ErrUnauthenticated.
 func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, address string, verify func(secret string) error) (*tenancy.Principal, error) {
 	id, ok := auth.ParseAccessKeyID(accessKeyID)
 	return guarded(a.guard, address, id, func() (*tenancy.Principal, error) {

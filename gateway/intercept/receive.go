@@ -15,13 +15,13 @@ func ReceiveEach[M any](ctx context.Context, receive func() (*M, error), handle 
 	m := callFrom(ctx).middleware
 	auth, stopping := m.Authenticator, m.running.Done()
 	messages, failed := make(chan *M), make(chan error, 1)
-	// It ends when the RPC does, which ends receive.
+	// The goroutine exits with the RPC, because receive then fails.
 	go func() { failed <- passOn(ctx, receive, messages) }()
 	ticker := time.NewTicker(StillValidEvery)
 	defer ticker.Stop()
 	for {
 		select {
-		case <-ticker.C: // of a caller that sends nothing
+		case <-ticker.C: // covers idle clients
 			if err := auth.StillValid(ctx); err != nil {
 				return err
 			}
@@ -45,7 +45,7 @@ func ReceiveEach[M any](ctx context.Context, receive func() (*M, error), handle 
 	}
 }
 
-// passOn hands messages over until one cannot be received.
+// passOn sends received messages to the channel until receive fails.
 func passOn[M any](ctx context.Context, receive func() (*M, error), received chan<- *M) (err error) {
 	defer Recovered(&err)
 	for {

@@ -14,11 +14,11 @@ import (
 type responseKey struct{}
 
 const (
-	// CallBytes is about what a call takes whose caller waits: its goroutine, and what HTTP keeps of it.
+	// CallBytes is the approximate memory use of a waiting call: its goroutine and HTTP state.
 	CallBytes = 8 << 10
-	// SmallAnswerBytes is the size up to which an answer is not counted by itself: see smallAnswers.
+	// SmallAnswerBytes is the largest response that is not counted individually. See smallAnswers.
 	SmallAnswerBytes = 8 << 10
-	// CopiesOfJSON is how many times an answer is in memory that is sent as JSON: itself, and twice as text with its bytes in base64.
+	// CopiesOfJSON is the memory use of a JSON response as a multiple of its size: the message and two base64 texts.
 	CopiesOfJSON = 4
 	// StallDefault is how long a client may leave one message unread before it loses its stream.
 	StallDefault = 30 * time.Second
@@ -28,19 +28,19 @@ const (
 // would wrongly say that nothing changed.
 var ErrResponseDropped = fmt.Errorf("%w: the response was dropped because the tenant has too many unread responses", shards.ErrOutcomeUnknown)
 
-// response is what a call is answered through, and what it has of the room for answers that callers do not take.
+// response holds a call's HTTP response writer and its share of the response buffer.
 type response struct {
 	http.ResponseWriter
 	answers *unread.Answers
-	hold    *unread.Hold // nil until it is asked for
+	hold    *unread.Hold // created on first use
 
-	small   *smallAnswers    // nil of HTTP/1.1, where a connection has one answer at a time
+	small   *smallAnswers    // nil for HTTP/1.1, which has one response per connection
 	tenant  tenancy.TenantID // "" until it is known
-	looked  bool             // it is decided whether the answer is counted
-	counted *unread.Hold     // nil if it is not
+	looked  bool             // the sampling decision has been made
+	counted *unread.Hold     // nil unless the response was sampled
 }
 
-// KeepResponse lets handlers reach the HTTP response that they answer through: see NewStall and HoldOf.
+// KeepResponse makes the HTTP response available to handlers. See NewStall and HoldOf.
 func KeepResponse(answers *unread.Answers, next http.Handler) http.Handler {
 	small := &smallAnswers{room: unread.New(smallAnswersMax)}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -48,7 +48,7 @@ func KeepResponse(answers *unread.Answers, next http.Handler) http.Handler {
 		if r.ProtoMajor == 2 {
 			kept.small = small
 		}
-		// What was written is not in memory any more, but for the 4 KiB that net/http sends later.
+		// Written data has left memory, except for the 4 KiB that net/http sends later.
 		defer func() {
 			if kept.hold != nil {
 				kept.hold.Release()
@@ -64,8 +64,8 @@ func WithResponse(ctx context.Context, w http.ResponseWriter) context.Context {
 	return context.WithValue(ctx, responseKey{}, &response{ResponseWriter: w})
 }
 
-// HoldOf returns what the call has of its tenant's room for answers that callers do not take, until it has been answered. It is nil,
-// which has no bound, of a call without an HTTP response. It is for the call's own goroutine.
+// HoldOf returns the call's share of its tenant's response buffer, which is released when the call completes. It
+// may be nil, which means no limit. Use it only on the call's goroutine.
 func HoldOf(ctx context.Context) *unread.Hold {
 	kept, ok := ctx.Value(responseKey{}).(*response)
 	if !ok || kept.answers == nil {
@@ -92,19 +92,18 @@ func ReserveResponse(ctx context.Context, bytes int) error {
 	return HoldOf(ctx).AtLeast(bytes)
 }
 
-// HaveRead says that a request was read to its end and may take long to be answered: so neither that it takes no more time, nor that
-// it was not answered, is a reason to end it.
+// HaveRead removes the read and write deadlines of a request that was read in full and may block for long.
 func HaveRead(ctx context.Context) {
 	if w, ok := ctx.Value(responseKey{}).(*response); ok {
 		controller := http.NewResponseController(w.ResponseWriter)
-		_ = controller.SetReadDeadline(time.Time{}) // what cannot have one has none
+		_ = controller.SetReadDeadline(time.Time{}) // not every writer supports deadlines
 		_ = controller.SetWriteDeadline(time.Time{})
 	}
 }
 
-// TakenWithin limits how long the caller of a request may take to read its answer.
+// TakenWithin limits how long the client may take to read the response.
 func TakenWithin(ctx context.Context, limit time.Duration) {
 	if w, ok := ctx.Value(responseKey{}).(*response); ok {
-		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(limit)) // likewise
+		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(limit)) // not every writer supports deadlines
 	}
 }

@@ -10,18 +10,15 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// A Stall guards the sending of a stream that may be silent for hours: it ends
-// the stream when its caller takes nothing for too long, because what is being
-// sent cannot be bounded otherwise. Of a stream without an HTTP response it
-// guards nothing.
+// Stall closes a stream whose client stops reading, which would otherwise hold memory indefinitely. Only sends
+// are timed, so a stream may be idle for hours. It has no effect without an HTTP response.
 type Stall struct {
 	limit time.Duration
 	timer *time.Timer
 	ended atomic.Bool
 }
 
-// NewStall makes the guard of a stream whose request was read, which must be closed. No
-// send may take longer than limit.
+// NewStall limits the duration of each send. Call it after reading the request, and close the result.
 func NewStall(ctx context.Context, limit time.Duration) *Stall {
 	s := &Stall{limit: limit}
 	w, ok := ctx.Value(responseKey{}).(*response)
@@ -38,8 +35,7 @@ func NewStall(ctx context.Context, limit time.Duration) *Stall {
 	return s
 }
 
-// Send sends one thing. If the caller did not take it in time, the error wraps
-// watch.ErrStalled, and the stream is of no more use.
+// Send sends one message. After a timeout, the error wraps watch.ErrStalled and the stream is unusable.
 func (s *Stall) Send(send func() error) (err error) {
 	defer Recovered(&err) // streams send from their own goroutines
 	if s.timer != nil {
@@ -55,7 +51,7 @@ func (s *Stall) Send(send func() error) (err error) {
 	return err
 }
 
-// Close ends the guard.
+// Close stops the timer.
 func (s *Stall) Close() {
 	if s.timer != nil {
 		s.timer.Stop()

@@ -1,39 +1,33 @@
-// Package meter admits the requests of tenants by their rates, which all nodes
-// share, and counts what they use.
+// Package meter enforces cluster-wide tenant rate limits, and records usage.
 //
-//	route, rest, etcd → Tenant.Admit → tokens in hand ─┐ asks ahead, every 50 ms
-//	                                                    ▼
-//	                        the tenant's home → quota.Shared (on one node, by hash)
+//	route → Meter.Admit → local tokens ─┐ prefetched every 50 ms
+//	                                    ▼
+//	          the tenant's home → quota.Shared (on one node, by hash)
 //
-// Each tenant has a home among the living nodes, by rendezvous hashing. The home
-// keeps the tokens of its rates. Every gateway that the tenant uses has some of them in
-// hand, as many as the tenant spends there between two asks, so an admission is a
-// comparison and an addition in memory. Unspent tokens go back. The home shares its tokens out
-// in proportion to the demand, so a caller has the same chance everywhere.
+// Rendezvous hashing assigns each tenant a live node as its home, which holds its token buckets. Each gateway
+// prefetches as many tokens as the tenant spends there between two refills, so admission is a comparison and an
+// addition in memory. Unspent tokens are returned. The home distributes tokens in proportion to demand, so a
+// request has the same chance on every node.
 //
-//	M1: an admission waits for nobody. Without tokens in hand it is refused, except for the
-//	    first requests that come to a gateway: these are admitted on credit, up to a
-//	    tenth of a second's worth, if the home should have tokens.
-//	M2: in the end everything that is spent is taken from the home's tokens, credit
-//	    included. So over some seconds the rate holds, however the traffic moves.
-//	M3: if the home cannot be reached, each gateway grants itself
-//	    its part of the rate. Once the home is back, it subtracts that from the tokens
-//	    that gathered meanwhile.
+//	M1: admission never blocks. Without local tokens, a request is rejected. Only the first requests at a gateway
+//	    are admitted on credit, up to 100 ms worth, if the home is expected to have tokens.
+//	M2: all spending, including credit, is eventually charged to the home. The rate therefore holds over a few
+//	    seconds, however the traffic moves.
+//	M3: if the home is unreachable, each gateway grants itself its share of the rate. The home later subtracts that
+//	    from the tokens that accumulated meanwhile.
 //
-// While a tenant uses only the gateway at its home, no tokens are handed out: that
-// gateway spends from the bucket.
+// If a tenant uses only the gateway on its home node, that gateway spends directly from the bucket.
 //
 // Lock order: Tenant.mu, home.mu, Meter.mu.
 //
 // # Totals
 //
-// Messages between home and gateways carry totals (tenancy/quota), so a message that is lost or comes twice
-// changes nothing. If a home is lost, its successor continues from the count that the gateways last
-// heard. Nothing runs for idle tenants.
+// The home and the gateways exchange running totals (tenancy/quota), so lost or duplicate messages are harmless.
+// If a home fails, its successor continues from the last count that the gateways received. Idle tenants cause no
+// background work.
 //
-// Admitted requests are also counted, in memory. Every ten seconds the totals of tenants with
-// traffic are written to the ledger, a namespace of the platform on the system shard that
-// nobody watches. It has a row for each tenant, hour and process, which is overwritten while the hour lasts, so a write may
-// be repeated and nothing is counted twice. Rows go by the tenant's number, because another tenant may have its name later. GetUsage sums the rows of an hour, and asks the shards what the
-// tenant's namespaces store.
+// Usage is counted in memory. Every ten seconds, the totals of active tenants are written to the ledger, an
+// unwatched namespace on the system shard. It has one row per tenant, hour and process. Each write overwrites the
+// row, so a retry counts nothing twice. Rows use the tenant's number, because names can be reused. GetUsage sums
+// an hour's rows, and queries the shards for stored bytes.
 package meter

@@ -1,7 +1,7 @@
-// Package openapi serves the description of the API in OpenAPI 3.1.
+// Package openapi serves the OpenAPI 3.1 description of the API.
 //
-// The command in the folder generate makes openapi.json from proto/flotilla/v1 and from the table of gateway/rest. The program
-// embeds a compressed copy of it, which is in base64 because the repository holds only text.
+// The generate command builds openapi.json from proto/flotilla/v1 and the table in gateway/rest. The binary
+// embeds a compressed copy, which is base64-encoded because the repository contains only text.
 package openapi
 
 import (

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// sum is the answer to adding.
+// sum is the response to an add.
 type sum struct {
 	Revision uint64 `json:"revision,string" doc:"The revision of the write."`
 	Value    int64  `json:"value,string" doc:"The key's new value."`

@@ -14,17 +14,17 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// conditionTagsMax is how many ETags the conditional headers of a write may name.
+// conditionTagsMax limits the ETags in a write's conditional header.
 const conditionTagsMax = 100
 
-// neverRevision is one that no key comes to.
+// neverRevision is a revision that no key reaches.
 const neverRevision = math.MaxUint64
 
-// etag is a revision as HTTP spells it.
+// etag formats a revision as an ETag.
 func etag(revision uint64) string { return `"` + strconv.FormatUint(revision, 10) + `"` }
 
-// tagsOf are the members of a list of ETags (RFC 9110, 8.8.3), which may have commas
-// between their quotes. What is no ETag is a member as it stands.
+// tagsOf splits a list of ETags (RFC 9110, 8.8.3), which may contain quoted commas. Malformed elements are
+// returned unchanged.
 func tagsOf(header string) []string {
 	var tags []string
 	for {
@@ -46,9 +46,8 @@ func tagsOf(header string) []string {
 	}
 }
 
-// matches reports whether a conditional header of a read names a revision. A weak ETag is
-// what a proxy makes of ours when it compresses: If-None-Match takes it for the same, and
-// If-Match does not (RFC 9110, 8.8.3.2).
+// matches reports whether a read's conditional header matches a revision. Compressing proxies make ETags weak.
+// If-None-Match accepts weak ETags, but If-Match does not (RFC 9110, 8.8.3.2).
 func matches(header string, revision uint64, weak bool) bool {
 	return slices.ContainsFunc(tagsOf(header), func(tag string) bool {
 		if weak {
@@ -58,8 +57,8 @@ func matches(header string, revision uint64, weak bool) bool {
 	})
 }
 
-// notModified gives the answer to a read its ETag, and ends it if the caller has that
-// already. An If-Match that does not name the revision is mismatch.
+// notModified sets the ETag of a read, and responds with 304 if the client already has that revision. It returns
+// mismatch if If-Match fails.
 func notModified(w http.ResponseWriter, r *http.Request, revision uint64, mismatch error) (ended bool, err error) {
 	if tags := headerOf(r, "If-Match"); tags != "" && !matches(tags, revision, false) {
 		return false, mismatch
@@ -72,23 +71,22 @@ func notModified(w http.ResponseWriter, r *http.Request, revision uint64, mismat
 	return true, nil
 }
 
-// condition is what must be so for a write to happen: that the key's mod revision, which
-// is 0 if there is no key, is one of these, or none of these.
+// condition requires a key's mod revision to be one of a set, or none of it. A missing key has revision 0.
 type condition struct {
 	revisions []uint64
 	noneOf    bool
-	// weak says that If-Match has a weak ETag, which never holds.
+	// weak is true if If-Match contains a weak ETag, which never matches.
 	weak bool
 }
 
-// conditionOf is what the conditional headers of a write say:
+// conditionOf parses the conditional headers of a write:
 //
 //	If-Match: "7", "8"        the key's mod revision must be one of them
 //	If-Match: *               the key must exist
 //	If-None-Match: "7", "8"   the key's mod revision must be none of them
 //	If-None-Match: *          the key must not exist
 //
-// One that says nothing is refused: who sends it means to have a condition.
+// An empty header is rejected, because the client clearly intended a condition.
 func conditionOf(r *http.Request) (condition, error) {
 	match, noneMatch := condition{noneOf: true}, condition{noneOf: true}
 	var err error
@@ -108,8 +106,7 @@ func conditionOf(r *http.Request) (condition, error) {
 	return both, nil
 }
 
-// named is the condition that a key is at one of the revisions that a header names. An ETag
-// that is not ours matches no key.
+// named returns the condition that a key has one of the header's revisions. Foreign ETags match no key.
 func named(r *http.Request, name string, weak bool) (condition, error) {
 	tags := tagsOf(headerOf(r, name))
 	if len(tags) == 1 && tags[0] == "*" {
@@ -122,7 +119,7 @@ func named(r *http.Request, name string, weak bool) (condition, error) {
 	for _, tag := range tags {
 		opaque, isWeak := strings.CutPrefix(tag, "W/")
 		if _, err := strconv.ParseUint(tag, 10, 64); err == nil {
-			opaque = `"` + tag + `"` // as people type it
+			opaque = `"` + tag + `"` // accepts an unquoted revision
 		}
 		if len(opaque) < 2 || opaque[0] != '"' || strings.IndexByte(opaque[1:], '"') != len(opaque)-2 {
 			return condition{}, &mvcc.InvalidError{Field: name, Message: "takes the ETags that reads gave, with their quotes, or *"}
@@ -142,7 +139,7 @@ func (c condition) holds(revision uint64) bool {
 	return slices.Contains(c.revisions, revision) != c.noneOf
 }
 
-// and is that both hold.
+// and returns the conjunction of two conditions.
 func (c condition) and(d condition) condition {
 	if c.noneOf && d.noneOf {
 		return condition{revisions: slices.Concat(c.revisions, d.revisions), noneOf: true}
@@ -153,7 +150,7 @@ func (c condition) and(d condition) condition {
 	return condition{revisions: slices.DeleteFunc(c.revisions, func(revision uint64) bool { return !d.holds(revision) })}
 }
 
-// precondition is the condition as one write has it; ok is false if it takes a transaction.
+// precondition converts the condition for a single write. ok is false if it requires a transaction.
 func (c condition) precondition() (p *flotillav1.Precondition, ok bool) {
 	switch {
 	case len(c.revisions) > 1:
@@ -169,11 +166,11 @@ func (c condition) precondition() (p *flotillav1.Precondition, ok bool) {
 	}
 }
 
-// write carries out a write of a key that takes a transaction for its condition.
+// write runs a write whose condition requires a transaction.
 func (h *Handler) write(r *http.Request, t target, c condition, fence *flotillav1.Fence, op *flotillav1.TxnOperation) (*flotillav1.TxnOperationResponse, error) {
 	txn := &flotillav1.TxnRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Fence: fence, Success: []*flotillav1.TxnOperation{op},
-		// It is refused, and tells the key's revision.
+		// This always fails, with an error that reports the key's revision.
 		Failure: []*flotillav1.TxnOperation{{Operation: &flotillav1.TxnOperation_Delete{Delete: &flotillav1.DeleteRequest{
 			Target: &flotillav1.DeleteRequest_Key{Key: t.key}, Precondition: &flotillav1.Precondition{ModRevision: new(uint64(neverRevision))},
 		}}}},
@@ -193,14 +190,13 @@ func (h *Handler) write(r *http.Request, t target, c condition, fence *flotillav
 	return response.GetResponses()[0], nil
 }
 
-// conditionError is a refusal that a conditional header asked for. For HTTP it is
-// a failed precondition also when the key is what is missing (RFC 9110, 13.1.1).
+// conditionError is a failed conditional header. Its status is 412 even for a missing key (RFC 9110, 13.1.1).
 type conditionError struct{ error }
 
-// Unwrap returns the refusal.
+// Unwrap returns the underlying error.
 func (e conditionError) Unwrap() error { return e.error }
 
-// refused is the error of a write with this condition as HTTP sees it.
+// refused adapts the error of a conditional write to HTTP semantics.
 func (c condition) refused(err error) error {
 	switch {
 	case c.weak && errors.As(err, new(*mvcc.RevisionMismatchError)):

@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// deletion is the answer to a delete.
+// deletion is the response to a delete.
 type deletion struct {
 	Deleted  uint64 `json:"deleted,string" doc:"How many keys were removed."`
 	Revision uint64 `json:"revision,string" doc:"The namespace's revision afterwards."`
@@ -40,8 +40,8 @@ func (h *Handler) delete(w http.ResponseWriter, r *http.Request, t target) error
 	return writeDeleted(w, response)
 }
 
-// deleteRange serves DELETE /v1/kv?prefix=&start=&end=. An empty prefix is what a shell makes of
-// a variable that is not set, so it takes a word more to remove everything.
+// deleteRange serves DELETE /v1/kv?prefix=&start=&end=. Deleting everything requires all=true, because an unset
+// shell variable produces an empty prefix.
 func (h *Handler) deleteRange(w http.ResponseWriter, r *http.Request, t target) error {
 	query := t.query
 	all, fence := query.bool("all"), query.fence()

@@ -35,18 +35,18 @@ func (h *Handler) get(w http.ResponseWriter, r *http.Request, t target) error {
 	if ended, err := notModified(w, r, kv.GetModRevision(), &mvcc.RevisionMismatchError{Actual: mvcc.Revision(kv.GetModRevision())}); ended || err != nil {
 		return err
 	}
-	// A value is whatever a tenant stored; a browser must not run it.
+	// Values are untrusted, so browsers must not execute them.
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Content-Length", strconv.Itoa(len(kv.GetValue())))
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	_, _ = w.Write(kv.GetValue()) // a caller that went away is not our error
+	_, _ = w.Write(kv.GetValue()) // fails only if the client disconnected
 	return nil
 }
 
-// written is the answer to a put.
+// written is the response to a put.
 type written struct {
 	Revision uint64 `json:"revision,string" doc:"The revision of the write."`
 }

@@ -15,14 +15,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// errListChanged says that a list is of none of the revisions that its caller wants.
+// errListChanged means that the list's revision does not match If-Match.
 var errListChanged = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_REVISION_MISMATCH, Code: codes.Aborted, HTTPStatus: http.StatusPreconditionFailed,
 	What: "the list has none of these ETags", Advice: "ask without If-Match, or with the parameter revision",
 }
 
-// keyList is the JSON of a list. Revisions are strings, because a JSON number
-// loses digits beyond 2^53.
+// keyList is the response to a list. Revisions are strings, because JSON numbers lose precision above 2^53.
 type keyList struct {
 	Revision   string    `json:"revision" doc:"The revision that the list shows."`
 	Keys       []listKey `json:"keys" doc:"The keys, in byte order."`
@@ -32,7 +31,7 @@ type keyList struct {
 	NextBase64 []byte    `json:"next_base64,omitempty" doc:"Replaces next if that is not UTF-8."`
 }
 
-// listKey is one key. What is not valid UTF-8 is given in base64 instead.
+// listKey is one key. Data that is not valid UTF-8 uses the base64 fields.
 type listKey struct {
 	Key            string `json:"key,omitempty" doc:"The key, if it is UTF-8."`
 	KeyBase64      []byte `json:"key_base64,omitempty" doc:"The key, if it is not UTF-8."`
@@ -93,7 +92,7 @@ func listKeyOf(kv *flotillav1.KeyValue) listKey {
 	return k
 }
 
-// text gives bytes as a string if they are one.
+// text returns b as a string if it is valid UTF-8, and otherwise as bytes.
 func text(b []byte) (valid string, other []byte) {
 	if utf8.Valid(b) {
 		return string(b), nil

@@ -20,26 +20,26 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// A lock that is taken here has a lease of its own, which callers never see: they name the lock and their fencing token.
+// Each lock acquired here has its own hidden lease. Clients use only the lock's name and their fencing token.
 
 // lockTTLDefault leaves a script time to do something before it has to renew.
 const lockTTLDefault = time.Minute
 
-// errRetryDiffers keeps a caller who asks for a lock alone from getting a token that shares it.
+// errRetryDiffers prevents a request for an exclusive lock from getting the token of a shared one.
 var errRetryDiffers = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED, Code: codes.FailedPrecondition, HTTPStatus: http.StatusUnprocessableEntity,
 	What:   "this Idempotency-Key holds the lock with another value of shared or permits",
 	Advice: "repeat the first request as it was, or use a new key",
 }
 
-// heldLock is the answer to taking or renewing a lock.
+// heldLock is the response to acquiring or renewing a lock.
 type heldLock struct {
 	Fence      string  `json:"fence" doc:"The lock and the token, as the parameter fence takes them."`
 	Token      uint64  `json:"token,string" doc:"The fencing token."`
 	TTLSeconds float64 `json:"ttl_seconds" doc:"How long the lock lasts unless it is renewed."`
 }
 
-// lockState is the answer to looking at a lock.
+// lockState is the response to reading a lock.
 type lockState struct {
 	Holders []lockHolder `json:"holders" doc:"Empty if the lock is free."`
 	Waiting uint32       `json:"waiting" doc:"How many callers wait for it."`
@@ -61,7 +61,7 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) err
 	}
 	req := &flotillav1.AcquireLockRequest{
 		Namespace: namespace, Name: name, Lease: leaseOfLock(name, retried),
-		Wait: query.wait(), Shared: query.bool("shared"), Permits: uint32(min(query.uint("permits"), 1<<31)), // a greater one is refused
+		Wait: query.wait(), Shared: query.bool("shared"), Permits: uint32(min(query.uint("permits"), 1<<31)), // validation rejects large values
 	}
 	if query.err != nil {
 		return query.err
@@ -79,26 +79,27 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) err
 	}
 	taken, err := h.acquire(ctx, req, ttl.AsDuration())
 	if err == nil {
-		return h.renew(w, r, t, taken.GetToken()) // its time begins now
+		return h.renew(w, r, t, taken.GetToken()) // the TTL starts now
 	}
 	if token, differs := h.takenBefore(r, t, req); differs != nil {
 		return differs
-	} else if token != 0 { // it has waited behind an earlier attempt
+	} else if token != 0 { // an earlier attempt acquired the lock
 		return h.renew(w, r, t, token)
 	}
-	if retried == "" { // else another attempt may be about to use the lease, which is left to end by itself
+	if retried == "" { // otherwise a retry may need the lease, so let it expire
 		h.dropLease(ctx, namespace, lease)
 	}
 	return err
 }
 
-// takenBefore is the token under which an attempt with the same Idempotency-Key holds the lock; 0 if none is known to. Retries are known by their
-// lease and not by a request id: with one, the shard would keep a place in the line for a caller that has gone, and repeat a refusal once the lock is free.
+// takenBefore returns the token of an earlier attempt with the same Idempotency-Key that holds the lock, or 0.
+// Retries are identified by lease. With a request ID, the shard would keep a disconnected caller queued, and
+// repeat an error once the lock is free.
 func (h *Handler) takenBefore(r *http.Request, t target, req *flotillav1.AcquireLockRequest) (uint64, error) {
 	if r.Header.Get("Idempotency-Key") == "" {
 		return 0, nil
 	}
-	held, _ := h.lockOf(r.Context(), t) // taking the lock fails in the same way
+	held, _ := h.lockOf(r.Context(), t) // acquire reports the same error
 	for _, holder := range held.GetHolders() {
 		if holder.GetLease() != req.GetLease() {
 			continue
@@ -111,7 +112,7 @@ func (h *Handler) takenBefore(r *http.Request, t target, req *flotillav1.Acquire
 	return 0, nil
 }
 
-// acquire keeps the lease alive while it waits, which may be for longer than the lease lasts.
+// acquire renews the lease while it waits, because the wait may exceed the TTL.
 func (h *Handler) acquire(ctx context.Context, req *flotillav1.AcquireLockRequest, ttl time.Duration) (*flotillav1.AcquireLockResponse, error) {
 	if req.GetWait().AsDuration() > 0 {
 		waiting, end := context.WithCancel(ctx)
@@ -125,7 +126,7 @@ func (h *Handler) acquire(ctx context.Context, req *flotillav1.AcquireLockReques
 				case <-waiting.Done():
 					return
 				case <-tick:
-					_, _ = h.keepAlive(waiting, namespace, lease) // if the lease ends, the wait says so
+					_, _ = h.keepAlive(waiting, namespace, lease) // the wait reports an expired lease
 				}
 			}
 		})
@@ -142,7 +143,7 @@ func (h *Handler) renewLock(w http.ResponseWriter, r *http.Request, t target) er
 	return h.renew(w, r, t, token)
 }
 
-// renew begins the time of a lock anew, and answers with what its holder needs.
+// renew resets a lock's TTL and writes the response.
 func (h *Handler) renew(w http.ResponseWriter, r *http.Request, t target, token uint64) error {
 	lease, err := h.leaseOfHolder(r, t, token)
 	if err != nil {
@@ -180,7 +181,7 @@ func (h *Handler) releaseLock(w http.ResponseWriter, r *http.Request, t target) 
 	if err != nil {
 		return err
 	}
-	if lease>>leaseOwnBits == leaseOfLock(name, "")>>leaseOwnBits { // another program's lease may hold much else
+	if lease>>leaseOwnBits == leaseOfLock(name, "")>>leaseOwnBits { // a lease granted elsewhere may have other uses
 		h.dropLease(r.Context(), namespace, lease)
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -203,7 +204,7 @@ func (h *Handler) showLock(w http.ResponseWriter, r *http.Request, t target) err
 	return writeJSON(w, lockState{Holders: holders, Waiting: held.GetWaiterCount()})
 }
 
-// lockOf is nil if nobody holds it.
+// lockOf returns nil if the lock is free.
 func (h *Handler) lockOf(ctx context.Context, t target) (*flotillav1.Lock, error) {
 	got, err := route.Do[*flotillav1.GetLockResponse](ctx, h.exec, &flotillav1.GetLockRequest{Namespace: t.namespace, Name: t.name})
 	return got.GetLock(), err
@@ -220,7 +221,7 @@ func (h *Handler) leaseOfHolder(r *http.Request, t target, token uint64) (int64,
 	return 0, err
 }
 
-// tokenOf reads the token of a request that takes no parameters.
+// tokenOf parses the token of a request that has no parameters.
 func tokenOf(t target) (uint64, error) {
 	token, err := strconv.ParseUint(t.id, 10, 64)
 	if err != nil {
@@ -229,7 +230,7 @@ func tokenOf(t target) (uint64, error) {
 	return token, t.query.err
 }
 
-// keepAlive returns how long a lease lasts from now on, 0 if it has ended.
+// keepAlive renews a lease and returns its TTL, or 0 if it has expired.
 func (h *Handler) keepAlive(ctx context.Context, namespace string, lease int64) (time.Duration, error) {
 	kept, err := route.Do[*flotillav1.KeepAliveResponse](ctx, h.exec, &flotillav1.KeepAliveRequest{Namespace: namespace, Ids: []int64{lease}})
 	if err != nil {
@@ -238,18 +239,18 @@ func (h *Handler) keepAlive(ctx context.Context, namespace string, lease int64) 
 	return kept.GetLeases()[0].GetTtl().AsDuration(), nil
 }
 
-// dropLease ends a lease, also for a caller that has gone. If that fails, the lease ends by itself.
+// dropLease revokes a lease, even if the client has disconnected. If that fails, the lease expires.
 func (h *Handler) dropLease(ctx context.Context, namespace string, lease int64) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_, _ = route.Do[*flotillav1.RevokeLeaseResponse](ctx, h.exec, &flotillav1.RevokeLeaseRequest{Namespace: namespace, Id: lease})
 }
 
-// leaseOwnBits are the low bits of a lock's lease, which tell one taker from another. The high ones come from the lock's name, so any
-// node recognizes a lease that was made for it.
+// leaseOwnBits is the number of low bits in a lock's lease ID that identify the caller. The high bits derive from
+// the lock's name, so that any node can recognize the lock's leases.
 const leaseOwnBits = 32
 
-// leaseOfLock is the same for retries with one key, and otherwise chosen by chance.
+// leaseOfLock derives a lease ID from the idempotency key. Without a key, the ID is random.
 func leaseOfLock(name, idempotencyKey string) int64 {
 	if idempotencyKey == "" {
 		idempotencyKey = rand.Text()

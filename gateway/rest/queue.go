@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// sentMessage is the answer to sending.
+// sentMessage is the response to a send.
 type sentMessage struct {
 	Duplicate bool   `json:"duplicate" doc:"The queue has such a message already, so nothing was sent."`
 	ID        uint64 `json:"id,string" doc:"The message's number."`
@@ -25,7 +25,7 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
 	query := t.query
 	message := &flotillav1.NewMessage{
 		Group: query.text("group"), DedupId: query.text("dedup_id"), Delay: query.duration("delay"),
-		Priority:  uint32(min(query.uint("priority"), 1<<31)), // a greater one is refused
+		Priority:  uint32(min(query.uint("priority"), 1<<31)), // validation rejects large values
 		UniqueKey: query.text("unique_key"), UniqueUntil: query.uniqueUntil(),
 	}
 	fence := query.fence()
@@ -55,7 +55,7 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
 	return writeJSON(w, sentMessage{Duplicate: sent.GetDuplicate(), ID: sent.GetId()})
 }
 
-// receive answers with the body of one message, as it was sent, and all else in headers.
+// receive responds with one message's raw body, and its metadata in headers.
 func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t target) error {
 	query := t.query
 	req := &flotillav1.ReceiveMessagesRequest{
@@ -82,23 +82,23 @@ func (h *Handler) receive(w http.ResponseWriter, r *http.Request, t target) erro
 	return nil
 }
 
-// writeMessage answers with the body of a message.
+// writeMessage writes a message as the response.
 func writeMessage(w http.ResponseWriter, m *flotillav1.Message) {
 	header := w.Header()
 	header.Set("Flotilla-Message-Id", strconv.FormatUint(m.GetId(), 10))
 	header.Set("Flotilla-Deliveries", strconv.FormatUint(uint64(m.GetDeliveries()), 10))
 	showAttributes(header, m.GetAttributes())
-	// A message is whatever somebody has sent; a browser must not run it.
+	// Messages are untrusted, so browsers must not execute them.
 	header.Set("Content-Type", "application/octet-stream")
 	header.Set("X-Content-Type-Options", "nosniff")
 	header.Set("Content-Length", strconv.Itoa(len(m.GetBody())))
-	_, _ = w.Write(m.GetBody()) // a caller that went away does not acknowledge it
+	_, _ = w.Write(m.GetBody()) // if this fails, the message is redelivered
 }
 
-// errNoMessage refuses to show a message that is not there.
+// errNoMessage means that the requested message does not exist.
 var errNoMessage = &refusal.Error{Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound, What: "the queue has no message of this number, or none any more"}
 
-// lookAt answers with one message, and says in a header what it waits for.
+// lookAt responds with one message without receiving it, and reports its state in a header.
 func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t target) error {
 	id, _ := strconv.ParseUint(t.id, 10, 64) // see isNumbered
 	if t.query.err != nil {
@@ -123,7 +123,7 @@ func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t target) error
 	return nil
 }
 
-// deleteMessage cancels a message that is named by its number, and acknowledges one that is named by a receipt.
+// deleteMessage cancels a message by ID, or acknowledges it by receipt.
 func (h *Handler) deleteMessage(w http.ResponseWriter, r *http.Request, t target) error {
 	id, err := strconv.ParseUint(t.id, 10, 64)
 	if err != nil {
@@ -143,11 +143,11 @@ func (h *Handler) deleteMessage(w http.ResponseWriter, r *http.Request, t target
 	return err
 }
 
-// uniqueUntil is for how long a message keeps others with its unique key out.
+// uniqueUntil parses how long a message holds its unique key.
 func (p *params) uniqueUntil() flotillav1.UniqueUntil {
 	switch p.Get("unique_until") {
 	case "":
-		return flotillav1.UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED // which is refused if there is a key
+		return flotillav1.UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED // rejected if unique_key is set
 	case "begun":
 		return flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN
 	case "done":

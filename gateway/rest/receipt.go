@@ -48,7 +48,7 @@ func (h *Handler) nack(w http.ResponseWriter, r *http.Request, t target) error {
 	return settle[*flotillav1.NackMessagesResponse](h, w, r, req)
 }
 
-// settle runs a request with one receipt, and answers with what became of that.
+// settle runs a request with one receipt, and responds with that receipt's result.
 func settle[A interface {
 	proto.Message
 	GetResults() []*flotillav1.ReceiptResult

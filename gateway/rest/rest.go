@@ -1,13 +1,12 @@
-// Package rest is the plain HTTP surface: keys, queues, locks, services and metrics for curl and browsers,
-// without a client library.
+// Package rest serves the plain HTTP API, which gives curl and browsers access to keys, queues, locks, services
+// and metrics without an SDK.
 //
-// One table, in table.go, has all paths with their methods, parameters and answers. Requests are routed by it
-// (endpoint.go), parameters that it does not list are refused, and gateway/openapi describes the API from it. So a new
-// operation is a row and a handler, followed by `make generate`.
+// table.go lists every path with its methods, parameters and responses. The table drives routing (endpoint.go),
+// the rejection of unknown parameters, and gateway/openapi. To add an operation, add a row and a handler, and run
+// `make generate`.
 //
-// Another namespace than "default" is reached under /v1/ns/{namespace}/.
-// If-Match and If-None-Match make a write conditional. A key may contain
-// slashes; other bytes that a URL cannot hold are percent-encoded.
+// Namespaces other than "default" are under /v1/ns/{namespace}/. If-Match and If-None-Match make a write
+// conditional. Keys may contain slashes. Bytes that are invalid in a URL must be percent-encoded.
 package rest
 
 import (
@@ -33,10 +32,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// listKeysDefault is how many keys a list holds if the request does not say.
+// listKeysDefault is the default page size.
 const listKeysDefault = 1000
 
-// Handler serves the surface.
+// Handler serves the plain HTTP API.
 type Handler struct {
 	exec       *route.Executor
 	scraper    *scrape.Scraper
@@ -61,8 +60,7 @@ func New(
 	return NewHandler(m, kv, scraper, open, stallMax, silenceMax)
 }
 
-// Serves reports whether a path belongs to this surface. It is asked before any
-// cleaning of the path: "a//b" and "../c" are keys like others.
+// Serves reports whether a path belongs to this API. Pass the uncleaned path: "a//b" and "../c" are valid keys.
 func Serves(path string) bool {
 	rest, ok := strings.CutPrefix(path, Base)
 	return ok && (strings.HasPrefix(rest, "kv") || strings.HasPrefix(rest, "ns/") || slices.ContainsFunc(endpoints, func(e Endpoint) bool {
@@ -71,7 +69,7 @@ func Serves(path string) bool {
 	}))
 }
 
-// NotFound answers a request of a path at which there is nothing, whoever sends it.
+// NotFound responds to an unknown path, without authentication.
 func NotFound(w http.ResponseWriter, r *http.Request) {
 	_, id := intercept.WithRequestID(r.Context())
 	w.Header().Set(intercept.RequestIDHeader, id)
@@ -137,8 +135,7 @@ func (c *call) Fail(_ context.Context, err error) (connect.Code, bool) {
 	return apierr.CodeOf(err), apierr.IsInternal(err)
 }
 
-// checkContent refuses a body that is not the value: a part of it (RFC 9110, 14.5), or
-// one that is encoded, as readers would not be told so.
+// checkContent rejects a partial body (RFC 9110, 14.5), and an encoded body, whose encoding would not be stored.
 func checkContent(r *http.Request) error {
 	if r.Header.Get("Content-Range") != "" {
 		return &mvcc.InvalidError{Field: "Content-Range", Message: "is not taken: a write replaces the whole value, so send all of it"}
@@ -149,14 +146,14 @@ func checkContent(r *http.Request) error {
 	return nil
 }
 
-// codingError refuses a body for how it is encoded.
+// codingError rejects a body's Content-Encoding.
 type codingError struct{ error }
 
-// Unwrap returns the refusal.
+// Unwrap returns the underlying error.
 func (e codingError) Unwrap() error { return e.error }
 
-// readBody reads a value, at most one byte more than may be stored. The caller decides how long that takes, so its
-// credential is checked again afterwards.
+// readBody reads a value, up to one byte over the limit. The client controls how long that takes, so the
+// credential is checked again afterward.
 func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, limits tenancy.Limits) ([]byte, error) {
 	if r.ContentLength > int64(limits.ValueBytesMax) { // a caller that waits for "100 Continue" need not send it
 		return nil, &mvcc.TooLargeError{Limit: "value_bytes_max", Value: uint64(r.ContentLength), Max: uint64(limits.ValueBytesMax)}
@@ -177,7 +174,7 @@ func writeJSON(w http.ResponseWriter, body any) error {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(len(encoded)+1)) // also of an answer to HEAD
-	_, _ = w.Write(append(encoded, '\n'))                          // a caller that went away is not our error
+	w.Header().Set("Content-Length", strconv.Itoa(len(encoded)+1)) // also for HEAD
+	_, _ = w.Write(append(encoded, '\n'))                          // fails only if the client disconnected
 	return nil
 }

@@ -17,17 +17,17 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// targetsBytesMax bounds the labels of one answer: some 40,000 instances without metadata.
+// targetsBytesMax limits the labels in one response. It allows about 40,000 instances without metadata.
 const targetsBytesMax = 16 << 20
 
-// A targetGroup is an instance as Prometheus's HTTP service discovery reads it.
+// targetGroup is an instance in the format of Prometheus HTTP service discovery.
 type targetGroup struct {
 	Targets []string          `json:"targets" doc:"The instance's address and port."`
 	Labels  map[string]string `json:"labels" doc:"service, zone and version, and for rules those that begin with __meta_flotilla_."`
 }
 
-// listTargets serves GET /v1/services?format=prometheus. The answer is whole or an error: Prometheus keeps its targets after an
-// error, and would drop those that a part leaves out.
+// listTargets serves GET /v1/services?format=prometheus. It never returns a partial list, because Prometheus
+// would drop the missing targets. After an error, Prometheus keeps them all.
 func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request, t target) error {
 	namespace := cmp.Or(t.namespace, tenancy.DefaultNamespace)
 	query := t.query
@@ -76,18 +76,18 @@ func (h *Handler) listTargets(w http.ResponseWriter, r *http.Request, t target) 
 	return writeJSON(w, groups)
 }
 
-// notInLabel is what the name of a label cannot have before Prometheus 3.
+// notInLabel matches characters that are invalid in label names before Prometheus 3.
 var notInLabel = regexp.MustCompile(`[^a-zA-Z0-9_]`)
 
 func targetOfInstance(namespace, service string, i *flotillav1.Instance) targetGroup {
-	const meta = "__meta_flotilla_" // such labels are there for rules, and are dropped afterwards
+	const meta = "__meta_flotilla_" // Prometheus drops these after relabeling
 	health := cmp.Or(i.GetHealth(), flotillav1.Health_HEALTH_PASSING)
 	labels := map[string]string{
 		"service": service, "zone": i.GetZone(), "version": i.GetVersion(),
 		meta + "namespace": namespace, meta + "id": i.GetId(), meta + "doubtful": strconv.FormatBool(i.GetDoubtful()),
 		meta + "health": strings.ToLower(strings.TrimPrefix(health.String(), "HEALTH_")),
 	}
-	for _, name := range slices.Sorted(maps.Keys(i.GetMetadata())) { // of two that are spelled alike, always the same one is left
+	for _, name := range slices.Sorted(maps.Keys(i.GetMetadata())) { // resolves name collisions deterministically
 		labels[meta+"metadata_"+notInLabel.ReplaceAllString(name, "_")] = i.GetMetadata()[name]
 	}
 	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })

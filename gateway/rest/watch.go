@@ -34,8 +34,7 @@ func asksToWatch(r *http.Request, _ target) (bool, error) {
 	return p.bool("watch") || strings.Contains(r.Header.Get("Accept"), "text/event-stream"), p.err
 }
 
-// tokenParam is the parameter that has the token of a stream (RFC 6750, 2.3), because
-// EventSource sends no Authorization.
+// tokenParam carries a stream's token (RFC 6750, 2.3), because EventSource cannot send Authorization.
 const tokenParam = "access_token"
 
 // eventsToken is the token in the URL of an event stream; empty for other requests.
@@ -47,18 +46,15 @@ func eventsToken(r *http.Request) string {
 	return query.Get(tokenParam)
 }
 
-// watch serves GET /v1/kv/{key}?watch=true and GET /v1/kv?watch=true&prefix=&start=&end=
-// as server-sent events:
+// watch serves GET /v1/kv/{key}?watch=true and GET /v1/kv?watch=true&prefix=&start=&end= as server-sent events:
 //
 //	id: 7
 //	event: put
 //	data: {"key":"greeting","value":"hello","create_revision":"7","mod_revision":"7","version":"1"}
 //
-// The events of a revision come one after the other, and the last one has its
-// number as id; an id alone says that nothing happened up to it. A browser sends
-// the last id back when it connects again, as Last-Event-ID, and gets what
-// followed; `start_revision` says the same for a first connection. A watch that
-// ends by itself says why in an event "error", of the form of the API's errors.
+// The last event of each revision has the revision as its ID. An ID without data is a progress notification. A
+// reconnecting browser sends Last-Event-ID and resumes after it. A first connection can use `start_revision`. If
+// the server cancels the watch, it sends an "error" event in the API's error format.
 func (h *Handler) watch(w http.ResponseWriter, r *http.Request, t target) error {
 	request, err := watchOf(r, t)
 	if err != nil {
@@ -70,8 +66,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request, t target) error 
 	if err := watches.CreateOne(r.Context(), request); err != nil {
 		return err
 	}
-	// This is answered once the history is known to reach back so far: after
-	// the first events, or at once.
+	// The response confirms that the start revision is not compacted. It follows the first events, if any.
 	watches.Progress(1)
 	answers, err := firstAnswers(r.Context(), watches)
 	if err != nil {
@@ -79,13 +74,13 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request, t target) error 
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.Header().Set("X-Accel-Buffering", "no") // proxies are to pass events on at once
+	w.Header().Set("X-Accel-Buffering", "no") // stops proxies from buffering events
 	setRevision(w, uint64(answers[0].Latest))
 	w.WriteHeader(http.StatusOK)
 	return h.stream(w, r, watches, answers)
 }
 
-// watchOf is what a request asks to watch.
+// watchOf parses a watch request.
 func watchOf(r *http.Request, t target) (*flotillav1.WatchCreate, error) {
 	query := t.query
 	from, prevKV, resumes := query.uint("start_revision"), query.bool("prev_kv"), false
@@ -110,8 +105,7 @@ func watchOf(r *http.Request, t target) (*flotillav1.WatchCreate, error) {
 	return request, nil
 }
 
-// firstAnswers waits until the watch has begun and has more to tell: its first
-// events, how far it is, or that it ended, which is an error.
+// firstAnswers waits for the watch's creation and the next response. It returns a cancellation as an error.
 func firstAnswers(ctx context.Context, watches *route.Watches) ([]watch.Answer, error) {
 	var answers []watch.Answer
 	for len(answers) < 2 {
@@ -126,7 +120,7 @@ func firstAnswers(ctx context.Context, watches *route.Watches) ([]watch.Answer, 
 	return answers, nil
 }
 
-// stream sends answers until the watch or the caller ends.
+// stream sends events until the watch ends or the client disconnects.
 func (h *Handler) stream(w http.ResponseWriter, r *http.Request, watches *route.Watches, answers []watch.Answer) error {
 	controller := http.NewResponseController(w)
 	stall := intercept.NewStall(intercept.WithResponse(r.Context(), w), h.stallMax)
@@ -160,8 +154,8 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, watches *route.
 	}
 }
 
-// comesBack reports whether an EventSource is to try again that cannot be served now. It does so by itself after the end of a stream,
-// and never after a status such as 503.
+// comesBack reports whether an EventSource should retry after err. Browsers reconnect when a stream ends, but
+// never after a status such as 503.
 func comesBack(r *http.Request, err error) bool {
 	if !strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
 		return false
@@ -174,10 +168,10 @@ func comesBack(r *http.Request, err error) bool {
 	}
 }
 
-// returnAfter is when an EventSource tries again at the earliest.
+// returnAfter is the minimum reconnection delay of an EventSource.
 const returnAfter = time.Second
 
-// askBack answers with a stream that has an error alone, and says when to try again.
+// askBack responds with a stream that contains only an error and a retry delay.
 func askBack(w http.ResponseWriter, id string, err error) {
 	told := apierr.ToProto(err, id)
 	encoded, encodeErr := protojson.Marshal(told)
@@ -186,26 +180,25 @@ func askBack(w http.ResponseWriter, id string, err error) {
 	}
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "retry: %d\n", max(told.GetInfo().GetRetryAfter().AsDuration(), returnAfter).Milliseconds())
-	_ = writeEvent(&text, "error", json.RawMessage(encoded)) // which is JSON
+	_ = writeEvent(&text, "error", json.RawMessage(encoded)) // valid JSON always encodes
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.WriteHeader(http.StatusOK)
-	_, _ = w.Write(text.Bytes()) // a caller that went away is not our error
+	_, _ = w.Write(text.Bytes()) // fails only if the client disconnected
 }
 
-// endedError is the end of a stream whose status was sent: nothing can be
-// answered any more.
+// endedError is a stream error that occurred after the status was sent, too late for an error response.
 type endedError struct{ error }
 
-// Unwrap returns why it ended.
+// Unwrap returns the underlying error.
 func (e endedError) Unwrap() error { return e.error }
 
-// putEvent is one change. What is not valid UTF-8 is given in base64 instead.
+// putEvent describes a write. Data that is not valid UTF-8 uses the base64 fields.
 type putEvent struct {
 	listKey
 	PrevKV *listKey `json:"prev_kv,omitempty" doc:"The version before the change, if there was one and prev_kv asks for it."`
 }
 
-// deleteEvent is a change that has no version.
+// deleteEvent describes a deletion.
 type deleteEvent struct {
 	Key         string   `json:"key,omitempty" doc:"The key, if it is UTF-8."`
 	KeyBase64   []byte   `json:"key_base64,omitempty" doc:"The key, if it is not UTF-8."`

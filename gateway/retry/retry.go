@@ -1,6 +1,5 @@
-// Package retry says whether a request is tried again that a shard did not answer, when, and for
-// how long: what surely was not applied always may be, what may have been only if applying it twice
-// is the same as once.
+// Package retry decides whether, when and for how long to retry a request to a shard. A request that was
+// certainly not applied can always be retried. After an unknown outcome, it must be idempotent.
 package retry
 
 import (

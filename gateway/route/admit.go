@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// admitted is a request that may be run, and where.
+// admitted is a request that passed admission, with its route.
 type admitted struct {
 	principal *tenancy.Principal
 	tenant    tenancy.TenantID
@@ -30,38 +30,37 @@ type admitted struct {
 	limits    *tenancy.Limits
 	route     catalog.Route
 	request   Request
-	// command is set for a mutation, consistency holds for a read.
+	// command is set for writes. consistency applies to reads.
 	command     *internalv1.Command
 	consistency shards.Consistency
-	// op is the request's row in the table of operations, and call is set for a call that reads.
+	// op is the request's row in the operation table. call is set for procedure reads.
 	op   *procedure.Op
 	call *internalv1.Call
 	// said is internal.v1.Command.asked.
 	said []byte
-	// refused is why the request was refused by its judgement. It is sent for the answer that may be
-	// kept of an earlier attempt.
+	// refused is the preflight error. The request is still sent, to fetch an earlier attempt's stored response.
 	refused error
-	// since is when it began to be run.
+	// since is when execution started.
 	since  time.Time
 	timing timing
-	// counted is the operation as it is counted.
+	// counted meters the operation.
 	counted meter.Operation
-	// rowsVisited is how many rows of procedures were read for it, outside the log.
+	// rowsVisited is the number of procedure rows that were read outside the log.
 	rowsVisited uint64
 }
 
-// answered counts what the request has cost.
+// answered records the request's cost.
 func (a *admitted) answered(response proto.Message, err error) {
 	if a.counted.Tenant() != nil {
 		a.counted.Answered(meter.CostOf(a.op, a.request, response, err).Visiting(a.rowsVisited))
 	}
 }
 
-// An admission admits requests by their number and their bytes: (*meter.Meter).Admit, or AdmitEach.
+// admission applies the rate limits. It is (*meter.Meter).Admit or AdmitEach.
 type admission func(m *meter.Meter, ctx context.Context, p *tenancy.Principal, requests, bytes int) (meter.Operation, error)
 
-// admit admits a request, checks it and finds its shard. requests is how many it counts as.
-// What it refuses was not applied.
+// admit rate-limits, validates, authorizes and routes a request, which counts as the given number of requests.
+// After an error, nothing was applied.
 func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, requests int, let admission) (admitted, error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
@@ -99,7 +98,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 	a.address()
 	level := e.router.cfg.Level()
 	needs := max(a.op.Level, a.command.GetLevel())
-	if a.call != nil { // an older node would answer a read as if it did not have the new fields
+	if a.call != nil { // an older node would ignore the new fields of a read
 		needs = a.op.LevelFor(a.request)
 	}
 	if level < needs {
@@ -124,15 +123,15 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 	return a, nil
 }
 
-// logAsked has the access log say what a call asked for.
+// logAsked records the namespace in the access log.
 func (e *Executor) logAsked(ctx context.Context, namespace string) {
 	if e.router.cfg.Logged {
 		access.From(ctx).Asks(namespace)
 	}
 }
 
-// compare has the shard tell the request from others with the same id. What the caller has
-// sent must not be changed from here on.
+// compare makes the shard detect a different request with the same ID. The caller's fields must not change
+// afterward.
 func (a *admitted) compare() {
 	if a.command == nil {
 		return
@@ -140,7 +139,7 @@ func (a *admitted) compare() {
 	a.command.Compared = a.requestID() != ""
 }
 
-// requestID is empty for a request without.
+// requestID returns the request ID, or "" if there is none.
 func (a *admitted) requestID() string {
 	if req, ok := a.request.(interface{ GetRequestId() string }); ok {
 		return req.GetRequestId()
@@ -148,7 +147,7 @@ func (a *admitted) requestID() string {
 	return ""
 }
 
-// tellLimits puts into a command those of the tenant's limits that its shard has to keep to, as far as all replicas know them.
+// tellLimits adds the tenant limits that the shard enforces to the command, if all replicas support them.
 func (a *admitted) tellLimits(level uint32) {
 	if a.command == nil {
 		return
@@ -164,9 +163,8 @@ func (a *admitted) tellLimits(level uint32) {
 	}
 }
 
-// restrict puts into a command that attaches something to a lease, or ends one, which keys
-// the caller may write, and what it may touch of procedures', if that is not all: only the
-// shard knows what the lease has.
+// restrict adds the caller's permissions to a command that attaches to or revokes a lease, because only the shard
+// knows what is attached. Unrestricted permissions are omitted.
 func (a *admitted) restrict() {
 	touches := false
 	for op, part := range machine.Parts(a.op, a.request) {
@@ -187,10 +185,10 @@ func (a *admitted) restrict() {
 	}
 }
 
-// restrictSending puts into a command, or a call, that may have a schedule send, or shows what it does, which queues the
-// caller may send to, if that is not every one: only the shard knows the queue of a schedule.
+// restrictSending adds the queues that the caller may send to, unless it may send to all. Operations that trigger
+// or show a schedule need them, because only the shard knows the schedule's queue.
 func (a *admitted) restrictSending(level uint32) {
-	if !a.op.Sends { // transactions have none of these
+	if !a.op.Sends { // never set for the parts of a transaction
 		return
 	}
 	actions := tenancy.ActionQueueSend
@@ -214,8 +212,8 @@ func (a *admitted) address() {
 	}
 }
 
-// check holds a request to the tenant's limits, clears what a command does not
-// carry, and fills in how it is run.
+// check validates a request against the tenant's limits, clears the fields that commands omit, and prepares the
+// command or read.
 func (a *admitted) check() error {
 	if a.op.IsCall {
 		return a.checkCall()
@@ -230,7 +228,7 @@ func (a *admitted) check() error {
 	if err != nil {
 		return err
 	}
-	if machine.ReadOnly(a.op, a.request) { // a transaction would cost an entry of the log
+	if machine.ReadOnly(a.op, a.request) { // read-only transactions skip the log too
 		if read, ok := a.request.(interface{ GetSerializable() bool }); ok && read.GetSerializable() {
 			a.consistency = shards.Serializable
 		}
@@ -243,9 +241,9 @@ func (a *admitted) check() error {
 	return nil
 }
 
-// clearNamespace clears the name of a request's namespace, which is known by its number from here on.
+// clearNamespace clears the namespace name, because shards identify namespaces by ID.
 func clearNamespace(req Request) {
-	switch r := req.(type) { // the most frequent ones without reflection
+	switch r := req.(type) { // avoids reflection for the most frequent types
 	case *flotillav1.GetRequest:
 		r.Namespace = ""
 	case *flotillav1.PutRequest:
@@ -256,7 +254,7 @@ func clearNamespace(req Request) {
 	}
 }
 
-// checkCalled checks the operations of procedures in a transaction, fills them in, and says what level they take.
+// checkCalled validates and fills the procedure operations in a transaction, and sets its feature level.
 func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 	fills := false
 	for op := range machine.Parts(a.op, txn) {
@@ -283,14 +281,14 @@ func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 		if err := op.Check(part); err != nil {
 			return err
 		}
-		// Before it transactions had none of these.
+		// Transactions could not contain procedure operations before LevelQueues.
 		a.command.Level = max(a.command.GetLevel(), op.LevelFor(part), machine.LevelQueues)
 	}
 	return nil
 }
 
-// fence has all replicas look at a fence, or none, also while some are of a version that
-// knows no fences of such requests: see machine.LevelFences.
+// fence ensures that either all replicas check a fence or none do, even during an upgrade from a version that
+// ignores it. See machine.LevelFences.
 func (a *admitted) fence() {
 	if a.op.FenceLevel == 0 {
 		return

@@ -19,24 +19,22 @@ import (
 )
 
 const (
-	// awaitSpare is how long before a call's deadline it is answered, ready or not.
+	// awaitSpare is how long before its deadline a wait returns, ready or not.
 	awaitSpare = time.Second
-	// leaveMax is how long leaving a line may take, after which the end of the lease does
-	// it.
+	// leaveMax is the timeout for leaving a wait queue. After that, lease expiry removes the claim.
 	leaveMax = 10 * time.Second
 )
 
-// patience is for how long the caller of a Wait waits for an answer that is ready.
+// patience returns how long a Wait operation may block.
 func (a *admitted) patience() time.Duration {
 	req, ok := a.request.(interface{ GetWait() *durationpb.Duration })
-	if !ok || a.op == nil || !a.op.Waits() { // nil if it was refused
+	if !ok || a.op == nil || !a.op.Waits() { // op is nil if admission failed
 		return 0
 	}
 	return req.GetWait().AsDuration()
 }
 
-// await answers a Wait once its answer is ready, or with what there is when its caller
-// would wait no longer.
+// await returns the response to a Wait once it is ready, or the current state when the wait times out.
 func (e *Executor) await(ctx context.Context, a *admitted) (proto.Message, error) {
 	until := a.since.Add(a.patience())
 	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-awaitSpare).Before(until) {
@@ -51,8 +49,7 @@ func (e *Executor) await(ctx context.Context, a *admitted) (proto.Message, error
 	return as[proto.Message](answer, err)
 }
 
-// Await asks a wait of the shard's leader, whoever that is meanwhile, until it is answered
-// or ctx ends.
+// Await waits at the shard's leader, across leader changes, until there is a response or ctx is done.
 func (r *Router) Await(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, ns tenancy.NamespaceID, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	type result struct {
 		answer *internalv1.CallAnswer
@@ -74,11 +71,10 @@ func (r *Router) Await(ctx context.Context, shard shards.ShardID, tenant tenancy
 	}
 }
 
-// awaiting is a wait on its way, from one leader of its shard to the next. It has no
-// goroutine.
+// awaiting is a pending wait that follows its shard's leader. It uses no goroutine.
 type awaiting struct {
 	router *Router
-	ctx    context.Context //nolint:containedctx // the caller's, without its end: the caller cancels the wait
+	ctx    context.Context //nolint:containedctx // only for values; the caller uses cancel
 	wait   shards.Wait     // to be copied for each leader
 	span   trace.Span      // the caller's, nil if it is not traced
 	done   func(*internalv1.CallAnswer, error)
@@ -86,22 +82,21 @@ type awaiting struct {
 	mu      sync.Mutex
 	place   watching.Place // without Find if the caller follows the namespace itself
 	over    bool
-	present *shards.Wait // at the leader that was asked last
-	timer   *time.Timer  // until the next one is asked
+	present *shards.Wait // the current attempt
+	timer   *time.Timer  // starts the next attempt
 	asked   time.Time
 	pacer   retry.Pacer
 }
 
-// begin asks a wait, whose Done it sets. done is called once, unless cancel returned true. It
-// must not block.
+// begin starts a wait and sets its Done. done must not block. It is called once, unless cancel returns true.
 func (r *Router) begin(ctx context.Context, place watching.Place, wait shards.Wait, span trace.Span, done func(*internalv1.CallAnswer, error)) *awaiting {
-	wait.Since = time.Now() // which keeps his place at the next leader
+	wait.Since = time.Now() // preserves the position across leader changes
 	a := &awaiting{router: r, ctx: context.WithoutCancel(ctx), place: place, wait: wait, span: span, done: done}
 	a.ask()
 	return a
 }
 
-// ask asks who leads now.
+// ask sends the wait to the current leader.
 func (a *awaiting) ask() {
 	a.mu.Lock()
 	place := a.place
@@ -147,7 +142,7 @@ func (a *awaiting) answered(node string, answer *internalv1.CallAnswer, err erro
 	}
 	if next != retry.Done {
 		if time.Since(a.asked) > retry.PauseMax {
-			a.pacer = retry.Pacer{} // it is another trouble than the last one
+			a.pacer = retry.Pacer{} // a new failure resets the backoff
 		}
 		a.present, a.timer = nil, time.AfterFunc(a.pacer.Pause(next), a.ask)
 		a.mu.Unlock()
@@ -158,7 +153,7 @@ func (a *awaiting) answered(node string, answer *internalv1.CallAnswer, err erro
 	a.done(answer, err)
 }
 
-// cancel ends the wait. It returns false if done was called, or will be.
+// cancel cancels the wait. It returns false if done was or will be called.
 func (a *awaiting) cancel() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -170,12 +165,12 @@ func (a *awaiting) cancel() bool {
 		a.timer.Stop()
 	}
 	if a.present != nil {
-		a.present.Cancel() // if its answer is on its way, nobody takes it
+		a.present.Cancel() // a response in flight is discarded
 	}
 	return true
 }
 
-// askWait asks a node, once. An error says that it was refused.
+// askWait sends a wait to a node once. An error means that it was rejected.
 func (r *Router) askWait(node string, shard shards.ShardID, wait *shards.Wait, span trace.Span) error {
 	switch node {
 	case r.cfg.NodeID:
@@ -187,8 +182,7 @@ func (r *Router) askWait(node string, shard shards.ShardID, wait *shards.Wait, s
 	}
 }
 
-// poll does a write again that has found nothing, whenever it may find something, for as long as its
-// caller waits.
+// poll repeats a write that found nothing each time it might succeed, until the caller's wait is over.
 func (e *Executor) poll(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
 	await := a.op.Poll(a.request, answer)
 	if await == nil {
@@ -197,7 +191,7 @@ func (e *Executor) poll(ctx context.Context, a *admitted, answer proto.Message) 
 	patient, _ := a.request.(interface{ GetWait() *durationpb.Duration })
 	until := a.since.Add(patient.GetWait().AsDuration())
 	for await != nil && time.Until(until) > 0 {
-		waiting, cancel := context.WithDeadline(ctx, until.Add(awaitSpare)) // until then, see await
+		waiting, cancel := context.WithDeadline(ctx, until.Add(awaitSpare)) // await subtracts awaitSpare
 		_, err := e.ask(waiting, await)
 		cancel()
 		if err != nil {
@@ -212,9 +206,8 @@ func (e *Executor) poll(ctx context.Context, a *admitted, answer proto.Message) 
 	return answer, nil
 }
 
-// standInLine has the caller of a write wait, if its answer says that there is something to
-// wait for and the caller would. One who waits no longer leaves the line; but one who was
-// cut off and can come again, under a request id, keeps his place until his lease ends.
+// standInLine blocks a write that joined a wait queue, if the caller asked to wait. A caller that gives up leaves
+// the queue. A disconnected caller with a request ID can retry, so it keeps its position until its lease expires.
 func (e *Executor) standInLine(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
 	wait, await, leave, late := a.op.Queue(a.request, answer)
 	if await == nil || wait <= 0 {
@@ -232,7 +225,7 @@ func (e *Executor) standInLine(ctx context.Context, a *admitted, answer proto.Me
 	}
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
 	defer cancel()
-	_, _ = e.ask(leaving, leave) // if that fails the end of the lease does it
+	_, _ = e.ask(leaving, leave) // otherwise, lease expiry removes the claim
 	return nil, err
 }
 
@@ -244,7 +237,7 @@ func (a *admitted) lostAccess(ctx context.Context) bool {
 	return errors.Is(cause, tenancy.ErrTenantSuspended) || errors.Is(cause, tenancy.ErrUnauthenticated) && !renewable
 }
 
-// ask runs a request that an operation has made.
+// ask runs a follow-up request that an operation generated.
 func (e *Executor) ask(ctx context.Context, made proto.Message) (proto.Message, error) {
 	req, _ := made.(Request)
 	return e.do(ctx, req)

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// checkCall is check for the operations of procedures: the table says all of them.
+// checkCall is check for procedure operations, which the operation table fully describes.
 func (a *admitted) checkCall() error {
 	if err := machine.CheckRequestID(a.request); err != nil {
 		return err
@@ -61,12 +61,12 @@ func senderOf(p *tenancy.Principal) func() string {
 	}
 }
 
-// filling is what requests are filled in with.
+// filling returns the values that Op.Fill needs.
 func (a *admitted) filling() procedure.Filling {
 	return procedure.Filling{Now: time.Now(), Caller: a.principal.Actor}
 }
 
-// rememberCall is remember for the operations of procedures.
+// rememberCall is remember for procedure operations.
 func (a *admitted) rememberCall() error {
 	call, err := a.op.Call(a.request)
 	if err != nil {
@@ -75,7 +75,7 @@ func (a *admitted) rememberCall() error {
 	return a.remember(call)
 }
 
-// remember notes what identifies a request, before anything is filled in.
+// remember hashes the request before the gateway fills in any fields.
 func (a *admitted) remember(request proto.Message) error {
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(request)
 	if err != nil {
@@ -86,8 +86,8 @@ func (a *admitted) remember(request proto.Message) error {
 	return nil
 }
 
-// judge judges an operation, or those in a transaction: see procedure.Declaration. What is refused may
-// have been allowed, and done, when it was sent first: so it is sent, to be answered only then.
+// judge runs Op.Preflight for an operation or each part of a transaction. A rejected request may be a retry of
+// one that was applied, so it is still sent, but only to fetch the stored response.
 func (e *Executor) judge(ctx context.Context, a *admitted) error {
 	judged, err := false, error(nil)
 	for op, part := range machine.Parts(a.op, a.request) {
@@ -114,12 +114,12 @@ func (e *Executor) judge(ctx context.Context, a *admitted) error {
 	return nil
 }
 
-// judgement is that a request was refused by what it was judged by, and not for want of a shard or a turn.
+// judgement is a rejection by Op.Preflight itself, as opposed to a failure to run it.
 type judgement struct{ error }
 
 func (j judgement) Unwrap() error { return j.error }
 
-// judges reports whether a request takes a judgement, which may last.
+// judges reports whether a request has a preflight step, which may be slow.
 func judges(op *procedure.Op, req proto.Message) bool {
 	for op := range machine.Parts(op, req) {
 		if op != nil && op.Judge != nil {
@@ -129,10 +129,9 @@ func judges(op *procedure.Op, req proto.Message) bool {
 	return false
 }
 
-// judgeOne judges one request. What it asks for is not shown to the caller, who need not be allowed to
-// read it.
+// judgeOne checks one request. The caller does not see the data that it reads, and needs no access to it.
 func (e *Executor) judgeOne(ctx context.Context, a *admitted, op *procedure.Op, req proto.Message) (err error) {
-	defer intercept.Recovered(&err) // parsers of others
+	defer intercept.Recovered(&err) // third-party parsers may panic
 	ctx, cancel := retry.Within(ctx, retry.TimeoutDefault)
 	defer cancel()
 	var answer proto.Message
@@ -148,7 +147,7 @@ func (e *Executor) judgeOne(ctx context.Context, a *admitted, op *procedure.Op, 
 		return err
 	}
 	defer e.judging.End(a.tenant)
-	if err := ctx.Err(); err != nil { // its caller has left
+	if err := ctx.Err(); err != nil { // the client disconnected
 		return fmt.Errorf("judge a request: %w", err)
 	}
 	if err := op.Judge(req, answer); err != nil {
@@ -162,7 +161,7 @@ func (e *Executor) judgeOne(ctx context.Context, a *admitted, op *procedure.Op, 
 	return nil
 }
 
-// askFor answers a question of the gateway's own.
+// askFor runs a read on the gateway's own behalf.
 func (e *Executor) askFor(ctx context.Context, a *admitted, question proto.Message) (proto.Message, error) {
 	asked := machine.OpOf(question)
 	call, err := asked.Call(question)
@@ -181,7 +180,7 @@ func (e *Executor) askFor(ctx context.Context, a *admitted, question proto.Messa
 	return asked.Answer(told)
 }
 
-// opened is the answer as the caller gets it.
+// opened decodes and redacts a response for the caller.
 func (a *admitted) opened(response proto.Message, err error) (proto.Message, error) {
 	if _, done := errors.AsType[*machine.AlreadyAppliedError](err); a.refused != nil && mvcc.IsRefusal(err) && !done {
 		return nil, a.refused

@@ -1,5 +1,4 @@
-// Package route brings requests to the shard that owns their namespace: it
-// admits them (who asks, which namespace, what is allowed, which limits hold),
-// turns mutations into commands and answers reads from the shard's state. All
-// front doors share it: Connect, plain HTTP, batches and pipelines.
+// Package route runs requests on the shard that owns their namespace. [Executor] checks limits and permissions,
+// and converts writes to commands and reads to queries. [Router] sends them to a replica. All protocols use this
+// package, for single calls, batches and pipelines.
 package route

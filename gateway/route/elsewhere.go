@@ -7,15 +7,14 @@ import (
 )
 
 const (
-	// tellElsewhereAgain is how often it is told at most where the operations of a
-	// namespace go: one who was told may have forgotten it.
+	// tellElsewhereAgain is the minimum interval between identical leader hints, which clients may forget.
 	tellElsewhereAgain = time.Second
-	// ledElsewhereMax bounds what is remembered of that.
+	// ledElsewhereMax limits the remembered hints.
 	ledElsewhereMax = 1024
 )
 
-// ledElsewhere is what was told of namespaces that other nodes lead. The zero value is
-// ready for use; not safe for concurrent use.
+// ledElsewhere records the hints sent for namespaces that other nodes lead. The zero value is ready to use. It is
+// not safe for concurrent use.
 type ledElsewhere map[tenancy.NamespaceID]toldLeader
 
 type toldLeader struct {
@@ -23,8 +22,7 @@ type toldLeader struct {
 	at   time.Time
 }
 
-// isNews reports whether a node that leads a namespace is to be told, and takes it as
-// told.
+// isNews reports whether a hint is due, and records it as sent.
 func (l *ledElsewhere) isNews(ns tenancy.NamespaceID, node string, now time.Time) bool {
 	last, ok := (*l)[ns]
 	if ok && last.node == node && now.Sub(last.at) < tellElsewhereAgain {
@@ -34,7 +32,7 @@ func (l *ledElsewhere) isNews(ns tenancy.NamespaceID, node string, now time.Time
 		*l = make(ledElsewhere)
 	}
 	if !ok && len(*l) >= ledElsewhereMax {
-		for other := range *l { // whichever comes: that one may be told too soon
+		for other := range *l { // evicts any entry; at worst its hint is repeated early
 			delete(*l, other)
 			break
 		}
@@ -43,7 +41,7 @@ func (l *ledElsewhere) isNews(ns tenancy.NamespaceID, node string, now time.Time
 	return true
 }
 
-// tellElsewhere tells who leads an operation's namespace, if it is another node.
+// tellElsewhere reports the leader of an operation's namespace, if that is another node.
 func (p *Pipeline) tellElsewhere(op *operation) {
 	router := p.exec.router
 	node := op.node

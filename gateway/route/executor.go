@@ -22,33 +22,32 @@ import (
 // Catalog finds namespaces.
 type Catalog interface {
 	Route(ctx context.Context, tenant tenancy.TenantID, name string) (catalog.Route, error)
-	// Forget has the next Route find the namespace anew, whose shard has refused a route. It may take a moment.
+	// Forget invalidates a route that a shard rejected, so that Route looks it up again. It may block briefly.
 	Forget(tenant tenancy.TenantID, name string, refused catalog.Route)
-	// Note has the audit log tell what was done.
+	// Note writes an audit log entry.
 	Note(ctx context.Context, tenant tenancy.TenantRef, subject, detail string) error
 }
 
-// Executor admits and runs the operations of all tenants. The principal is taken from the
-// context of each call. Requests become its own: their `namespace` is cleared.
+// Executor admits and runs the operations of all tenants, for the principal in each call's context. It takes
+// ownership of requests, and clears their `namespace`.
 type Executor struct {
 	router   *Router
 	catalog  Catalog
 	meter    *meter.Meter
 	renewals renewals
-	// judging are the turns of requests that take a gateway long to judge, such as documents with
-	// schemas: one at a time, and the tenants one after the other.
+	// judging runs slow checks, such as schema validation, one at a time and round-robin by tenant.
 	judging *turns.Turns
 }
 
-// NewExecutor makes a KV whose operations are admitted and counted by a meter; nil admits everything and counts nothing.
+// NewExecutor returns an Executor. If m is nil, operations are neither rate-limited nor metered.
 func NewExecutor(router *Router, catalog Catalog, m *meter.Meter) *Executor {
 	return &Executor{router: router, catalog: catalog, meter: m, judging: turns.New(1)}
 }
 
-// Meter is what admits and counts; nil if nothing does.
+// Meter returns the meter, which may be nil.
 func (e *Executor) Meter() *meter.Meter { return e.meter }
 
-// CheckActions refuses permissions that not every node knows: some nodes would let nobody in with them.
+// CheckActions rejects permissions that older nodes do not know, because those nodes would reject the credential.
 func (e *Executor) CheckActions(permissions tenancy.Permissions) error {
 	level := e.router.cfg.Level()
 	for _, p := range permissions {
@@ -74,7 +73,7 @@ func Do[A proto.Message](ctx context.Context, e *Executor, req Request) (A, erro
 	return as[A](response, err)
 }
 
-// as is an answer whose type is known.
+// as asserts the type of a response.
 func as[A proto.Message](response proto.Message, err error) (A, error) {
 	answer, ok := response.(A)
 	if err == nil && !ok {
@@ -87,7 +86,7 @@ func (e *Executor) do(ctx context.Context, req Request) (proto.Message, error) {
 	return e.doCounted(ctx, req, 1)
 }
 
-// doCounted runs a request that stands for several of a caller.
+// doCounted runs a request that counts as several toward the rate limit.
 func (e *Executor) doCounted(ctx context.Context, req Request, requests int) (proto.Message, error) {
 	a, response, err := e.doOnce(ctx, req, requests)
 	if err != nil || !a.op.IsCall {
@@ -99,7 +98,7 @@ func (e *Executor) doCounted(ctx context.Context, req Request, requests int) (pr
 	return e.standInLine(ctx, a, response)
 }
 
-// doOnce runs a request, and waits for nothing.
+// doOnce runs a request without polling or waiting in a queue.
 func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admitted, proto.Message, error) {
 	came := shards.Now()
 	a, err := e.admit(ctx, machine.OpOf(req), req, requests, (*meter.Meter).Admit)
@@ -114,7 +113,7 @@ func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admi
 	response, err := e.perform(ctx, &a)
 	response, err = e.finish(ctx, &a, response, err, shards.Now())
 	if _, again := errors.AsType[*machine.AlreadyAppliedError](err); again {
-		err = cmp.Or(e.note(ctx, &a, nil), err) // the first attempt may have failed to
+		err = cmp.Or(e.note(ctx, &a, nil), err) // the first attempt may not have been audited
 	}
 	if err == nil {
 		err = e.note(ctx, &a, response)
@@ -143,9 +142,8 @@ func (e *Executor) finish(ctx context.Context, a *admitted, response proto.Messa
 	return response, nil
 }
 
-// note has the audit log tell what an operation did; the response is nil if it was too large to
-// be kept for this retry. The caller tries again if it cannot: that does nothing twice, and is
-// noted then.
+// note writes an operation's audit log entry. The response is nil for a retry whose original response was too
+// large to store. If the write fails, the caller's retry adds the entry without repeating the operation.
 func (e *Executor) note(ctx context.Context, a *admitted, response proto.Message) error {
 	if a.op.Audit == nil {
 		return nil
@@ -155,7 +153,7 @@ func (e *Executor) note(ctx context.Context, a *admitted, response proto.Message
 	if subject == "" || !ok {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retry.TimeoutDefault) // whoever leaves now has done it all the same
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retry.TimeoutDefault) // audit even if the client disconnects
 	defer cancel()
 	if err := e.catalog.Note(ctx, principal.Ref(), subject, a.namespace+": "+detail); err != nil {
 		return fmt.Errorf("%w: it is done, and not in the audit log: %w", shards.ErrOutcomeUnknown, err)
@@ -163,7 +161,7 @@ func (e *Executor) note(ctx context.Context, a *admitted, response proto.Message
 	return nil
 }
 
-// perform runs an admitted request, and finds its route anew as often as need be.
+// perform runs an admitted request, and refreshes its route as needed.
 func (e *Executor) perform(ctx context.Context, a *admitted) (proto.Message, error) {
 	a.since = time.Now()
 	a.timing.begin(shards.Now())
@@ -172,7 +170,7 @@ func (e *Executor) perform(ctx context.Context, a *admitted) (proto.Message, err
 	return e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) { return e.run(ctx, a) })
 }
 
-// run runs an admitted request where its route says.
+// run runs an admitted request on its current route.
 func (e *Executor) run(ctx context.Context, a *admitted) (proto.Message, error) {
 	part, run := "read", e.query
 	keepAlive, renews := a.request.(*flotillav1.KeepAliveRequest)
@@ -209,7 +207,7 @@ func (e *Executor) propose(ctx context.Context, a *admitted) (proto.Message, err
 	return e.router.propose(ctx, a.route.Shard, a.tenant, a.command, &a.timing)
 }
 
-// query is an admitted read as its shard understands it.
+// query converts an admitted read to a shard query.
 func (a *admitted) query() shards.Query {
 	q := shards.Query{
 		Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: a.request, KeysMax: a.limits.RangeKeysMax, BytesMax: a.limits.RequestBytesMax,

@@ -14,21 +14,20 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// chooseLease chooses the id of a lease that is to be granted, if its caller has not. It
-// is done here and not by the machine, which has no chance in it. Two of them meet once in
-// many lifetimes; then one is refused.
+// chooseLease picks a random ID for a new lease if the caller gave none, which the deterministic state machine
+// cannot do. In the unlikely event of a collision, the grant is rejected.
 func (a *admitted) chooseLease() {
 	grant := a.command.GetGrantLease()
 	switch {
 	case grant == nil || grant.GetRequest().GetId() != 0:
-	case a.command.GetCompared(): // a retry gets another one
+	case a.command.GetCompared(): // kept outside the request, because a retry gets another ID
 		grant.Id = randomLeaseID()
 	default:
 		grant.Request.Id = randomLeaseID()
 	}
 }
 
-// randomLeaseID is greater than 0.
+// randomLeaseID returns a positive ID.
 func randomLeaseID() int64 {
 	for {
 		var b [8]byte
@@ -39,15 +38,14 @@ func randomLeaseID() int64 {
 	}
 }
 
-// KeepAliveEach renews leases that the caller has named in a request each. Each of them
-// counts as a request.
+// KeepAliveEach renews several leases, and counts each as a separate request.
 func (e *Executor) KeepAliveEach(ctx context.Context, req *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
 	response, err := e.doCounted(ctx, req, len(req.GetIds()))
 	return as[*flotillav1.KeepAliveResponse](response, err)
 }
 
-// Leases reads all leases of a namespace from one state of its shard: their ids
-// and the TTLs that they were granted. It costs 16 bytes for each.
+// Leases returns the IDs and granted TTLs of a namespace's leases from one consistent view. It uses 16 bytes per
+// lease.
 func (e *Executor) Leases(ctx context.Context, namespace string) (*internalv1.LeaseTTLsResponse, error) {
 	req := &flotillav1.ListLeasesRequest{Namespace: namespace}
 	a, err := e.admit(ctx, machine.OpOf(req), req, 1, (*meter.Meter).Admit)

@@ -16,30 +16,27 @@ import (
 )
 
 const (
-	// renewalTimeout is how long a command that renews leases may take.
+	// renewalTimeout is the timeout of a renewal command.
 	renewalTimeout = 10 * time.Second
-	// renewalsWaitingMax bounds the leases of one namespace that wait to be
-	// renewed; those who bring more are refused.
+	// renewalsWaitingMax limits the queued lease renewals per namespace. Further renewals are rejected.
 	renewalsWaitingMax = 1_000_000
 )
 
-// renewals gathers concurrent renewals of a namespace's leases: while one
-// command is on its way the others wait for the next, so thousands of callers
-// that renew a lease each cost an entry now and then, and a lone one never
-// waits for company. It knows only namespaces with renewals on their way.
+// renewals batches concurrent lease renewals by namespace. While one command is in flight, new renewals wait for
+// the next. Thousands of callers therefore need few log entries, and a single caller never waits. Only namespaces
+// with pending renewals use memory.
 type renewals struct {
 	mu   sync.Mutex
 	byNS map[tenancy.NamespaceID]*renewalLine
 }
 
-// renewalLine is the renewals of one namespace that wait while a command is on
-// its way.
+// renewalLine holds a namespace's renewals while a command is in flight.
 type renewalLine struct {
 	waiting []*renewal
 	ids     int // in waiting
 }
 
-// renewal is one caller's.
+// renewal is one caller's request.
 type renewal struct {
 	ids   []int64
 	route catalog.Route
@@ -57,7 +54,7 @@ func (e *Executor) keepAlive(ctx context.Context, a *admitted, req *flotillav1.K
 		return nil, err
 	}
 	if first {
-		// The others' renewals must not end with this caller.
+		// Canceling this caller must not cancel the other renewals.
 		go e.renew(context.WithoutCancel(ctx), a.tenant, []*renewal{r})
 	}
 	select {
@@ -68,8 +65,7 @@ func (e *Executor) keepAlive(ctx context.Context, a *admitted, req *flotillav1.K
 	}
 }
 
-// join puts a renewal in its namespace's line. first is true if no command is
-// on its way: the renewal is not in line then, and the caller must run it.
+// join queues a renewal. If no command is in flight, it returns true instead, and the caller must run it.
 func (rs *renewals) join(r *renewal) (first bool, err error) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -89,8 +85,7 @@ func (rs *renewals) join(r *renewal) (first bool, err error) {
 	return false, nil
 }
 
-// next takes the renewals of the next command: as many as it holds. There are
-// none when the line is empty, which then is forgotten.
+// next dequeues as many renewals as fit in one command. If the queue is empty, it is deleted.
 func (rs *renewals) next(ns tenancy.NamespaceID) []*renewal {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -109,8 +104,7 @@ func (rs *renewals) next(ns tenancy.NamespaceID) []*renewal {
 	return taken
 }
 
-// renew runs one command after the other until none of the namespace's callers
-// wait.
+// renew runs commands until the namespace's queue is empty.
 func (e *Executor) renew(ctx context.Context, tenant tenancy.TenantID, callers []*renewal) {
 	ns := callers[0].route.Namespace
 	for ; len(callers) > 0; callers = e.renewals.next(ns) {
@@ -130,7 +124,7 @@ func (e *Executor) renew(ctx context.Context, tenant tenancy.TenantID, callers [
 }
 
 func (e *Executor) renewOnce(ctx context.Context, tenant tenancy.TenantID, callers []*renewal) (_ *flotillav1.KeepAliveResponse, err error) {
-	defer intercept.Recovered(&err) // it runs on no caller's goroutine
+	defer intercept.Recovered(&err) // this is not the call's goroutine
 	ids := callers[0].ids
 	if len(callers) > 1 {
 		ids = nil

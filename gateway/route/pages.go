@@ -19,11 +19,9 @@ func (e *Executor) RangeStream(ctx context.Context, req *flotillav1.RangeRequest
 	return e.Pages(ctx, req, send)
 }
 
-// Pages reads a range in key order, or counts it, at one revision: page by
-// page until the range or its limit ends. The request is changed. A compaction
-// may drop the revision between two pages, which ends them with
-// *mvcc.CompactedError. All of them are one request; after the first they come no
-// faster than the tenant's bytes.
+// Pages reads or counts a range in key order at one revision, until the range or its limit ends. It modifies req.
+// If the revision is compacted between pages, it returns *mvcc.CompactedError. All pages count as one request,
+// and those after the first are paced by the tenant's byte rate.
 func (e *Executor) Pages(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
 	ctx, _ = meter.WithCall(ctx)
 	for first := true; ; first = false {
@@ -49,7 +47,7 @@ func (e *Executor) Pages(ctx context.Context, req *flotillav1.RangeRequest, send
 	}
 }
 
-// pace waits until the caller's tenant owes no bytes.
+// pace waits until the tenant is within its byte rate.
 func (e *Executor) pace(ctx context.Context) error {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
@@ -58,8 +56,7 @@ func (e *Executor) pace(ctx context.Context) error {
 	return e.meter.Pace(ctx, principal)
 }
 
-// continueAt moves a range on to what is left of it, at the revision of its
-// first part.
+// continueAt advances a range to its next page, at the revision of the first.
 func continueAt(req *flotillav1.RangeRequest, next []byte, revision uint64) {
 	if req.GetKeys() == nil {
 		req.Keys = &flotillav1.KeyRange{}

@@ -23,18 +23,17 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// A Pipeline runs independent operations side by side, as one connection or
-// batch sends them. Single-key operations keep their order per key; nothing
-// else is promised. Each operation is answered exactly once.
+// Pipeline runs the operations of one stream or batch concurrently. The only ordering guarantee is that
+// single-key operations on the same key run in order. Each operation gets exactly one response.
 type Pipeline struct {
 	exec    *Executor
 	timeout time.Duration
 	emit    func(*flotillav1.Operation, proto.Message, error)
 	room    func(context.Context) error
-	// elsewhere is Elsewhere's.
+	// elsewhere is set by Elsewhere.
 	elsewhere func(namespace, node string)
 	traceEach bool
-	// reading holds a token for each group of reads that is being read.
+	// reading is a semaphore for running read groups.
 	reading chan struct{}
 
 	gathered *gather.Gatherer[readGroup, *operation]
@@ -43,19 +42,16 @@ type Pipeline struct {
 	order *order
 	led   ledElsewhere
 
-	// rerouting is held while a route is found anew: one look-up serves all that need it.
+	// rerouting is held during a route refresh, so that operations share one lookup.
 	rerouting waitlock.Mutex
 	running   sync.WaitGroup
 }
 
-// NewPipeline makes a pipeline whose answers go to emit, with a response or an
-// error. Emit is called from several goroutines, also such that others wait
-// for: it must not block. An operation that takes longer than the timeout is
-// answered with an error.
+// NewPipeline returns a pipeline that passes each response or error to emit. emit runs on several goroutines,
+// including shared ones, so it must not block. Operations that exceed the timeout fail.
 //
-// A few bytes may ask for many, so room is called before each read: it returns
-// once there is room for one more answer, or why there will be none. Besides
-// what it lets through, readsMax answers may be on their way.
+// A small request can have a large response, so awaitCapacity is called before each read. It must block until
+// another response fits, or return an error. Up to readsMax further responses may be in flight.
 func (e *Executor) NewPipeline(
 	timeout time.Duration, emit func(*flotillav1.Operation, proto.Message, error), room func(context.Context) error,
 ) *Pipeline {
@@ -65,24 +61,21 @@ func (e *Executor) NewPipeline(
 	}
 }
 
-// Elsewhere has tell called when operations on a namespace were brought to another
-// node, which leads its shard: at most once a second for each node and namespace. Like
-// emit it must not block. It is to be called before Start.
+// Elsewhere registers a callback for namespaces that another node leads. It runs at most once per second for each
+// node and namespace, and must not block. Call Elsewhere before Start.
 func (p *Pipeline) Elsewhere(tell func(namespace, node string)) { p.elsewhere = tell }
 
 const (
-	// readsMax bounds the groups of a pipeline that read at the same time.
+	// readsMax limits a pipeline's concurrent read groups.
 	readsMax = 8
-	// gatheredReadersMax is how many groups of single-key reads of one shard are
-	// on their way at the same time. While they are, further reads gather: a
-	// large group shares a round of Raft and an iterator, and goes through the
-	// key space once.
+	// gatheredReadersMax limits the concurrent groups of single-key reads per shard. Further reads are batched
+	// meanwhile. A group shares one Raft round trip, one iterator and one pass over the key space.
 	gatheredReadersMax = 2
-	// gatheredMax is the most reads of one group.
+	// gatheredMax is the maximum number of reads in a group.
 	gatheredMax = 2048
 )
 
-// operation is one operation on its way.
+// operation is one pending operation.
 type operation struct {
 	admitted
 	source   *flotillav1.Operation
@@ -92,30 +85,28 @@ type operation struct {
 	pacer   retry.Pacer
 	refusal error // of the last attempt
 
-	span trace.Span // nil if nobody traces it
+	span trace.Span // nil unless sampled
 
-	// What follows is of writes. node is where it is brought, and encoded what is.
+	// The following fields are for writes. node is the target, and encoded is the command.
 	node    string
 	encoded []byte
 	next    retry.Next // after the last attempt
 
-	// place and again are the order's: its place among all operations, and whether
-	// it was refused before.
+	// order maintains these: the operation's sequence number, and whether it was rejected before.
 	place uint64
 	again bool
 }
 
 func (op *operation) isWrite() bool { return op.command != nil }
 
-// Start brings operations on their way; answers come later. It must not be
-// called any more once Wait was.
+// Start starts operations without waiting for their results. It must not be called after Wait.
 func (p *Pipeline) Start(ctx context.Context, sources []*flotillav1.Operation) {
 	ready := make([]*operation, 0, len(sources))
 	now := shards.Now()
 	for _, source := range sources {
 		op := &operation{source: source}
 		err := op.open()
-		if err == nil && judges(op.op, op.request) { // others must not wait for that
+		if err == nil && judges(op.op, op.request) { // must not delay other operations
 			p.running.Go(func() {
 				if p.startOne(ctx, op, now, nil) {
 					p.run(ctx, []*operation{op})
@@ -130,7 +121,7 @@ func (p *Pipeline) Start(ctx context.Context, sources []*flotillav1.Operation) {
 	p.run(ctx, ready)
 }
 
-// startOne reports whether an operation may run now. Else it was refused, as it is for err, or waits for others of its key.
+// startOne reports whether an operation can run now. Otherwise it was rejected, or waits for others on its key.
 func (p *Pipeline) startOne(ctx context.Context, op *operation, came shards.Moment, err error) bool {
 	span := p.trace(ctx, op.source)
 	if err == nil {
@@ -150,10 +141,10 @@ func (p *Pipeline) startOne(ctx context.Context, op *operation, came shards.Mome
 	return p.begin(op)
 }
 
-// Wait returns when every operation that was started is answered.
+// Wait returns when every started operation has its response.
 func (p *Pipeline) Wait() { p.running.Wait() }
 
-// begin reports whether the operation may run now, or waits for others of its key.
+// begin reports whether the operation can run now, or must wait for others on its key.
 func (p *Pipeline) begin(op *operation) bool {
 	if op.orderKey.key == "" {
 		return true
@@ -164,7 +155,7 @@ func (p *Pipeline) begin(op *operation) bool {
 }
 
 func (p *Pipeline) admit(ctx context.Context, op *operation) (err error) {
-	defer intercept.Recovered(&err) // it may run on no caller's goroutine
+	defer intercept.Recovered(&err) // this may not be the call's goroutine
 	key := op.op.Key(op.request)
 	a, err := p.exec.admit(ctx, op.op, op.request, 1, (*meter.Meter).AdmitEach)
 	if err != nil {
@@ -181,13 +172,13 @@ func Reads(source *flotillav1.Operation) bool {
 	return op.open() == nil && machine.ReadOnly(op.op, op.request)
 }
 
-// open finds the request of an operation and its row.
+// open extracts the request and finds its row in the operation table.
 func (op *operation) open() error {
 	var request proto.Message
 	switch o := op.source.GetOperation().(type) {
 	case nil:
 		return &mvcc.InvalidError{Field: "operation", Message: "one of get, range, put, delete, txn and call must be set"}
-	case *flotillav1.Operation_Get: // the most frequent ones without reflection
+	case *flotillav1.Operation_Get: // avoids reflection for the most frequent types
 		request = o.Get
 	case *flotillav1.Operation_Put:
 		request = o.Put
@@ -201,7 +192,7 @@ func (op *operation) open() error {
 	return nil
 }
 
-// openCall is open for an operation that has no member of its own.
+// openCall is open for a request that is wrapped in an Any.
 func (op *operation) openCall(call *anypb.Any) error {
 	message, err := call.UnmarshalNew()
 	if err != nil {
@@ -219,9 +210,8 @@ func (op *operation) openCall(call *anypb.Any) error {
 	return nil
 }
 
-// run brings operations on their way: writes into their shards' lines, reads of
-// single keys to those of their shard, and ranges on a goroutine of their own,
-// so that nothing waits for them.
+// run dispatches operations. Writes go to their shard's queue, and single-key reads are batched by shard. Each
+// range gets its own goroutine, so that it delays nothing else.
 func (p *Pipeline) run(ctx context.Context, ops []*operation) {
 	now, deadline := shards.Now(), time.Now().Add(p.timeout)
 	for _, op := range ops {
@@ -231,7 +221,7 @@ func (p *Pipeline) run(ctx context.Context, ops []*operation) {
 	p.attempt(ctx, ops)
 }
 
-// attempt is run for operations that have their deadline.
+// attempt is run for operations whose deadline is already set.
 func (p *Pipeline) attempt(ctx context.Context, ops []*operation) {
 	var reads map[readGroup][]*operation
 	for _, op := range ops {
@@ -270,8 +260,7 @@ func (p *Pipeline) submit(ctx context.Context, op *operation) {
 	}
 }
 
-// answered takes the outcome of an attempt. One that was refused, and may be tried
-// again, is, when those that run of its key are answered.
+// answered handles the result of an attempt. A retry waits for the running operations on the same key.
 func (p *Pipeline) answered(ctx context.Context, op *operation, r machine.Result) {
 	op.refusal, op.next = r.Err, p.exec.router.afterAttempt(op.route.Shard, op.command, &op.timing, r.Err)
 	if op.next == retry.Done && !retry.OldRoute(r.Err) {
@@ -288,15 +277,14 @@ func (p *Pipeline) answered(ctx context.Context, op *operation, r machine.Result
 	p.release(ctx, next)
 }
 
-// again brings operations of one key, or a single one, on their way once more, in their
-// order: at once to where they are said to belong, else after a pause.
+// again retries one operation, or several on the same key in order. It backs off unless there is a new target.
 func (p *Pipeline) again(ctx context.Context, ops []*operation) {
 	first := ops[0]
 	if !slices.ContainsFunc(ops, func(op *operation) bool { return retry.OldRoute(op.refusal) }) {
 		time.AfterFunc(first.pacer.Pause(first.next), func() { p.repeat(ctx, ops) })
 		return
 	}
-	go func() { // those who answer must not wait for the catalog
+	go func() { // result callbacks must not block on the catalog
 		next, err := p.reroute(ctx, ops)
 		if err != nil {
 			for _, op := range ops {
@@ -308,7 +296,7 @@ func (p *Pipeline) again(ctx context.Context, ops []*operation) {
 	}()
 }
 
-// reroute finds the route of operations on one namespace anew, and tells when to ask there.
+// reroute refreshes the route of operations on one namespace, and returns when to retry.
 func (p *Pipeline) reroute(ctx context.Context, ops []*operation) (next retry.Next, err error) {
 	ctx, cancel := context.WithDeadline(ctx, ops[0].deadline)
 	defer cancel()
@@ -324,7 +312,7 @@ func (p *Pipeline) reroute(ctx context.Context, ops []*operation) (next retry.Ne
 	return next, nil
 }
 
-// repeat is the next attempt of operations, for which there has to be time.
+// repeat makes the next attempt for each operation whose deadline has not passed.
 func (p *Pipeline) repeat(ctx context.Context, ops []*operation) {
 	node := ""
 	if ops[0].isWrite() {
@@ -341,7 +329,7 @@ func (p *Pipeline) repeat(ctx context.Context, ops []*operation) {
 	}
 }
 
-// finish answers an operation and runs those that waited for it.
+// finish emits an operation's result and runs the operations that waited for it.
 func (p *Pipeline) finish(ctx context.Context, op *operation, response proto.Message, err error) {
 	now := shards.Now()
 	response, err = p.exec.finish(ctx, &op.admitted, response, err, now)
@@ -360,7 +348,7 @@ func (p *Pipeline) finish(ctx context.Context, op *operation, response proto.Mes
 	p.running.Done()
 }
 
-// count counts an operation that was answered. An empty one is none: it is how clients ask whether they are heard.
+// count records a completed operation. Empty operations are client heartbeats, and are not counted.
 func (p *Pipeline) count(ctx context.Context, op *operation, took time.Duration, err error) {
 	if op.source.GetOperation() == nil {
 		return
@@ -371,7 +359,7 @@ func (p *Pipeline) count(ctx context.Context, op *operation, took time.Duration,
 	}
 }
 
-// release runs what waited for others of its key.
+// release runs the operations that waited for others on their key.
 func (p *Pipeline) release(ctx context.Context, next released) {
 	for {
 		for _, op := range next.dropped {

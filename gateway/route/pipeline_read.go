@@ -13,20 +13,19 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// readGroup is what reads must have in common to share a state.
+// readGroup identifies reads that can share a view of the store.
 type readGroup struct {
 	shard       shards.ShardID
 	consistency shards.Consistency
 }
 
 func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) {
-	// Operations that waited for these go on with ctx: they may take longer.
+	// Operations queued behind these use ctx, because their deadlines may be later.
 	reading, cancel := context.WithDeadline(ctx, slices.MinFunc(ops, func(a, b *operation) int {
 		return a.deadline.Compare(b.deadline)
 	}).deadline)
 	defer cancel()
-	// In the order of the key space each look-up goes on from where the one
-	// before it ended.
+	// In key order, each lookup continues from the previous one.
 	slices.SortFunc(ops, func(a, b *operation) int {
 		return cmp.Or(cmp.Compare(a.route.Namespace, b.route.Namespace), cmp.Compare(a.orderKey.key, b.orderKey.key))
 	})
@@ -55,7 +54,7 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 	}
 }
 
-// answeredRead takes the outcome of a read. The router has tried again whatever else may be.
+// answeredRead handles the result of a read. The router has already retried everything except a stale route.
 func (p *Pipeline) answeredRead(ctx context.Context, op *operation, response proto.Message, err error) {
 	if !retry.OldRoute(err) {
 		p.finish(ctx, op, response, err)
@@ -66,7 +65,7 @@ func (p *Pipeline) answeredRead(ctx context.Context, op *operation, response pro
 	p.again(ctx, []*operation{op})
 }
 
-// beginReading waits until one more group may be read.
+// beginReading waits for a free read slot.
 func (p *Pipeline) beginReading(ctx context.Context) (end func(), err error) {
 	select {
 	case p.reading <- struct{}{}:

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// follow asks a shard, and whichever the namespace has moved to meanwhile, while there is time.
+// follow calls ask, and retries on the new shard if the namespace has moved, until the deadline.
 func (e *Executor) follow(ctx context.Context, a *admitted, ask func(context.Context) (proto.Message, error)) (response proto.Message, err error) {
 	err = retry.Do(ctx, func(ctx context.Context) (next retry.Next, err error) {
 		if response, err = ask(ctx); !retry.OldRoute(err) {
@@ -27,16 +27,15 @@ func (e *Executor) follow(ctx context.Context, a *admitted, ask func(context.Con
 	return response, err
 }
 
-// readAfter has the next attempt of a read be current, if the last one was refused: a replica that lags may not have
-// a namespace yet that has just moved there.
+// readAfter makes a read linearizable after a stale route error, because a lagging replica may not yet have a
+// namespace that just moved to its shard.
 func (a *admitted) readAfter(refused error) {
 	if retry.OldRoute(refused) {
 		a.consistency = shards.Linearizable
 	}
 }
 
-// reroute finds the route anew after the shard refused it as old, which changed
-// nothing. If there is another one it can be asked at once.
+// reroute refreshes a route that the shard rejected as stale. A changed route can be tried immediately.
 func (e *Executor) reroute(ctx context.Context, a *admitted) (retry.Next, error) {
 	found, err := e.routeAfter(ctx, a.tenant, a.namespace, func(r catalog.Route) bool { return r == a.route })
 	if err != nil {
@@ -51,8 +50,7 @@ func (e *Executor) reroute(ctx context.Context, a *admitted) (retry.Next, error)
 	return next, nil
 }
 
-// routeAfter finds the route of a namespace whose shard has refused an old one. One that others have found meanwhile is
-// not looked up again.
+// routeAfter returns the replacement for a stale route. It reuses the result of a concurrent refresh.
 func (e *Executor) routeAfter(ctx context.Context, tenant tenancy.TenantID, namespace string, isOld func(catalog.Route) bool) (catalog.Route, error) {
 	route, err := e.catalog.Route(ctx, tenant, namespace)
 	if err == nil && isOld(route) {
@@ -62,14 +60,13 @@ func (e *Executor) routeAfter(ctx context.Context, tenant tenancy.TenantID, name
 	return route, err
 }
 
-// errReplaced ends what waits in a namespace when one that was restored from a backup has taken its place. Who asks again
-// asks that one.
+// errReplaced ends waits and watches when a restore replaces their namespace. A retry reaches the new one.
 var errReplaced = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
 	What: "the namespace was restored from a backup", Advice: "nothing was applied, try again",
 }
 
-// finder finds the shard of a namespace that has left the one where it was known to be, or is about to.
+// finder returns a function that finds the new shard of a namespace that has moved or is about to.
 func (e *Executor) finder(tenant tenancy.TenantID, namespace string, id tenancy.NamespaceID) func(context.Context, shards.ShardID) (shards.ShardID, error) {
 	return func(ctx context.Context, left shards.ShardID) (shards.ShardID, error) {
 		ctx, cancel := retry.WithDeadline(ctx)

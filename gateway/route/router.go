@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Local is the shards of this node: a *host.Host.
+// Local provides this node's shards. *host.Host implements it.
 type Local interface {
 	Submit(shard shards.ShardID, call *shards.Call) error
 	QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error
@@ -29,8 +29,8 @@ type Local interface {
 	Leader(shard shards.ShardID) (node string, term uint64)
 }
 
-// Remote is the shards of other nodes: a *peer.Pool. What it does not send fails
-// with *shards.UnreachableError. A parent is the span that asks, see traces.ParentOf; queries take theirs from ctx.
+// Remote provides the shards of other nodes. *peer.Pool implements it. Unsent requests fail with
+// *shards.UnreachableError. parent is the calling span (see traces.ParentOf), which queries take from ctx.
 type Remote interface {
 	watching.Remote
 	Submit(node string, shard shards.ShardID, call *shards.Call, parent string) error
@@ -38,52 +38,46 @@ type Remote interface {
 	Await(node string, shard shards.ShardID, wait *shards.Wait, parent string) error
 }
 
-// Directory tells where replicas are. It may lag: those who are asked know better.
+// Directory locates replicas. Its information may be stale.
 type Directory interface {
-	// Hosts are the nodes that have a replica of a shard and can serve, the best
-	// to ask first.
+	// Hosts returns the available nodes that have a replica of the shard, in order of preference.
 	Hosts(shard shards.ShardID) []string
 }
 
-// RouterConfig is what a router reaches.
+// RouterConfig holds the dependencies of a Router.
 type RouterConfig struct {
 	// NodeID is this node.
 	NodeID string
-	// Local is the shards of this node; nil for a node that hosts none.
+	// Local is nil on a node that hosts no shards.
 	Local Local
-	// Remote and Directory are other nodes, and what they have; nil for a node that
-	// is alone.
+	// Remote and Directory are nil on a standalone node.
 	Remote    Remote
 	Directory Directory
-	// Level is the cluster's feature level as this node knows it: nodes of a lower
-	// one may be among those that are asked, though not for long once it says
-	// more. Default: this version's.
+	// Level returns the cluster's feature level as this node knows it. Other nodes may briefly lag behind after it
+	// rises. The default is this version's level.
 	Level func() uint32
-	// Tracing makes spans of what callers trace; nil is none.
+	// Tracing creates spans for sampled calls. It may be nil.
 	Tracing *traces.Tracer
-	// Slow tells of requests that take long, and Metrics count operations; nil does not.
+	// Slow logs slow requests, and Metrics counts operations. Both may be nil.
 	Slow    *shards.SlowLog
 	Metrics *Metrics
-	// Logged says that there is an access log, which wants to know what calls ask for.
+	// Logged is true if the access log is enabled.
 	Logged bool
 }
 
-// A Router brings commands, queries and watches to the shards, wherever their
-// replicas are. Commands go to the shard's leader: the replica on this node knows
-// who that is, and those who are asked in error say it. Queries are answered by the
-// replica on this node if there is one.
+// Router sends commands, queries and watches to a shard's replicas. Commands go to the leader, which the router
+// learns from the local replica or from redirects. Queries use the local replica if there is one.
 //
-// It tries again by itself, within the caller's time, what surely was not applied;
-// what may have been applied only if applying it twice is the same as once. It
-// holds nothing that others wait for meanwhile, so a shard without a leader holds
-// up nobody else's. Safe for concurrent use.
+// Until the caller's deadline, it retries requests that were certainly not applied, and idempotent requests whose
+// outcome is unknown. Retries hold no shared resources, so a leaderless shard does not delay other shards. It is
+// safe for concurrent use.
 type Router struct {
 	cfg      RouterConfig
 	leaders  leaders
 	watching *watching.Nodes
 }
 
-// NewRouter makes a router.
+// NewRouter returns a Router.
 func NewRouter(cfg RouterConfig) *Router {
 	if cfg.Local == nil {
 		cfg.Local = shards.None{}
@@ -114,8 +108,8 @@ func (r *Router) attempt(node string, shard shards.ShardID, call *shards.Call, t
 	}
 }
 
-// Propose applies one command and waits for its answer. It is tried again while
-// there is time: after an unknown outcome only if it is repeatable.
+// Propose applies a command and waits for its response. It retries until the deadline, but after an unknown
+// outcome only if the command is idempotent.
 func (r *Router) Propose(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, command *internalv1.Command) (proto.Message, error) {
 	var t timing
 	response, err := r.propose(ctx, shard, tenant, command, &t)
@@ -151,7 +145,7 @@ func (r *Router) afterAttempt(shard shards.ShardID, command *internalv1.Command,
 	return r.refused(shard, t.node, err)
 }
 
-// weightOf is the weight of the tenant if the caller is of it, 0 for not known.
+// weightOf returns the tenant's weight if the caller belongs to that tenant, and otherwise 0.
 func weightOf(ctx context.Context, tenant tenancy.TenantID) int {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok || principal.Tenant != tenant {
@@ -160,10 +154,9 @@ func weightOf(ctx context.Context, tenant tenancy.TenantID) int {
 	return max(principal.Weight, 1)
 }
 
-// QueryBatch has queries answered, by this node's replica if it has one that is
-// current, and tries again while there is time.
+// QueryBatch runs queries, on the local replica if it is up to date. It retries until the deadline.
 func (r *Router) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
-	here := false // after an attempt here comes one elsewhere
+	here := false // a remote attempt follows each local one
 	return retry.Do(ctx, func(ctx context.Context) (_ retry.Next, err error) {
 		var node string
 		if here = !here && r.asksLocal(shard, batch.Consistency) || r.hasOnlyReplica(shard); here {
@@ -197,7 +190,7 @@ func (r *Router) asksLocal(shard shards.ShardID, c shards.Consistency) bool {
 	}
 }
 
-// hasOnlyReplica reports whether no other node could answer for a shard, as in a cluster of one.
+// hasOnlyReplica reports whether no other node can serve the shard, as in a single-node cluster.
 func (r *Router) hasOnlyReplica(shard shards.ShardID) bool {
 	if r.cfg.Remote == nil {
 		return true
@@ -206,8 +199,7 @@ func (r *Router) hasOnlyReplica(shard shards.ShardID) bool {
 	return len(hosts) == 1 && hosts[0] == r.cfg.NodeID && r.cfg.Local.HasReplica(shard)
 }
 
-// lags notes that this node's replica is not current. Another one can be asked at once,
-// if there is one.
+// lags records that the local replica is behind. If there is another replica, it can be tried immediately.
 func (r *Router) lags(shard shards.ShardID) retry.Next {
 	if r.hasOnlyReplica(shard) {
 		return retry.Later
@@ -216,29 +208,26 @@ func (r *Router) lags(shard shards.ShardID) retry.Next {
 	return retry.AtOnce
 }
 
-// triesAgain reports whether an attempt surely changed nothing, and another one may
-// do better.
+// triesAgain reports whether an attempt certainly changed nothing, and a retry might succeed.
 func (r *Router) triesAgain(err error) bool {
 	if r.cfg.Remote == nil && errors.Is(err, shards.ErrStopping) {
-		return false // there is nobody else
+		return false // there is no other node
 	}
 	if refused, ok := errors.AsType[*shards.LevelError](err); ok {
-		return refused.Needs <= r.cfg.Level() // the node will know it in a moment
+		return refused.Needs <= r.cfg.Level() // that node will soon learn the new level
 	}
 	return retry.NotApplied(err)
 }
 
 const (
-	// currentMax is how long this node's replica may take to become current before
-	// another one is asked.
+	// currentMax is how long the local replica may take to catch up before another is tried.
 	currentMax = time.Second
-	// currentMaxSystem is that of the system shard: what is revoked must be known in
-	// time also where this node's replica is cut off (K3 of the catalog).
+	// currentMaxSystem is shorter, so that a node with a partitioned system replica still learns of revocations in
+	// time (catalog invariant K3).
 	currentMaxSystem = 200 * time.Millisecond
 )
 
-// currentWithin is how long this node's replica of a shard may take to become
-// current.
+// currentWithin returns how long the shard's local replica may take to catch up.
 func currentWithin(shard shards.ShardID) time.Duration {
 	if shard == shards.SystemShard {
 		return currentMaxSystem
@@ -246,7 +235,7 @@ func currentWithin(shard shards.ShardID) time.Duration {
 	return currentMax
 }
 
-// queryLocal asks this node's replica, once.
+// queryLocal makes one attempt on the local replica.
 func (r *Router) queryLocal(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
 	if r.hasOnlyReplica(shard) {
 		return r.cfg.Local.QueryBatch(ctx, shard, batch)
@@ -259,7 +248,7 @@ func (r *Router) queryLocal(ctx context.Context, shard shards.ShardID, batch *sh
 	begin := batch.Begin
 	batch.Begin = func(ctx context.Context) (func(), error) {
 		if !late.Stop() {
-			giveUp() // the timer is about to, or has
+			giveUp() // the timer's own call may still be pending
 			return nil, context.Cause(ctx)
 		}
 		if begin == nil {
@@ -271,7 +260,7 @@ func (r *Router) queryLocal(ctx context.Context, shard shards.ShardID, batch *sh
 	return r.cfg.Local.QueryBatch(ctx, shard, batch)
 }
 
-// queryRemote asks the replica on another node, once.
+// queryRemote makes one attempt on another node.
 func (r *Router) queryRemote(ctx context.Context, node string, shard shards.ShardID, batch *shards.QueryBatch) error {
 	if node == "" || node == r.cfg.NodeID {
 		return &shards.NotLeaderError{Shard: shard}
@@ -279,8 +268,7 @@ func (r *Router) queryRemote(ctx context.Context, node string, shard shards.Shar
 	return r.cfg.Remote.QueryBatch(ctx, node, shard, batch)
 }
 
-// Query asks one query without bounds, for the platform itself. The answer of a
-// large range may be cut all the same: then it says `more`.
+// Query runs an internal query without tenant limits. A large range may still be truncated, and sets `more`.
 func (r *Router) Query(ctx context.Context, shard shards.ShardID, ns tenancy.NamespaceID, c shards.Consistency, request proto.Message) (proto.Message, error) {
 	return shards.Ask(ctx, r.asked(request), shard, tenancy.SystemTenant, c, shards.Query{Namespace: ns, Request: request})
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Place finds where a namespace of the caller's tenant lives.
+// Place returns the route of a namespace of the caller's tenant.
 func (e *Executor) Place(ctx context.Context, namespace string) (catalog.Route, error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
@@ -23,15 +23,13 @@ func (e *Executor) Place(ctx context.Context, namespace string) (catalog.Route, 
 	return e.catalog.Route(ctx, principal.Tenant, namespace)
 }
 
-// State reads the counters of a namespace of the caller's tenant: its
-// revisions and how much it holds.
+// State returns the revisions and size of a namespace of the caller's tenant.
 func (e *Executor) State(ctx context.Context, namespace string, c shards.Consistency) (mvcc.State, error) {
 	state, _, err := e.StateAndLeader(ctx, namespace, c)
 	return state, err
 }
 
-// StateAndLeader is State, and the node that leads the namespace's shard as the replica knows it
-// that has answered; "" if it knows none.
+// StateAndLeader is State, and also returns the leader known to the responding replica, or "".
 func (e *Executor) StateAndLeader(ctx context.Context, namespace string, c shards.Consistency) (_ mvcc.State, leader string, _ error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
@@ -63,7 +61,7 @@ func (e *Executor) StateAndLeader(ctx context.Context, namespace string, c shard
 	if e.router.cfg.Local.HasReplica(place.Shard) {
 		leader, _ = e.router.cfg.Local.Leader(place.Shard)
 	} else {
-		leader = e.router.target(place.Shard) // a guess: nodes of older versions do not tell
+		leader = e.router.target(place.Shard) // a guess, because older versions do not report it
 	}
 	return machine.StateOf(record), leader, nil
 }

@@ -12,13 +12,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// StoredUsage tells how much namespaces of one shard have stored in the hours from
-// first to last, together: byte-seconds by hour, counted since 1970. It is for the
-// platform itself, and counts for nobody.
+// StoredUsage returns the total byte-seconds that namespaces on one shard stored in each hour from first to last.
+// Hours are counted from 1970. The query is internal and not metered.
 func (e *Executor) StoredUsage(
 	ctx context.Context, tenant tenancy.TenantID, shard shards.ShardID, namespaces []tenancy.NamespaceID, first, last uint64, now time.Time,
 ) (map[uint64]uint64, error) {
-	// steps has the difference between each hour and the one before. A decrease wraps around, and the sums are right all the same.
+	// steps holds the change from each hour to the next. A decrease wraps around, but the sums are still correct.
 	steps := make([]uint64, last+2-first)
 	var failed error
 	batch := &shards.QueryBatch{

@@ -15,28 +15,27 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A timing says how long each part of a request has taken, for the log of slow ones. The others pay a few
-// looks at the clock for it.
+// timing records a request's phases for the slow operation log, at the cost of a few clock reads.
 type timing struct {
-	// came is when the request came, begun when it was let in and had its turn among those of
-	// its key, and sent when the last attempt began.
+	// came is the arrival time, begun the end of admission and per-key queuing, and sent the start of the last
+	// attempt.
 	came, begun, sent shards.Moment
 	attempts          int
-	// node is where the last attempt of a write was brought, and call what was.
+	// node and call describe the last attempt of a write.
 	node string
 	call *shards.Call
 	// unknown is the error of an attempt that may have been applied.
 	unknown error
-	// read is set for a read that was asked.
+	// read is set once a read has been sent.
 	read *shards.ReadTimes
 }
 
-// begin notes that the first attempt begins.
+// begin records the start of the first attempt.
 func (t *timing) begin(now shards.Moment) { t.begun, t.sent = now, now }
 
-// attrs are the parts of the time until now.
+// attrs returns the duration of each phase so far.
 func (t *timing) attrs(now shards.Moment) []slog.Attr {
-	if t.begun == 0 { // it was refused, or its caller has gone
+	if t.begun == 0 { // rejected or canceled during admission
 		return []slog.Attr{slog.Duration("admitted", now.Since(t.came))}
 	}
 	attrs := []slog.Attr{slog.Duration("admitted", t.begun.Since(t.came))}
@@ -58,8 +57,7 @@ func (t *timing) attrs(now shards.Moment) []slog.Attr {
 	return append(attrs, slog.Duration("elsewhere", now.Since(t.sent)), slog.String("node_id", t.node))
 }
 
-// tellIfSlow tells the log of a request that took long. One whose caller waits for something
-// is not slow, and renewals of leases are told where many go together.
+// tellIfSlow logs a slow request. It skips waits, and lease renewals, which are logged per batch.
 func (e *Executor) tellIfSlow(ctx context.Context, req Request, a *admitted, response proto.Message, err error, now shards.Moment) {
 	slow, took := e.router.cfg.Slow, now.Since(a.timing.came)
 	if !slow.Counts(took) || a.patience() > 0 {

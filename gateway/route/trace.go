@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// endSpan ends the span of a request or of a part of it, if there is one. It records where that went and which
-// revision it made or saw, as watches name the same revision, but nothing that the caller has chosen.
+// endSpan ends a span, which may be nil. It records the shard, the namespace ID and the revision, which links the
+// span to watch events. It never records caller-supplied data.
 func (a *admitted) endSpan(span trace.Span, response proto.Message, err error) {
 	if span == nil {
 		return
@@ -27,7 +27,7 @@ func (a *admitted) endSpan(span trace.Span, response proto.Message, err error) {
 	traces.End(span, err)
 }
 
-// spanOf is the span that another node is to be told of, nil if there is none.
+// spanOf returns the span to propagate to another node, or nil.
 func (r *Router) spanOf(ctx context.Context) trace.Span {
 	if r.cfg.Tracing == nil || r.cfg.Remote == nil {
 		return nil
@@ -35,7 +35,7 @@ func (r *Router) spanOf(ctx context.Context) trace.Span {
 	return trace.SpanFromContext(ctx)
 }
 
-// asking is ctx for reads that are done together.
+// asking returns the context for a group of reads, with all their spans.
 func (p *Pipeline) asking(ctx context.Context, ops []*operation) context.Context {
 	if p.exec.router.cfg.Tracing == nil || p.exec.router.cfg.Remote == nil {
 		return ctx
@@ -53,7 +53,7 @@ func placeOf(shard shards.ShardID, ns tenancy.NamespaceID) []attribute.KeyValue 
 	return []attribute.KeyValue{traces.Shard(uint64(shard)), attribute.Int64("flotilla.namespace", int64(ns))}
 }
 
-// leave ends a wait of a stream whose caller wants no answer any more.
+// leave cancels a wait at the client's request, and ends its span.
 func (a *awaiting) leave() {
 	if a.cancel() && a.span != nil {
 		a.span.SetAttributes(placeOf(a.place.Shard, a.wait.Namespace)...)
@@ -61,11 +61,11 @@ func (a *awaiting) leave() {
 	}
 }
 
-// TraceEach has each operation traced as a call by itself, for a stream: its own span would last for as long as
-// that does. It is to be called before Start.
+// TraceEach traces each operation as a separate call, because a stream's span lasts as long as the stream. Call
+// it before Start.
 func (p *Pipeline) TraceEach() { p.traceEach = true }
 
-// trace begins the span of an operation. It returns nil if that is not traced.
+// trace starts an operation's span. It returns nil if the operation is not sampled.
 func (p *Pipeline) trace(ctx context.Context, source *flotillav1.Operation) trace.Span {
 	tracer, parent := p.exec.router.cfg.Tracing, source.GetTraceParent()
 	var span trace.Span

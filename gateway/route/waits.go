@@ -19,13 +19,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// openWaitsMax bounds what one caller waits for on one stream.
+// openWaitsMax limits the pending waits per stream.
 const openWaitsMax = 100_000
 
-// waitBytes is about what a wait takes besides its request.
+// waitBytes is the approximate memory use of a wait, without its request.
 const waitBytes = 2 << 10
 
-// Waits are what one caller waits for at the same time, each for as long as it takes.
+// Waits holds the pending waits of one stream. They have no timeout.
 type Waits struct {
 	exec *Executor
 	room *unread.Part
@@ -35,21 +35,20 @@ type Waits struct {
 	open map[uint64]openWait
 }
 
-// openWait is one of them.
+// openWait is one pending wait.
 type openWait struct {
-	*awaiting     // nil while it is being begun
-	bytes     int // of the tenant's room
+	*awaiting     // nil while the wait is starting
+	bytes     int // reserved in the tenant's response buffer
 }
 
-// NewWaits makes one whose answers go to emit; nil is one that is too large to be brought there. It is
-// called from several goroutines, also such that others wait for: it must not block. What is waited for takes room from
-// what the tenant's callers may leave unread.
+// NewWaits returns a Waits that passes results to emit, where a nil response means that it was too large to
+// deliver. emit runs on several goroutines, including shared ones, so it must not block. Pending waits count
+// toward the tenant's response buffer.
 func (e *Executor) NewWaits(room *unread.Part, emit func(id uint64, answer *anypb.Any, err error)) *Waits {
 	return &Waits{exec: e, room: room, emit: emit, open: make(map[uint64]openWait)}
 }
 
-// Begin begins to wait for the answer to a request, which emit gets with the id. The parent is
-// the trace that its caller says, "" for none.
+// Begin starts a wait, whose result goes to emit with the ID. parent is the client's trace parent, or "".
 func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, parent string) {
 	if err := w.take(id, waitBytes+proto.Size(request)); err != nil {
 		w.emit(id, nil, err)
@@ -68,7 +67,7 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 		func(answer *internalv1.CallAnswer, err error) {
 			a.endSpan(span, answer, err)
 			a.rowsVisited = answer.GetRowsVisited()
-			a.answered(answer, err) // it is as large as what it has
+			a.answered(answer, err) // the wrapper has the size of its content
 			if !w.end(id) {
 				return
 			}
@@ -80,12 +79,12 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 		})
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if open, ok := w.open[id]; ok { // else it has its answer
+	if open, ok := w.open[id]; ok { // otherwise it has already completed
 		w.open[id] = openWait{begun, open.bytes}
 	}
 }
 
-// take takes an id, and room for a wait.
+// take reserves an ID and memory for a wait.
 func (w *Waits) take(id uint64, bytes int) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -111,7 +110,7 @@ func (w *Waits) admit(ctx context.Context, request proto.Message) (admitted, err
 	return w.exec.admit(ctx, op, req, 1, (*meter.Meter).AdmitEach)
 }
 
-// end forgets a wait. It returns false if that was done before.
+// end removes a wait. It returns false if the wait was already removed.
 func (w *Waits) end(id uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,7 +120,7 @@ func (w *Waits) end(id uint64) bool {
 	return open
 }
 
-// Cancel ends a wait at its caller's wish.
+// Cancel cancels a wait at the client's request.
 func (w *Waits) Cancel(id uint64) {
 	w.mu.Lock()
 	wait := w.open[id]
@@ -133,7 +132,7 @@ func (w *Waits) Cancel(id uint64) {
 	}
 }
 
-// Close ends all waits. None may be begun any more.
+// Close cancels all waits. Begin must not be called afterward.
 func (w *Waits) Close() {
 	w.mu.Lock()
 	open := w.open

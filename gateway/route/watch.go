@@ -14,29 +14,26 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Watches are the watches of one caller, which are begun with his permissions and
-// limits. All front doors share it.
+// Watches holds one caller's watches, and enforces its permissions and limits. All protocols use it.
 type Watches struct {
 	*watching.Watches
 	exec *Executor
 }
 
-// NewWatches makes a stream of watches, which must be closed. What runs for them
-// ends with ctx too.
+// NewWatches returns a watch stream, which must be closed. Its background work also stops when ctx is done.
 func (e *Executor) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches {
 	return &Watches{e.router.watching.NewWatches(ctx, cfg), e}
 }
 
-// Create begins a watch for the principal of ctx. It is answered with Created,
-// or with Created and Canceled and the error that refused it.
+// Create starts a watch for the principal of ctx. The first response has Created set, and also Canceled and an
+// error if the watch was rejected.
 func (w *Watches) Create(ctx context.Context, req *flotillav1.WatchCreate) {
 	if err := w.CreateOne(ctx, req); err != nil {
 		w.Refuse(req.GetWatchId(), err)
 	}
 }
 
-// CreateOne begins a watch like Create; what refuses it is returned, and is no
-// answer.
+// CreateOne is like Create, but returns a rejection instead of sending it as a response.
 func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) error {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
@@ -75,7 +72,7 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 	}, specOf(req))
 }
 
-// specOf is a request as the shard understands it.
+// specOf converts a request to the shard's form.
 func specOf(req *flotillav1.WatchCreate) watch.Spec {
 	spec := watch.Spec{
 		ID: req.GetWatchId(), From: mvcc.Revision(req.GetStartRevision()), PrevKV: req.GetPrevKv(),
@@ -91,8 +88,7 @@ func specOf(req *flotillav1.WatchCreate) watch.Spec {
 	return spec
 }
 
-// Watch gives the answers of one watch, for the platform itself, until it ends with
-// an error: see watch.Follow. Breaking the loop ends it.
+// Watch yields the responses of an internal watch until it fails or the loop exits. See watch.Follow.
 func (r *Router) Watch(ctx context.Context, shard shards.ShardID, owner watch.Owner, spec watch.Spec) iter.Seq2[watch.Answer, error] {
 	return func(yield func(watch.Answer, error) bool) {
 		w := r.watching.NewWatches(ctx, watch.StreamConfig{})
@@ -105,7 +101,7 @@ func (r *Router) Watch(ctx context.Context, shard shards.ShardID, owner watch.Ow
 	}
 }
 
-// watchRouter is the router as the package watching knows it.
+// watchRouter adapts a Router to watching.Router.
 type watchRouter struct{ *Router }
 
 // AsksLocal implements watching.Router.

@@ -1,8 +1,8 @@
-// Package scrape answers a tenant's request for its metrics: its queues, and what it uses of its limits.
+// Package scrape serves a tenant's metrics: its queues, and its usage against its limits.
 //
-// Nothing is kept between two requests. Each one reads the shards with the caller's credential, through the same
-// admission as any other read. So an idle tenant costs nothing, every node gives the same answer, and a caller sees
-// no more of a queue than QueueService would show it. scrape.go reads, and text.go writes Prometheus's text format.
+// Nothing is cached. Each request reads the shards with the caller's credential and the usual admission. An idle
+// tenant therefore costs nothing, all nodes return the same values, and callers see only what QueueService would
+// show them. scrape.go collects the values, and text.go writes the Prometheus text format.
 package scrape
 
 import (
@@ -26,27 +26,27 @@ import (
 )
 
 const (
-	// NamespacesMax is how many namespaces an answer covers, the first ones by name.
+	// NamespacesMax limits a response to the first namespaces by name.
 	NamespacesMax = 1000
-	// QueuesMax is how many queues an answer covers, the first ones by namespace and name.
+	// QueuesMax limits a response to the first queues by namespace and name.
 	QueuesMax = 1000
 
-	// timeMax is how long the namespaces of a tenant are read: half of the time that Prometheus waits by default.
+	// timeMax is the timeout for reading namespaces, which is half the default Prometheus scrape timeout.
 	timeMax = 5 * time.Second
 	// readersMax is how many namespaces are read at a time.
 	readersMax = 8
 	// readsPerRequest is how many reads count as one request against the tenant's rate.
 	readsPerRequest = 20
-	// queueBytes is about what the series of one queue take in an answer.
+	// queueBytes is the approximate size of one queue's series.
 	queueBytes = 2 << 10
 )
 
-// Selection says what a caller asks for. The zero value is everything that it may see.
+// Selection filters the metrics. The zero value selects everything that the caller may see.
 type Selection struct {
-	// Namespace limits the answer to one namespace.
+	// Namespace selects one namespace.
 	Namespace string
-	// Queue limits it to one queue, which need not exist, and Prefix to the queues whose names begin with it. Both are in
-	// the default namespace unless Namespace is set.
+	// Queue selects one queue, which need not exist. Prefix selects queues by name prefix. Both use the default
+	// namespace unless Namespace is set.
 	Queue, Prefix string
 }
 
@@ -57,12 +57,12 @@ type Scraper struct {
 	now     func() time.Time
 }
 
-// New makes a Scraper.
+// New returns a Scraper.
 func New(kv *route.Executor, cat *catalog.Catalog, now func() time.Time) *Scraper {
 	return &Scraper{kv: kv, catalog: cat, now: now}
 }
 
-// report is what one request has found.
+// report holds the results of one scrape.
 type report struct {
 	tenant tenancy.TenantID
 	limits *tenancy.Limits
@@ -71,18 +71,18 @@ type report struct {
 	permissions tenancy.Permissions
 	// whole is set if the request was for the whole tenant.
 	whole bool
-	// namespaceCount and usage are nil unless the caller may know them.
+	// namespaceCount and usage are nil unless the caller may see them.
 	namespaceCount *uint64
 	usage          *flotillav1.Usage
 	namespaces     []*namespace
-	// Why something is missing.
+	// The reasons why the report is incomplete.
 	tooManyNamespaces, tooManyQueues, unanswered bool
 }
 
-// namespace is what to read of a namespace, and what was found.
+// namespace holds the selection and results for one namespace.
 type namespace struct {
 	name string
-	// prefixes are those of the queues that the caller may see.
+	// prefixes selects the queues that the caller may see.
 	prefixes []string
 
 	size   *mvcc.State
@@ -90,10 +90,10 @@ type namespace struct {
 	err    error
 }
 
-// Scrape returns the metrics of the caller's tenant in Prometheus's text format.
+// Scrape returns the metrics of the caller's tenant in the Prometheus text format.
 //
-// If the selection names a namespace, any failure to read it is an error, so that an autoscaler never mistakes it for an
-// empty queue. An answer about the whole tenant leaves out the namespaces that do not answer, and says so.
+// If a namespace is selected, any failure to read it is an error, so that an autoscaler never sees a falsely
+// empty queue. A scrape of the whole tenant omits unavailable namespaces, and reports that it is incomplete.
 func (s *Scraper) Scrape(ctx context.Context, selected Selection) ([]byte, error) {
 	p, ok := tenancy.FromContext(ctx)
 	if !ok {
@@ -171,7 +171,7 @@ func (s *Scraper) readTenant(ctx context.Context, p *tenancy.Principal, r *repor
 	return nil
 }
 
-// readCatalog finds the namespaces in which the caller may do something, and the figures of the tenant as a whole.
+// readCatalog reads the namespaces that the caller can access, and the tenant-wide values.
 func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *report) error {
 	var names []string
 	everywhere := p.Permissions.Reach("")
@@ -208,8 +208,8 @@ func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *repo
 	if !admin {
 		return nil
 	}
-	// The counters begin anew each day, which keeps this read short. What nodes have not written down yet is left out:
-	// with its own share added, each node would give another answer.
+	// The counters reset daily, which keeps this read short. Unflushed usage is omitted, because it would make the
+	// result differ between nodes.
 	hour := uint64(s.now().Unix()) / 3600
 	byHour, err := s.catalog.Usage(ctx, tenant.Usage, hour-hour%24, hour)
 	r.usage = &flotillav1.Usage{}
@@ -219,7 +219,7 @@ func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *repo
 	return err
 }
 
-// allowedIn is what a caller may see of a namespace that it reaches.
+// allowedIn returns the part of an accessible namespace that the caller may see.
 func allowedIn(p *tenancy.Principal, name string) *namespace {
 	ns := &namespace{name: name}
 	for _, prefix := range p.Permissions.Prefixes(tenancy.ActionQueueReceive|tenancy.ActionInspect, name) {
@@ -243,11 +243,11 @@ func (s *Scraper) admitReads(ctx context.Context, p *tenancy.Principal, namespac
 	return err
 }
 
-// readAll reads namespaces, several at a time, and leaves each one's error in it. It leaves out those that sleep, which every
-// scrape would wake, and those of another cluster.
+// readAll reads namespaces concurrently, and stores any error in each. It skips sleeping namespaces, which every
+// scrape would wake, and those in another cluster.
 //
-// They are begun in their order, and each lists only as many queues as the earlier ones that have finished leave room
-// for. So the first QueuesMax queues are always found, whichever namespace answers first.
+// Reads start in order, and each is limited to the number of queues that finished reads have left. The first
+// QueuesMax queues are therefore always found, whichever read finishes first.
 func (s *Scraper) readAll(ctx context.Context, tenant tenancy.TenantID, namespaces []*namespace) {
 	ctx, cancel := context.WithTimeout(ctx, timeMax)
 	defer cancel()
@@ -278,7 +278,7 @@ func (s *Scraper) readAll(ctx context.Context, tenant tenancy.TenantID, namespac
 	readers.Wait()
 }
 
-// readNamespace reads what a namespace holds, and lists its queues until it has more than room.
+// readNamespace reads a namespace's size, and lists its queues until there are more than remaining.
 func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, room int) (err error) {
 	defer intercept.Recovered(&err) // it may run on a goroutine of its own
 	if err := ctx.Err(); err != nil {
@@ -299,7 +299,7 @@ func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, room int) (e
 	return nil
 }
 
-// listQueues adds the queues with a prefix to a namespace, until it has more than room.
+// listQueues adds the queues with a prefix to a namespace, until there are more than remaining.
 func (s *Scraper) listQueues(ctx context.Context, ns *namespace, prefix string, room int) error {
 	for after := ""; len(ns.queues) <= room; {
 		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, s.kv, &flotillav1.ListQueuesRequest{Namespace: ns.name, Prefix: prefix, After: after})

@@ -17,7 +17,7 @@ import (
 
 const urlAction = "GetQueueUrl"
 
-// actions are all that SQS has, by their names.
+// actions lists all SQS actions by name.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var actions = map[string]func(*call, context.Context, *request) (result, error){
@@ -46,10 +46,11 @@ var actions = map[string]func(*call, context.Context, *request) (result, error){
 	"ChangeMessageVisibilityBatch": onQueue(batched((*call).changeVisibilities)),
 }
 
-// A queueAction is about the queue that a request names by its URL.
+// queueAction operates on the queue in the request's QueueUrl.
 type queueAction func(c *call, ctx context.Context, name string, req *request) (result, error)
 
-// onQueue finds the name in the URL. Host and account do not count, so the URLs that a program has from Amazon stay good: whose queue it is, the key says.
+// onQueue extracts the queue name. The key determines the tenant, so host and account are ignored, and Amazon
+// URLs keep working.
 func onQueue(do queueAction) func(*call, context.Context, *request) (result, error) {
 	return func(c *call, ctx context.Context, req *request) (result, error) {
 		if req.QueueURL == "" {
@@ -64,14 +65,14 @@ func onQueue(do queueAction) func(*call, context.Context, *request) (result, err
 	}
 }
 
-// A call is one request on its way.
+// call is the intercept.Protocol of one request.
 type call struct {
 	*Server
 	intercept.HTTPCall
 	request *http.Request
 	form    form
 	began   time.Time
-	// What follows is known once the signature was found right.
+	// The following fields are set once the signature is verified.
 	principal *tenancy.Principal
 	namespace string
 	action    string
@@ -96,7 +97,7 @@ func (c *call) run(ctx context.Context, req *request) (result, error) {
 	return do(c, ctx, req)
 }
 
-// namespaceOf is the namespace of a key's queues: the only one that its permissions name, or else the default.
+// namespaceOf returns the only namespace that a key's permissions name, or else the default namespace.
 func namespaceOf(p *tenancy.Principal) string {
 	only := ""
 	for _, permission := range p.Permissions {
@@ -111,24 +112,24 @@ func namespaceOf(p *tenancy.Principal) string {
 	return only
 }
 
-// unrestricted returns a context in which the caller may do everything in its tenant. It is for what the translation has to know or
-// note of a queue, after the caller was found to be allowed what it asks for.
+// unrestricted returns a context with full access to the tenant. Use it only to read or update queue metadata
+// after the caller's request has been authorized.
 func (c *call) unrestricted(ctx context.Context) context.Context {
 	all := *c.principal
 	all.Permissions = tenancy.FullAccess()
 	return tenancy.NewContext(ctx, &all)
 }
 
-// account stands for the tenant in URLs and ARNs, where tools expect twelve digits.
+// account returns the twelve-digit account ID that represents the tenant in URLs and ARNs.
 func (c *call) account() string {
 	sum := sha256.Sum256([]byte(c.principal.Tenant))
 	return fmt.Sprintf("%012d", binary.BigEndian.Uint64(sum[:])%1e12)
 }
 
-// urlOf is the URL of a queue, at the host that the caller has asked.
+// urlOf returns a queue's URL on the host that the client used.
 func (c *call) urlOf(name string) string {
 	scheme := "http"
-	if c.request.TLS != nil || c.request.Header.Get("X-Forwarded-Proto") == "https" { // who lies about it misleads only himself
+	if c.request.TLS != nil || c.request.Header.Get("X-Forwarded-Proto") == "https" { // a forged header affects only its sender
 		scheme = "https"
 	}
 	return scheme + "://" + c.request.Host + "/" + c.account() + "/" + name
@@ -138,7 +139,7 @@ func (c *call) arnOf(name string) string {
 	return "arn:aws:sqs:" + c.cfg.Region + ":" + c.account() + ":" + name
 }
 
-// nameInARN is the name of the queue in an ARN, in which only the form and the name count, as in URLs.
+// nameInARN returns the queue name in a well-formed ARN. As in URLs, the other parts are ignored.
 func nameInARN(arn string) (name string, ok bool) {
 	parts := strings.SplitN(arn, ":", 6)
 	if len(parts) != 6 || parts[0] != "arn" || parts[2] != "sqs" || parts[5] == "" {
@@ -147,12 +148,12 @@ func nameInARN(arn string) (name string, ok bool) {
 	return parts[5], true
 }
 
-// requestID makes it safe for an SDK to try a call again, since it gives all attempts of one call the same id; "" if there is none.
+// requestID makes retries safe by using the ID that AWS SDKs send with every attempt of a call. It may be "".
 func (c *call) requestID(version uint64) string {
 	return requestIDOf(c.request.Header.Get("Amz-Sdk-Invocation-Id"), version)
 }
 
-// requestIDOf is the request id for a caller's own. The queue's version is part of the request, and so of its id.
+// requestIDOf derives a request ID from the client's ID and the queue version, which is part of the request.
 func requestIDOf(id string, version uint64) string {
 	if id == "" {
 		return ""

@@ -1,20 +1,20 @@
-// Package sqs serves the protocol of Amazon's Simple Queue Service, in both wire forms, as a translation onto QueueService.
-// It keeps no messages, and every node serves every queue. docs/migrate/sqs.md says what differs from Amazon's service.
+// Package sqs translates the Amazon SQS JSON and query protocols to QueueService. It stores no messages, and any
+// node can serve any queue. docs/migrate/sqs.md lists the differences from Amazon SQS.
 //
 // # The life of a call
 //
-//  1. server.go takes the request. signature.go checks its time, its region and its signature, with a secret that is derived
-//     from the API key (tenancy/auth/pair.go). The key says which tenant and namespace the call is about.
-//  2. request.go reads the JSON form, and query.go the older one, into the same struct.
-//  3. action.go finds the action in its table. Sending and receiving depend on the attributes of the queue, which a node remembers
-//     with the queue's version (known.go). Each request to the shard names that version, so nothing is ever done by old attributes.
-//  4. The action asks gateway/route, as all front doors do: rates, permissions and the bill are those of QueueService.
-//     All steps of a call count as one request. A throttled receive waits instead of failing (throttle.go).
-//  5. answer.go writes the result in the form of the request, or fault.go the error with the code that SQS has for it.
+//  1. server.go passes the request to gateway/intercept. signature.go verifies its time, region and signature,
+//     with a secret derived from the API key (tenancy/auth/pair.go). The key selects the tenant and namespace.
+//  2. request.go (JSON) or query.go decodes the request into the same struct.
+//  3. action.go looks up the action. Sends and receives use queue attributes that the node caches by version
+//     (known.go). Each shard request includes that version, so stale attributes never take effect.
+//  4. The action calls gateway/route, so the rate limits, permissions and billing of QueueService apply. All
+//     steps count as one request. A throttled receive waits instead of failing (throttle.go).
+//  5. response.go writes the result in the request's protocol, or fault.go maps the error to an SQS code.
 //
-// # Where things are kept
+// # Storage
 //
-// What a queue has a setting for is that setting. Other attributes, tags and moves are notes of the queue (attributes.go). The attributes of
-// a message are its attributes here too. Their types, and what SQS calls system attributes, stand beside them under names that begin
-// with "aws.", which SQS forbids to its callers (message.go).
+// Queue attributes map to queue settings where possible. Other attributes, tags and move tasks are stored as
+// queue notes (attributes.go). Message attributes map directly. Their types and the system attributes are stored
+// under the prefix "aws.", which SQS reserves (message.go).
 package sqs

@@ -15,12 +15,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A kind is one of SQS's errors.
+// kind is an SQS error type.
 type kind struct {
-	// code names it in the query form, and shape in the JSON form if it has another name there.
+	// code is the name in the query protocol. shape is the name in the JSON protocol, if it differs.
 	code, shape string
 	status      int
-	// outcome is how metrics and the access log tell it.
+	// outcome is the code for metrics and the access log.
 	outcome connect.Code
 }
 
@@ -28,7 +28,7 @@ func invalidKind(code, shape string) kind {
 	return kind{code, shape, http.StatusBadRequest, connect.CodeInvalidArgument}
 }
 
-// older begins the codes that SQS had first.
+// older is the prefix of the original SQS error codes.
 const older = "AWS.SimpleQueueService."
 
 //nolint:gochecknoglobals // constants in all but their type
@@ -68,13 +68,13 @@ var (
 
 var errRequestTooLarge = tooLong(messageBytesMax)
 
-// A faultError is an error as SQS tells it.
+// faultError is an error in the SQS format.
 type faultError struct {
 	kind
 	message string
 }
 
-// quotedBytesMax is how much of one text of the caller's a message repeats.
+// quotedBytesMax limits each piece of client input that an error message quotes.
 const quotedBytesMax = 1024
 
 // with makes an error of this kind. The message is formatted as by fmt.Sprintf.
@@ -89,12 +89,12 @@ func (k kind) with(format string, args ...any) *faultError {
 
 func (f *faultError) Error() string { return f.code + ": " + f.message }
 
-// Is has a wrong signature count as a failed login.
+// Is makes a wrong signature count as a failed login.
 func (f *faultError) Is(target error) bool {
 	return target == tenancy.ErrUnauthenticated && f.outcome == connect.CodeUnauthenticated
 }
 
-// bySender reports whether the caller has to change something.
+// bySender reports whether this is a client error.
 func (k kind) bySender() bool { return k.status < http.StatusInternalServerError }
 
 func missing(parameter string) error {
@@ -109,7 +109,7 @@ func tooLong(bytesMax int) *faultError {
 	return invalidParameter.with("One or more parameters are invalid. Reason: Message must be shorter than %d bytes.", bytesMax)
 }
 
-// faultOf translates an error. What the platform refuses keeps its words, under the code that makes SQS's clients do the right thing.
+// faultOf translates an error. It keeps Flotilla's message, and picks the code that SQS clients handle correctly.
 func (c *call) faultOf(err error) *faultError {
 	if f, ok := errors.AsType[*faultError](err); ok {
 		return f
@@ -148,10 +148,10 @@ func kindOf(reason flotillav1.Reason, told *connect.Error) kind {
 	}
 }
 
-// refusedFor reports whether the platform has refused a request for a reason.
+// refusedFor reports whether err has the given reason.
 func refusedFor(err error, reason flotillav1.Reason) bool {
 	return err != nil && apierr.ReasonOf(err) == reason
 }
 
-// shapeName is the name of the error in the JSON form.
+// shapeName returns the error's name in the JSON protocol.
 func (k kind) shapeName() string { return "com.amazonaws.sqs#" + cmp.Or(k.shape, k.code) }

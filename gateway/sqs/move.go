@@ -12,17 +12,17 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// SQS moves dead letters in the background. Nothing runs in the background for a tenant here, so the call that starts a move does it, and
-// notes how it ended.
+// SQS moves dead letters in the background. Flotilla runs no background tasks for tenants, so
+// StartMessageMoveTask performs the move and records the result.
 
 const (
 	movesNote = notePrefix + "moves"
-	// movesMax is how many moves are remembered of a queue, and movedAtOnce how many messages one commit moves.
+	// movesMax is the number of moves remembered per queue. movedAtOnce is the number of messages per commit.
 	movesMax    = 10
 	movedAtOnce = 1000
 )
 
-// A move is one that has ended.
+// move is a finished move task.
 type move struct {
 	Status                            string
 	SourceArn                         string
@@ -33,13 +33,13 @@ type move struct {
 	StartedTimestamp                  int64
 }
 
-// A task is what the handle of a move says, in base64.
+// task is the content of a base64 task handle.
 type task struct {
 	ID     string `json:"taskId"`
 	Source string `json:"sourceArn"`
 }
 
-// moves returns the last ones, the newest first.
+// moves returns the recent moves, newest first.
 func (q *queue) moves() (moves []move) {
 	_ = json.Unmarshal([]byte(q.notes[movesNote]), &moves) // there are none if there is no such note
 	return moves
@@ -92,14 +92,14 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 	case err == nil:
 	case refusedFor(err, flotillav1.Reason_REASON_WRONG_STATE):
 		m.Status, m.FailureReason = "FAILED", noSuchQueue.code
-	case refusedFor(err, flotillav1.Reason_REASON_INVALID_FIELD) && to == "": // somebody has sent the message there
+	case refusedFor(err, flotillav1.Reason_REASON_INVALID_FIELD) && to == "": // the message was sent there directly
 		m.Status, m.FailureReason = "FAILED", "CouldNotDetermineMessageSource"
 	case m.ApproximateNumberOfMessagesMoved == 0:
 		return nil, err
 	default:
 		m.Status, m.FailureReason = "FAILED", c.faultOf(err).message
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), intercept.TimeoutDefault) // who leaves now has moved them all the same
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.unrestricted(ctx)), intercept.TimeoutDefault) // record the move even if the client disconnects
 	defer cancel()
 	handle, _ := json.Marshal(task{c.ID(), m.SourceArn}) // it cannot fail
 	err = c.change(ctx, source.name, func(q *queue) error {
@@ -114,7 +114,8 @@ func (c *call) startMove(ctx context.Context, req *request) (result, error) {
 	return struct{ TaskHandle blob }{handle}, err
 }
 
-// moveAll moves as many messages as there were at first, and not those that fail again meanwhile. It asks at least once, so that the caller's permissions are checked.
+// moveAll moves at most the initial number of messages, in case some fail again. It always makes one request, to
+// check permissions.
 func (c *call) moveAll(ctx context.Context, from, to string, m *move) error {
 	for until := time.Now().Add(waitMax); time.Now().Before(until); {
 		left := m.ApproximateNumberOfMessagesToMove - m.ApproximateNumberOfMessagesMoved
@@ -146,7 +147,7 @@ func (c *call) listMoves(ctx context.Context, req *request) (result, error) {
 	}{moves[:min(len(moves), limit)]}, nil
 }
 
-// cancelMove always refuses: a move has ended by the time its handle is known.
+// cancelMove always fails, because a move has finished by the time its handle is returned.
 func (c *call) cancelMove(ctx context.Context, req *request) (result, error) {
 	var named task
 	text, err := base64.StdEncoding.DecodeString(req.TaskHandle)

@@ -20,14 +20,14 @@ import (
 const (
 	nameCharsMax = 80
 	fifoSuffix   = ".fifo"
-	// purgedNote says when the queue was last purged.
+	// purgedNote records when the queue was last purged.
 	purgedNote = notePrefix + "purged"
-	// resultsMax is how many queues one answer lists, and pagesMax how many pages of QueueService it looks through for them.
+	// resultsMax limits the queues per response. pagesMax limits the QueueService pages scanned for them.
 	resultsMax = 1000
 	pagesMax   = 100
 )
 
-// A queue is one as it was read, which may be changed and stored again.
+// queue is a copy of a queue's configuration, which can be edited and stored.
 type queue struct {
 	name string
 	// version is 0 if there is no such queue.
@@ -37,7 +37,7 @@ type queue struct {
 	state    *flotillav1.Queue
 }
 
-// isWord reports whether a text is 1 to 80 letters, digits, hyphens and underscores, as SQS wants its names.
+// isWord reports whether text is 1 to 80 letters, digits, hyphens and underscores, as SQS requires of names.
 func isWord(text string) bool {
 	return text != "" && len(text) <= nameCharsMax && !strings.ContainsFunc(text, func(r rune) bool { return !isAlphanumeric(r) && r != '-' && r != '_' })
 }
@@ -46,7 +46,7 @@ func isAlphanumeric(r rune) bool {
 	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
 }
 
-// isQueueName reports whether SQS could have a queue of this name. Others cannot be reached here.
+// isQueueName reports whether name is valid in SQS. Other queues are not accessible through this protocol.
 func isQueueName(name string) bool {
 	return len(name) <= nameCharsMax && isWord(strings.TrimSuffix(name, fifoSuffix))
 }
@@ -76,7 +76,7 @@ func (c *call) read(ctx context.Context, name string) (*queue, error) {
 	return q, nil
 }
 
-// existing reads a queue, and refuses if there is none.
+// existing reads a queue, and fails if it does not exist.
 func (c *call) existing(ctx context.Context, name string) (*queue, error) {
 	q, err := c.read(ctx, name)
 	if err == nil && q.version == 0 {
@@ -96,7 +96,7 @@ func (c *call) store(ctx context.Context, q *queue) error {
 	return err
 }
 
-// change changes a queue that exists. No change of another caller is lost by it.
+// change edits an existing queue without overwriting concurrent changes.
 func (c *call) change(ctx context.Context, name string, edit func(*queue) error) error {
 	return untilCurrent(func() error {
 		q, err := c.existing(ctx, name)
@@ -129,7 +129,7 @@ func (c *call) createQueue(ctx context.Context, req *request) (result, error) {
 		if err != nil {
 			return err
 		}
-		// A queue that a message of QueueService has made is forgotten once it is empty, unless it is created now.
+		// A queue that QueueService created implicitly is deleted when empty, so create it explicitly now.
 		bare := proto.Size(q.settings) == 0 && len(q.notes) == 0 && c.may(tenancy.ActionQueueSend|tenancy.ActionQueueReceive, name)
 		if q.version != 0 && !bare {
 			return c.checkSame(ctx, q, req)
@@ -148,7 +148,7 @@ func (c *call) createQueue(ctx context.Context, req *request) (result, error) {
 	return urlResult{c.urlOf(name)}, err
 }
 
-// checkSame refuses to create a queue again with other attributes than it has.
+// checkSame rejects an attempt to create an existing queue with different attributes.
 func (c *call) checkSame(ctx context.Context, q *queue, req *request) error {
 	if len(req.Tags) > 0 && !maps.Equal(req.Tags, q.tags()) {
 		return queueExists.with("A queue already exists with the same name and different tags")
@@ -172,7 +172,7 @@ func (c *call) may(actions tenancy.Action, name string) bool {
 	return c.principal.Permissions.Allow(actions, c.namespace, tenancy.OneKey([]byte(name)))
 }
 
-// readForAnyUse is read for callers who may only send too: programs look their queues up, or create them again, whenever they start.
+// readForAnyUse is like read, but also allows send-only callers, which look up or create their queues at startup.
 func (c *call) readForAnyUse(ctx context.Context, name string) (*queue, error) {
 	if c.may(tenancy.ActionQueueSend, name) {
 		ctx = c.unrestricted(ctx)
@@ -252,12 +252,12 @@ func (c *call) listSources(ctx context.Context, name string, req *request) (resu
 	}{urls, next}, err
 }
 
-// sourceOf picks the queues that send their dead letters to one.
+// sourceOf matches the queues that use the named dead-letter queue.
 func sourceOf(name string) func(*flotillav1.Queue) bool {
 	return func(q *flotillav1.Queue) bool { return q.GetSettings().GetDeadLetterQueue() == name }
 }
 
-// list returns a page of the URLs of the wanted queues, and the token of the next page. As in SQS, a full page has one only if the caller has named its size.
+// list returns a page of matching queue URLs and the next token. As in SQS, a full page has a token only with MaxResults.
 func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Queue) bool) (urls []string, next string, err error) {
 	limit := resultsMax
 	if req.MaxResults != nil {
@@ -298,10 +298,10 @@ func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Q
 	return urls, c.tokenAfter(after), nil
 }
 
-// tokenAfter is the token of the page after a queue: its URL, as SQS has it.
+// tokenAfter returns the token of the page after a queue. As in SQS, it encodes the queue's URL.
 func (c *call) tokenAfter(name string) string { return blob(c.urlOf(name)).String() }
 
-// nameInToken is the name in the URL of a token. It may have slashes, since the queue need not be one of SQS's.
+// nameInToken returns the queue name in a token's URL. It may contain slashes, as native queue names can.
 func nameInToken(url string) (name string, ok bool) {
 	if url == "" {
 		return "", true

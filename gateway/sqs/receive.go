@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// encodingAttribute is "base64" in a message whose body SQS could not hold as it is. Only QueueService takes such bodies.
+// encodingAttribute is "base64" if a body sent through QueueService is not valid in SQS.
 const encodingAttribute = "flotilla.encoding"
 
 const receiveAction = "ReceiveMessage"
@@ -56,7 +56,7 @@ func (req *request) checkReceive() error {
 	return cmp.Or(checkVisibility(req.VisibilityTimeout), checkLabel("ReceiveRequestAttemptId", req.ReceiveRequestAttemptID))
 }
 
-// secondsOr is a time that a request may give.
+// secondsOr converts an optional number of seconds.
 func secondsOr(given *int, otherwise time.Duration) time.Duration {
 	if given == nil {
 		return otherwise
@@ -73,7 +73,7 @@ func (c *call) receiveMessage(ctx context.Context, name string, req *request) (r
 	err := c.admitReceive(ctx, name, req)
 	if err == nil {
 		err = c.withQueue(ctx, name, tenancy.ActionQueueReceive, func(q known, _ bool) error {
-			wait := max(0, secondsOr(req.WaitTimeSeconds, q.wait)-time.Since(begin).Truncate(time.Second)) // the queue may have changed in the middle of it
+			wait := max(0, secondsOr(req.WaitTimeSeconds, q.wait)-time.Since(begin).Truncate(time.Second)) // a queue change restarts this function
 			receive := func(ctx context.Context) error {
 				messages, err := c.receive(ctx, name, q, req, wait)
 				for _, m := range messages {
@@ -107,7 +107,7 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 			if requestID == "" || !response.GetOver() && !refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) {
 				return response.GetMessages(), err
 			}
-			requestID = "" // it is used up
+			requestID = "" // the ID cannot be reused
 		}
 	}
 	var messages []*flotillav1.Message
@@ -120,8 +120,8 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 	} else {
 		messages, err = ask(c.requestID(q.version), wait)
 	}
-	// Messages that were only looked at must be there for the next call, even before their timer has run. A repeated attempt
-	// restarts their visibility. If this call fails, they only come back a little later, or sooner.
+	// With a visibility timeout of 0, messages must be available to the next call, even before their timer fires. A
+	// repeated attempt restarts the timeout. A failure here only shifts the time of redelivery.
 	if len(messages) > 0 && (visibility == 0 || attempted) {
 		receipts := make([]string, len(messages))
 		for i, m := range messages {
@@ -132,7 +132,7 @@ func (c *call) receive(ctx context.Context, name string, q known, req *request, 
 	return messages, err
 }
 
-// whenReady waits apart from receiving. That keeps the wait out of the request, which has to be the same for all attempts with one id.
+// whenReady waits in a separate request, because all receives with the same attempt ID must be identical.
 func (c *call) whenReady(ctx context.Context, name string, wait time.Duration, receive func() ([]*flotillav1.Message, error)) ([]*flotillav1.Message, error) {
 	for until := time.Now().Add(wait); ; {
 		messages, err := receive()
@@ -146,7 +146,7 @@ func (c *call) whenReady(ctx context.Context, name string, wait time.Duration, r
 	}
 }
 
-// tell is a message with the attributes that its receiver has asked for.
+// tell converts a message, and includes the requested attributes.
 func (c *call) tell(name string, q known, m *flotillav1.Message, req *request) received {
 	told := received{
 		MessageID: c.messageID(m.GetId()), ReceiptHandle: c.handleOf(name, m), Body: string(m.GetBody()),
@@ -166,7 +166,7 @@ func (c *call) tell(name string, q known, m *flotillav1.Message, req *request) r
 	return told
 }
 
-// wantsAttribute reports whether a receiver has asked for an attribute: for all, for its name, or for its beginning followed by ".*".
+// wantsAttribute reports whether an attribute was requested by name, by a prefix with ".*", or by a wildcard.
 func (req *request) wantsAttribute(name string) bool {
 	return slices.ContainsFunc(req.MessageAttributeNames, func(wanted string) bool {
 		prefix, open := strings.CutSuffix(wanted, ".*")
@@ -174,7 +174,7 @@ func (req *request) wantsAttribute(name string) bool {
 	})
 }
 
-// systemAttributes returns what SQS itself says of a message. What a message does not have is "".
+// systemAttributes returns a message's SQS system attributes. Missing values are "".
 func (c *call) systemAttributes(q known, m *flotillav1.Message) attributes {
 	ms := func(t *timestamppb.Timestamp) string { return strconv.FormatInt(t.AsTime().UnixMilli(), 10) }
 	all := attributes{

@@ -62,7 +62,7 @@ func (c *call) sendBatch(ctx context.Context, name string, req *request) (result
 	err := c.withQueue(ctx, name, tenancy.ActionQueueSend, func(q known, fresh bool) (err error) {
 		for i := range req.Entries {
 			e := &req.Entries[i]
-			if err := e.checkOrder(q, invalidParameter); err != nil { // it refuses all of the batch
+			if err := e.checkOrder(q, invalidParameter); err != nil { // fails the whole batch
 				return err
 			}
 			if errs[i] = e.checkMessage(q); e.size() > q.messageBytesMax {
@@ -83,7 +83,7 @@ func (c *call) sendBatch(ctx context.Context, name string, req *request) (result
 	return c.batchOf(req.Entries, errs, results), nil
 }
 
-// checkOrder refuses a message that lacks what a FIFO queue needs. SQS has two codes for a missing group.
+// checkOrder checks the fields that a FIFO queue requires. SQS has two error codes for a missing group.
 func (e *entry) checkOrder(q known, noGroup kind) error {
 	switch {
 	case q.fifo && e.MessageGroupID == nil:
@@ -94,7 +94,7 @@ func (e *entry) checkOrder(q known, noGroup kind) error {
 	return nil
 }
 
-// checkMessage refuses a message for anything else but its size.
+// checkMessage validates everything else except the size.
 func (e *entry) checkMessage(q known) error {
 	r, forbidden := forbiddenIn(e.MessageBody)
 	switch delay := e.DelaySeconds; {
@@ -129,7 +129,7 @@ func isTrace(text string) bool {
 	return text != "" && len(text) <= traceBytesMax && !forbidden
 }
 
-// send sends the entries that have no error yet, in one commit, and fills in the errors of those that are refused.
+// send sends the entries without an error in one commit, and records the errors of rejected entries.
 func (c *call) send(ctx context.Context, name string, q known, entries []entry, errs []error) ([]sent, error) {
 	var messages []*flotillav1.NewMessage
 	var places []int
@@ -145,7 +145,7 @@ func (c *call) send(ctx context.Context, name string, q known, entries []entry, 
 	}
 	requestID := c.requestID(q.version)
 	response, err := sendAs(requestID)
-	// An attempt may have another trace than the first. And the answer that the queue is full is remembered too, though there may be room by now.
+	// A retry may have a different trace header. A stored "queue full" response may also be out of date.
 	addedNone := err == nil && !slices.ContainsFunc(response.GetResults(), func(r *flotillav1.SendResult) bool { return r.GetError() == nil })
 	if addedNone && requestID != "" || refusedFor(err, flotillav1.Reason_REASON_REQUEST_ID_REUSED) {
 		response, err = sendAs("")
@@ -171,7 +171,7 @@ func (c *call) send(ctx context.Context, name string, q known, entries []entry, 
 	return results, nil
 }
 
-// newMessage translates an entry that was checked.
+// newMessage converts a validated entry.
 func (c *call) newMessage(q known, e *entry) *flotillav1.NewMessage {
 	m := &flotillav1.NewMessage{Body: []byte(e.MessageBody), Attributes: e.MessageAttributes.stored()}
 	m.Attributes[senderAttribute] = auth.AccessKeyID(c.principal.KeyID)

@@ -22,17 +22,17 @@ import (
 )
 
 const (
-	// RegionDefault is the region that clients sign for, unless the operator names another.
+	// RegionDefault is the default signing region.
 	RegionDefault = "us-east-1"
-	// transferMax is how long sending a request, or taking an answer, may take.
+	// transferMax is the timeout for reading a request.
 	transferMax = 30 * time.Second
 )
 
-// Config is how the protocol is served.
+// Config configures the SQS server.
 type Config struct {
-	// Region is what signatures have to name, and ARNs do.
+	// Region is required in signatures, and appears in ARNs.
 	Region string
-	// ClusterID keeps the ids of messages apart from those of other clusters.
+	// ClusterID makes message IDs unique across clusters.
 	ClusterID string
 	// TLS encrypts the port if it is set.
 	TLS *tls.Config
@@ -40,11 +40,11 @@ type Config struct {
 	ErrorLog *stdlog.Logger
 	// ConnState is the HTTP server's hook of that name, and may be nil.
 	ConnState func(net.Conn, http.ConnState)
-	// Proxies are believed in where a request came from.
+	// Proxies are trusted to report the client's address.
 	Proxies intercept.Proxies
-	// Access logs the calls; nil does not.
+	// Access is the access log. It may be nil.
 	Access *access.Log
-	// Unread bounds the answers that were not taken, and the callers who wait.
+	// Unread limits the memory of unread responses and long polls.
 	Unread *unread.Answers
 	// Tracing creates a span for each sampled call. It may be nil.
 	Tracing *traces.Tracer
@@ -57,12 +57,12 @@ type Server struct {
 	keys       intercept.PairKeys
 	middleware *intercept.Middleware
 	known      *knownQueues
-	// unverified bounds the bodies whose signatures are not checked yet.
+	// unverified limits the memory of bodies whose signatures are not yet verified.
 	unverified *unread.Answers
 	http       *http.Server
 }
 
-// New makes the server.
+// New returns a Server.
 func New(cfg Config, kv *route.Executor, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
 	s := &Server{
 		cfg: cfg, exec: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),

@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// SQS lets a worker delete a message, or hide it again, after its visibility is over. Workers that are slower than that rely on it: their
-// message would come again for ever. So an entry whose receipt is stale is tried a second time, by the number of its message.
+// SQS lets a worker delete a message or change its visibility after the visibility timeout. Without that, a slow
+// worker's message would be redelivered forever. Entries with stale receipts are therefore retried by message ID.
 
 func (c *call) deleteMessages(ctx context.Context, name string, entries []entry) ([]error, error) {
 	s, err := c.begin(name, entries)
@@ -39,7 +39,7 @@ func (c *call) deleteMessages(ctx context.Context, name string, entries []entry)
 		}
 		_, err := route.Do[*flotillav1.CancelMessageResponse](ctx, c.exec, &flotillav1.CancelMessageRequest{Namespace: c.namespace, Queue: name, Id: h.number, CameBack: h.back})
 		if isOutOfReach(err) {
-			return nil // as SQS does: it is deleted already, or is left to whoever has it now
+			return nil // as in SQS: already deleted, or received by another worker
 		}
 		return err
 	})
@@ -52,7 +52,7 @@ func (c *call) changeVisibilities(ctx context.Context, name string, entries []en
 	}
 	var times []int
 	for i := range entries {
-		if entries[i].VisibilityTimeout == nil && entries[i].ID != "" { // in a batch AWS's SDK for Go leaves 0 out
+		if entries[i].VisibilityTimeout == nil && entries[i].ID != "" { // the AWS SDK for Go omits 0 in batches
 			entries[i].VisibilityTimeout = new(0)
 		}
 		given := entries[i].VisibilityTimeout
@@ -84,7 +84,7 @@ func (c *call) changeVisibilities(ctx context.Context, name string, entries []en
 	})
 }
 
-// hide keeps messages from others for a time from now on, or gives them back if that is 0.
+// hide restarts the visibility timeout of messages, or nacks them if it is 0.
 func (c *call) hide(ctx context.Context, name string, receipts []string, visibility time.Duration) ([]*flotillav1.ReceiptResult, error) {
 	if visibility == 0 {
 		done, err := route.Do[*flotillav1.NackMessagesResponse](ctx, c.exec, &flotillav1.NackMessagesRequest{Namespace: c.namespace, Queue: name, Receipts: receipts})
@@ -104,7 +104,7 @@ func isOutOfReach(err error) bool {
 	return refusedFor(err, flotillav1.Reason_REASON_MESSAGE_NOT_FOUND) || refusedFor(err, flotillav1.Reason_REASON_MESSAGE_IN_FLIGHT)
 }
 
-// A settlement is the entries of one call with their handles, and the error that each has so far.
+// settlement holds the entries of one call, with their handles and errors.
 type settlement struct {
 	call    *call
 	name    string
@@ -142,7 +142,7 @@ func (s *settlement) inTime(chosen func(*entry) bool, ask func(receipts []string
 	return err
 }
 
-// late tries the entries again whose receipts are stale. If anything has failed it first finds out whether there is such a queue.
+// late retries the entries with stale receipts. If any entry failed, it first checks that the queue exists.
 func (s *settlement) late(ctx context.Context, try func(known, *entry, handle) error) error {
 	if cmp.Or(s.errs...) == nil {
 		return nil

@@ -1,5 +1,5 @@
-// Package traces makes the spans of what is traced. What is not costs a look at who called and a drawn number:
-// that is decided before any other work for a trace, as nearly all calls of a busy node are of this kind.
+// Package traces creates spans for sampled calls. Almost no calls on a busy node are sampled, so the decision
+// comes first, and costs only a header lookup and a random number.
 package traces
 
 import (
@@ -15,30 +15,29 @@ import (
 	"github.com/flotillakv/flotilla/gateway/apierr"
 )
 
-// ParentKey is the header, and the key of metadata, by which callers say their trace: that of W3C Trace
-// Context.
+// ParentKey is the W3C Trace Context header and metadata key.
 const ParentKey = "traceparent"
 
 // ParentHeader is ParentKey in canonical form, which http.Header looks up without allocating.
 const ParentHeader = "Traceparent"
 
-// A Tracer makes the spans of what is to be traced. A nil one makes none. Safe for concurrent use.
+// Tracer creates spans. A nil Tracer creates none. It is safe for concurrent use.
 type Tracer struct {
 	provider trace.TracerProvider
 	tracer   trace.Tracer
 	sampling Sampling
 }
 
-// New makes a tracer. The provider's own sampler must be that of the sampling, and its ids too.
+// New returns a Tracer. The provider must use the sampler and ID generator of sampling.
 func New(provider trace.TracerProvider, sampling Sampling) *Tracer {
 	return &Tracer{provider, provider.Tracer("github.com/flotillakv/flotilla/gateway/traces"), sampling}
 }
 
-// Provider is for libraries that make spans by themselves, of what is wanted.
+// Provider is for libraries that create their own spans for sampled calls.
 func (t *Tracer) Provider() trace.TracerProvider { return t.provider }
 
-// Wants reports whether a call is to be traced whose caller has said this parent, "" for none. It is to be asked
-// once for each call: it draws.
+// Wants reports whether to trace a call with the given parent, which may be "". It is random, so call it only
+// once.
 func (t *Tracer) Wants(ctx context.Context, parent string) bool {
 	switch {
 	case t == nil:
@@ -47,18 +46,18 @@ func (t *Tracer) Wants(ctx context.Context, parent string) bool {
 		return t.sampling.draw()
 	case t.sampling.ParentBased && isUnsampled(parent):
 		return false
-	default: // the sampler of the SDK decides, unless it is none
+	default: // the SDK's sampler decides if the parent is valid
 		return trace.SpanContextFromContext(within(ctx, parent)).IsValid() || t.sampling.draw()
 	}
 }
 
-// isUnsampled tells of a parent whether it says that nobody records the trace, without reading all of it.
+// isUnsampled reports whether a parent's sampled flag is off, without parsing all of it.
 func isUnsampled(parent string) bool {
 	const flags = len("00-0123456789abcdef0123456789abcdef-0123456789abcdef-")
 	if len(parent) < flags+2 {
 		return false
 	}
-	switch parent[flags+1] { // its lowest bit says it
+	switch parent[flags+1] { // the lowest bit is the sampled flag
 	case '0', '2', '4', '6', '8', 'a', 'c', 'e':
 		return true
 	default:
@@ -66,13 +65,12 @@ func isUnsampled(parent string) bool {
 	}
 }
 
-// within is ctx as a part of the trace that a parent says, and of none if that is invalid.
+// within returns ctx with the parent's trace, or with no trace if the parent is invalid.
 func within(ctx context.Context, parent string) context.Context {
 	return propagation.TraceContext{}.Extract(trace.ContextWithSpanContext(ctx, trace.SpanContext{}), propagation.MapCarrier{ParentKey: parent})
 }
 
-// Begin begins the span of a request. parent is what its caller has sent as the parent, "" for none. Begin returns nil if
-// the request is not to be traced.
+// Begin starts a request's span, or returns nil if it is not sampled. parent is the client's trace parent, or "".
 func (t *Tracer) Begin(ctx context.Context, parent, name string) (context.Context, trace.Span) {
 	if !t.Wants(ctx, parent) {
 		return ctx, nil
@@ -80,7 +78,7 @@ func (t *Tracer) Begin(ctx context.Context, parent, name string) (context.Contex
 	return t.tracer.Start(within(ctx, parent), name, trace.WithSpanKind(trace.SpanKindServer))
 }
 
-// Part begins the span of a part of the request that ctx belongs to. It returns nil if that is not traced.
+// Part starts a child of the span in ctx. It returns nil if the request is not sampled.
 func (t *Tracer) Part(ctx context.Context, name string) (context.Context, trace.Span) {
 	if t == nil || !trace.SpanFromContext(ctx).IsRecording() {
 		return ctx, nil
@@ -88,8 +86,8 @@ func (t *Tracer) Part(ctx context.Context, name string) (context.Context, trace.
 	return t.tracer.Start(ctx, name)
 }
 
-// End ends a span, if it is not nil. Of an error it records only the API's reason, as the message may contain names that
-// a caller chose. As with RPCs, a span whose request was refused has not failed.
+// End ends a span, which may be nil. It records only an error's reason, because the message may contain
+// caller-supplied names. As with RPCs, client errors do not mark the span as failed.
 func End(span trace.Span, err error) {
 	if span == nil {
 		return
@@ -104,18 +102,17 @@ func End(span trace.Span, err error) {
 	span.End()
 }
 
-// Shard says where a part of a request went.
+// Shard returns the span attribute for a shard.
 func Shard(id uint64) attribute.KeyValue { return attribute.Int64("flotilla.shard", int64(id)) }
 
 type spansKey struct{}
 
-// WithSpans returns a context for what is done for all of these spans at once, and not for that of ctx. Some may
-// be nil.
+// WithSpans returns a context for work shared by the spans, which replace that of ctx. Some may be nil.
 func WithSpans(ctx context.Context, spans []trace.Span) context.Context {
 	return context.WithValue(ctx, spansKey{}, spans)
 }
 
-// ParentsOf is how another node is told of the spans that ctx is for.
+// ParentsOf returns the trace parents of ctx, for sending to another node.
 func ParentsOf(ctx context.Context) []string {
 	spans, several := ctx.Value(spansKey{}).([]trace.Span)
 	if !several {
@@ -130,7 +127,7 @@ func ParentsOf(ctx context.Context) []string {
 	return parents
 }
 
-// ParentOf is how another node is told of a span, "" if it is nil or nobody records it.
+// ParentOf returns a span's trace parent for another node, or "" if it is nil or not recording.
 func ParentOf(span trace.Span) string {
 	if span == nil || !span.IsRecording() {
 		return ""

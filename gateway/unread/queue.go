@@ -6,50 +6,45 @@ import (
 	"sync/atomic"
 )
 
-// A Queue holds the answers of one stream until they are sent, and groups them into
-// messages. It also counts the operations that have no answer yet, so that a stream can
-// stop reading while too many are in progress. Safe for concurrent use.
+// Queue holds a stream's unsent responses and batches them into messages. It also counts pending operations, so
+// that the stream can stop reading when there are too many. It is safe for concurrent use.
 type Queue[T any] struct {
 	bytesMax int64
 	part     *Part
 
 	mu sync.Mutex
-	// changed is signaled when there is something to send, when something was sent, when
-	// every operation has its answer, and when the queue is closed or ended.
+	// changed is signaled when a response is ready or sent, when no operation is pending, and by Close and End.
 	changed sync.Cond
 	ready   []T
-	sizes   []int // of the answers in ready
-	load    Load  // but for UnsentBytes
+	sizes   []int // of the responses in ready
+	load    Load  // except UnsentBytes
 	// unsentBytes changes under mu, and is read without it.
 	unsentBytes atomic.Int64
-	sign        bool // a message is due even without answers
-	full        bool // an answer was refused
+	sign        bool // a heartbeat is due
+	full        bool // a response did not fit
 	closed      bool
 	ended       error
 }
 
-// Load is what a stream has in progress.
+// Load describes a stream's pending work.
 type Load struct {
-	// Begun is the number of operations without an answer, and BegunBytes the size of
-	// their requests.
+	// Begun is the number of pending operations, and BegunBytes the size of their requests.
 	Begun, BegunBytes int
-	// Unsent is the number of answers that are not sent yet, and UnsentBytes their size.
+	// Unsent is the number of unsent responses, and UnsentBytes their size.
 	Unsent, UnsentBytes int
 }
 
-// NewQueue makes a queue that holds at most bytesMax bytes of answers. They also count
-// against the tenant's part, unless it is nil.
+// NewQueue returns a queue for up to bytesMax bytes of responses. They also count toward part, if it is set.
 func NewQueue[T any](bytesMax int, part *Part) *Queue[T] {
 	q := &Queue[T]{bytesMax: int64(bytesMax), part: part}
 	q.changed.L = &q.mu
 	return q
 }
 
-// UnsentBytes is the size of the answers that are not sent yet.
+// UnsentBytes returns the size of the unsent responses.
 func (q *Queue[T]) UnsentBytes() int { return int(q.unsentBytes.Load()) }
 
-// Wait waits until fits returns true. It returns early with the cause of ctx when that
-// ends, or with the error of End.
+// Wait blocks until fits returns true. It fails with the cause of ctx or the error passed to End.
 func (q *Queue[T]) Wait(ctx context.Context, fits func(Load) bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -79,7 +74,7 @@ func (q *Queue[T]) wake() {
 	q.changed.Broadcast()
 }
 
-// Begin counts operations that will be answered, and the bytes of their requests.
+// Begin counts new pending operations and the size of their requests.
 func (q *Queue[T]) Begin(count, bytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -87,10 +82,9 @@ func (q *Queue[T]) Begin(count, bytes int) {
 	q.load.BegunBytes += bytes
 }
 
-// Add queues an answer of size bytes. It answers count of the operations that Begin counted;
-// bytes is the size of their requests. Add does not block: it returns false if the queue is
-// full, and then refuses all later answers too. After End it drops the answer and returns
-// true.
+// Add queues a response of the given size. It completes count pending operations, whose requests total bytes. It
+// does not block: once the queue is full, this and all later calls return false. After End, it drops the response
+// and returns true.
 func (q *Queue[T]) Add(answer T, size, count, bytes int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -128,7 +122,7 @@ func (q *Queue[T]) push(response T, size int) bool {
 	return true
 }
 
-// Sign has Send send a message even if there are no answers, as a sign of life.
+// Sign makes Send send a heartbeat message, even if there are no responses.
 func (q *Queue[T]) Sign() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -136,7 +130,7 @@ func (q *Queue[T]) Sign() {
 	q.changed.Broadcast()
 }
 
-// Close lets Send return once every answer in the queue is sent.
+// Close makes Send return once the queue is empty.
 func (q *Queue[T]) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -144,8 +138,7 @@ func (q *Queue[T]) Close() {
 	q.changed.Broadcast()
 }
 
-// End drops the answers that are not sent yet, and has Wait and Send return err. Only the
-// first call counts.
+// End drops unsent responses, and makes Wait and Send return err. Only the first call has an effect.
 func (q *Queue[T]) End(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -157,9 +150,8 @@ func (q *Queue[T]) End(err error) {
 	q.forget(q.load.Unsent, q.UnsentBytes())
 }
 
-// Send passes the answers to send, in order, until the queue is closed and empty, has ended,
-// or send fails. One message has at most messageBytes bytes of answers, or a single larger
-// answer. send must not keep the slice.
+// Send passes responses to send in order, until the queue is closed and empty, End is called, or send fails. A
+// message has up to messageBytes bytes, or one larger response. send must not keep the slice.
 func (q *Queue[T]) Send(messageBytes int, send func([]T) error) error {
 	var answers []T
 	var sizes []int
@@ -181,14 +173,13 @@ func (q *Queue[T]) Send(messageBytes int, send func([]T) error) error {
 				return err
 			}
 			if start = end; start == 0 {
-				break // there was no answer, only a sign of life
+				break // it was only a heartbeat
 			}
 		}
 	}
 }
 
-// take waits until there is something to send and takes all of it. The queue reuses the
-// slices of the previous call.
+// take waits for responses and dequeues them all. It reuses the slices of the previous call.
 func (q *Queue[T]) take(answers []T, sizes []int) (_ []T, _ []int, more bool, _ error) {
 	clear(answers)
 	q.mu.Lock()
@@ -214,7 +205,7 @@ func (q *Queue[T]) sent(count, bytes int) {
 	}
 }
 
-// forget subtracts answers from what is unsent. It needs mu.
+// forget subtracts responses from the unsent totals. It requires mu.
 func (q *Queue[T]) forget(count, bytes int) {
 	q.load.Unsent -= count
 	q.unsentBytes.Add(-int64(bytes))

@@ -1,6 +1,5 @@
-// Package unread bounds the memory that answers take which callers have asked for and
-// not taken, over all front doors of a node, and has the queue in which a stream keeps
-// those that it has not sent.
+// Package unread limits the memory of responses that clients have not read, across all protocols of a node. It
+// also provides the queue for a stream's unsent responses.
 package unread
 
 import (

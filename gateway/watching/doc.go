@@ -1,38 +1,33 @@
-// Package watching has the watches of this node's callers served, by its own replicas or by other
-// nodes, and keeps them going when a node is lost or a namespace moves.
-//
-// It knows what a router tells of replicas, and nothing of who may watch what: that is said in
-// gateway/route.
+// Package watching runs watches on local or remote replicas, and resumes them when a node fails or a namespace
+// moves. It gets replica locations from the router, and leaves authorization to gateway/route.
 //
 // # The life of a watched change, over two nodes
 //
 //	A: caller ← Watches.Next ← stream ← relay ← source ⇐ B: gateway/peer ← stream ← hub ← replica
 //
-// A caller watches at node A, which has no replica of the namespace's shard; node B has one. The files are
-// in the order in which the watch, and then the change, passes them; those without a directory are in this
+// A client watches on node A, but only node B has a replica of the shard. Files without a directory are in this
 // package.
 //
-//  1. gateway/watch.go takes the request, and gateway/route/watch.go finds out who asks, whether the tenant's
-//     rates and permissions allow it, and where the namespace is: its Place.
-//  2. watches.go gives the watch its id. If this node had a replica that is current, that would serve the watch, and
-//     the rest would be a matter of shards/watch alone. So remote.go asks B, over the one source that
-//     the caller has for all that he watches there (gateway/peer/watch_source.go).
-//  3. On B gateway/peer/watch_server.go waits until the replica has applied all that is committed
-//     (shards/host/recency.go), so that the watch shows no older state than its caller has seen. If that takes too
-//     long, A asks another node. Then the watch begins, and A is told.
-//  4. The change is committed, and B's replica applies it. Once it is readable, shards/watch brings it to the
-//     stream that B has for A's caller, and gateway/peer/watch_server.go sends it.
-//  5. On A remote.go writes down how far the watch has come, and puts the change into the caller's stream
-//     (shards/watch/relay.go). It receives no more until the caller has taken that: so what waits for a
-//     slow caller is in B's history, but for a bounded buffer.
-//  6. Watches.Next gives the change out and counts it for the caller's tenant (counted.go), and
-//     gateway/watch.go sends it.
-//  7. If B is lost, resume.go has another node serve the watch: beginAway in remote.go takes the next one that the router
-//     names, in the order of Hosts in catalog/directory.go, by which leaders are looked for too. The watch goes
-//     on there from the revision that was written down. Of a revision that was given in part, only the rest is given. The caller notices
-//     nothing, unless nobody is found in time: then the watch ends with an error that says where to go on.
-//  8. If the namespace moves, the shard refuses the watch by an error that says so. Place.Find finds the new shard
-//     (place.go), and the watch goes on there in the same way, in its turn: a few at a time.
+//  1. gateway/internal/connectapi/watch.go receives the request. gateway/route/watch.go checks rate limits and
+//     permissions, and finds the namespace's Place.
+//  2. watches.go assigns the watch ID. An up-to-date local replica would serve the watch through shards/watch.
+//     Without one, remote.go forwards it to B, over one source that all the client's watches on B share
+//     (gateway/peer/watch_source.go).
+//  3. On B, gateway/peer/watch_server.go waits for the replica to apply all committed entries
+//     (shards/host/recency.go), so that the client never sees older state than before. If that takes too long, A
+//     tries another node. Otherwise, B starts the watch and notifies A.
+//  4. B's replica applies a change. Once it is readable, shards/watch adds it to the client's stream on B, and
+//     gateway/peer/watch_server.go sends it.
+//  5. On A, remote.go records the watch's progress and adds the change to the client's stream
+//     (shards/watch/relay.go). It stops receiving until the client reads it, so a slow client's backlog stays in
+//     B's history, apart from a bounded buffer.
+//  6. Watches.Next returns and meters the change (counted.go), and the protocol handler sends it.
+//  7. If B fails, resume.go moves the watch. beginAway in remote.go tries nodes in the order of Hosts in
+//     catalog/directory.go, as leader discovery does. The watch resumes at the recorded revision, and skips
+//     events that were already delivered. The client notices only if no node is found in time. The watch then
+//     fails with the revision to resume from.
+//  8. If the namespace moves, the shard cancels the watch with an error. Place.Find finds the new shard
+//     (place.go), and watches resume there in the same way, a few at a time.
 //
-// Watches that this node's own replicas serve go on elsewhere by steps 7 and 8 too.
+// Steps 7 and 8 also apply to watches on local replicas.
 package watching

@@ -1,9 +1,7 @@
-// Package fair shares what is bounded between tenants. A Queue is where the writes of
-// many wait for one shard: bounded, first in first out within a tenant, and fair
-// between tenants. They are served by their weights, by deficit round robin (Shreedhar
-// and Varghese, 1995). A Room is anything that they hold parts of. In both they share
-// the room by dynamic thresholds (see Share).
-// It is pure; the caller locks.
+// Package fair divides limited resources among tenants. A Queue holds a shard's pending writes. It is bounded,
+// FIFO within each tenant, and serves tenants by weighted deficit round robin (Shreedhar and Varghese, 1995). A
+// Budget divides any other capacity. Both use dynamic thresholds (see Share). The package is pure, and callers
+// must do their own locking.
 package fair
 
 import "errors"

@@ -1,12 +1,9 @@
-// Package fault lets a test do things to a running node that are impossible from outside the
-// process: make its disk slow, set its clock, and have it break its promises. It
-// works only in programs that are built with the tag "faults". In all others
-// its values are constants, so that the compiler removes it.
+// Package fault lets tests inject faults into a running node: a slow disk, clock steps and consistency bugs. It
+// requires the build tag "faults". Without the tag, its values are constants that the compiler removes.
 //
-// A test writes what is to be wrong at present to the file that the environment
-// variable FLOTILLA_FAULTS names, as JSON; the file need not exist:
+// A test writes the active faults as JSON to the file named by FLOTILLA_FAULTS, which need not exist:
 //
 //	{"sync_delay_ms": 20, "clock_step_seconds": -3600, "stale_reads": true, "unfenced_puts": true}
 //
-// It must replace the file in one step. The node looks at it every 50 ms.
+// The file must be replaced atomically. The node reads it every 50 ms.
 package fault

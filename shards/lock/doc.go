@@ -1,17 +1,14 @@
-// Package lock is locks and elections by name: what taking one means, waiting for it, and
-// giving it back. It is a procedure of the state machine, and pure.
+// Package lock implements named locks and elections. It is a pure procedure of the state machine.
 //
-// A caller that asks for a lock gets a claim, which depends on a lease and is named by its fencing
-// token. The claims of a lock form a line, in the order in which they came: first those that
-// hold it, then those that wait. A lock that nobody holds takes no row.
+// A request for a lock creates a claim, which is attached to a lease and identified by its fencing token. A
+// lock's claims form a queue in arrival order, with holders before waiters. A free lock has no rows.
 //
-//	L1: claims are served in their order, so tokens grow from holder to holder.
-//	L2: no claim waits that could hold the lock: after each change the line is served.
-//	L3: when a claim begins to hold, or leaves, only its own name is signalled.
-//	L4: an operation costs the same for a line of any length, plus the claims that it serves.
+//	L1: claims are granted in order, so tokens increase from holder to holder.
+//	L2: after every change, all claims that can hold the lock are granted.
+//	L3: when a claim is granted or removed, only that claim is signaled.
+//	L4: an operation's cost depends on the claims that it grants, not on the queue's length.
 //
-// For L4 claims are linked, because a transaction reads single rows. For L1 all tokens of a
-// namespace come from one growing counter of the machine
-// (internal.v1.NamespaceState.fencing_token). When a namespace is restored from a copy, raising that
-// counter is enough to have all former holders refused.
+// For L4, claims form a linked list, because transactions read single rows. For L1, a namespace's tokens come
+// from one counter (internal.v1.NamespaceState.fencing_token). After a restore, raising that counter is enough to
+// fence off all former holders.
 package lock

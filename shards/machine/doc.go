@@ -1,29 +1,26 @@
-// Package machine is the deterministic heart of a shard: it applies the
-// commands of the Raft log to the shard's state, each as one transaction. It is
-// pure. Storage is the Batch that it is given, and time is the entry's time, so
-// the same log gives the same state and answers on every replica:
+// Package machine is a shard's deterministic state machine. It applies each command in the Raft log as one
+// transaction. It is pure: it gets storage as a Batch and time from the log entry, so every replica produces the
+// same state and responses.
 //
 //	R1: the applied index is written in the same batch as its effects (Finish).
-//	R3: a refusal is a Result; a Go error means that the replica cannot go on.
-//	R4: the same log gives the same state, byte for byte.
+//	R3: a rejected command is a Result. A Go error halts the replica.
+//	R4: the same log produces the same state, byte for byte.
 //
-// One file per family of commands: kv.go, compact.go, lease.go.
+// Each family of commands has a file, such as kv.go, compact.go and lease.go.
 //
 // # The life of a lease
 //
-// A lease is a row of the shard with a TTL and a deadline, and a row for each key that is attached
-// to it; the machine keeps the deadlines in memory, in order. A renewal overwrites the row.
-// While a renewal is on its way, the gateway gathers further ones into one command, so
-// thousands of leases cost one small log entry now and then.
+// A lease has one row with its TTL and deadline, and one row per attached key. The machine keeps the deadlines
+// sorted in memory. A renewal overwrites the lease's row. The gateway batches concurrent renewals, so thousands
+// of leases need only an occasional small log entry.
 //
-// Deadlines go by a clock of the shard's own. It counts the milliseconds for which the shard
-// has been served, moves with the nodes' monotonic clocks, and travels in every log entry. A machine's
-// clock is the greatest value that it has applied, and a node's estimate continues from there
-// (shards/replica/clock.go). So a lease never ends early because a clock was set, clocks differ
-// or another node leads. The clock stands still while no node runs, so a restart prolongs leases by
-// that time. A crash also prolongs them by the time since the last entry; therefore a shard with leases
-// gets an entry at least every five seconds.
+// Deadlines use the shard clock, which counts the milliseconds for which the shard has been running. It advances
+// with the nodes' monotonic clocks, and is part of every log entry. The machine uses the highest value that it
+// has applied, and each node extrapolates from there (shards/replica/clock.go). Clock steps, clock skew and
+// leader changes therefore never expire a lease early. The clock pauses while no node runs, so downtime extends
+// leases. A crash also extends them by the time since the last entry, so a shard with leases gets an entry at
+// least every five seconds.
 //
-// No replica ends a lease by itself. Ten times a second the leader looks for leases that are due, and proposes a command
-// that ends a limited number of them, each lease with its keys in one revision.
+// Replicas never expire leases on their own. Ten times per second, the leader checks for expired leases and
+// proposes a command that removes a limited number. Each lease and its keys are removed in one revision.
 package machine

@@ -1,26 +1,21 @@
-// Package mvcc is the multi-version key space of one namespace: what get,
-// range, put, delete, transactions and compaction mean. It is pure: storage is
-// the Reader and Writer that it is given, time and leases come in as arguments,
-// and the same calls on the same state give the same state and answers (R4).
+// Package mvcc implements a namespace's multi-version key space: get, range, put, delete, transactions and
+// compaction. It is pure. Storage (Reader and Writer), time and leases are arguments, so the same calls on the
+// same state produce the same state and responses (R4).
 //
-// A key is stored as one version for each revision that wrote it, a deletion as
-// a tombstone, beside a history of which key changed at which revision. Reading
-// at a revision is finding, for each key, its newest version at or below it.
-// Compaction only moves the bound below which reads are refused; Purge reclaims
-// in pieces what then is out of reach.
+// Each write stores a new version of its key, and a deletion stores a tombstone. A history records which keys
+// changed at each revision. A read finds each key's latest version at or below its revision. Compaction only
+// raises the oldest readable revision, and Purge then reclaims unreachable versions incrementally.
 //
-// Errors that are refusals (IsRefusal) are answers: nothing was changed. All
-// others are failures of storage, after which the batch and the State must be
-// thrown away.
+// A refusal (IsRefusal) is a normal result, and changes nothing. Any other error is a storage failure, after
+// which the batch and the State must be discarded.
 //
-// Requests mean what they mean in etcd, except that
+// Requests have the same semantics as in etcd, with these exceptions:
 //
-//   - the comparisons of a nested transaction see what was written before them
-//     (etcd makes all comparisons before the first write);
-//   - a range that ends before it starts is refused (etcd finds it empty);
-//   - a nested transaction that deletes what an earlier one beside it puts is
-//     refused as a duplicate key, like the other way round;
-//   - what one request may cost is bounded: see TxnKeysMax and its neighbours.
+//   - Comparisons in a nested transaction see earlier writes. etcd evaluates all comparisons first.
+//   - A range that ends before it starts is rejected. etcd treats it as empty.
+//   - A nested transaction that deletes a key that an earlier sibling puts is rejected as a duplicate key, as is
+//     the reverse.
+//   - The cost of a request is limited. See TxnKeysMax and the related constants.
 package mvcc
 
 // Revision is a version of one namespace: an empty one is at revision 1 and

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// The bounds of requests, the same for all tenants.
+// Request limits, which are the same for all tenants.
 const (
 	nameBytesMax      = 256
 	bodyBytesMax      = 256 << 10
@@ -30,7 +30,7 @@ const (
 	peekMax           = 100
 	peekSkipMax       = 10_000
 	listMax           = 100
-	// answerBytesMax is about how much one answer has: one message more may follow.
+	// answerBytesMax limits a response. The last message may exceed it.
 	answerBytesMax = 1 << 20
 
 	visibilityMax  = 12 * time.Hour
@@ -69,7 +69,7 @@ func checkSend(req *flotillav1.SendMessagesRequest) error {
 	return cmp.Or(checkNamed(req), checkCount("messages", len(req.GetMessages())))
 }
 
-// checkNew refuses a message for its form, and returns when it may be received.
+// checkNew validates a message and returns when it becomes available. Its errors are stored: see tellMember.
 func (q *queue) checkNew(m *flotillav1.NewMessage) (when moment, err error) {
 	bytes, named := 0, true
 	nameMax, bodyMax, attributesBytesMax := attributeBytesMax, bodyBytesMax, attributesBytes
@@ -108,7 +108,7 @@ func (q *queue) checkNew(m *flotillav1.NewMessage) (when moment, err error) {
 	return q.on(m.GetAt())
 }
 
-// on is a moment that somebody has named.
+// on converts an absolute delivery time.
 func (q *queue) on(at *timestamppb.Timestamp) (moment, error) {
 	wait := at.AsTime().Sub(time.UnixMilli(int64(q.tx.TimeMS())))
 	if wait > delayMax {
@@ -120,7 +120,7 @@ func (q *queue) on(at *timestamppb.Timestamp) (moment, error) {
 	return moment{ms: q.tx.TimeMS() + uint64(wait.Milliseconds()), calendar: true}, nil
 }
 
-// checkUnique is checkNew for what came with levelUnique.
+// checkUnique is checkNew for the fields added in levelUnique.
 func checkUnique(m *flotillav1.NewMessage) error {
 	key, until := m.GetUniqueKey(), m.GetUniqueUntil()
 	return cmp.Or(
@@ -145,7 +145,7 @@ func checkAwait(req *flotillav1.AwaitMessagesRequest) error {
 	return cmp.Or(checkNamed(req), procedure.CheckDuration("wait", req.GetWait(), 0, awaitMax))
 }
 
-// receipted is a request about messages that somebody has received.
+// receipted is a request that names messages by receipt.
 type receipted interface {
 	named
 	GetReceipts() []string
@@ -159,7 +159,7 @@ func checkNack(req *flotillav1.NackMessagesRequest) error {
 	return cmp.Or(checkReceipts(req), procedure.CheckDuration("delay", req.GetDelay(), 0, visibilityMax))
 }
 
-// checkReasons is checkNack for what came with levelReasons.
+// checkReasons is checkNack for the fields added in levelReasons.
 func checkReasons(req *flotillav1.NackMessagesRequest) error {
 	dies := req.GetDeadLetter()
 	return cmp.Or(
@@ -173,7 +173,7 @@ func checkExtend(req *flotillav1.ExtendMessagesRequest) error {
 	return cmp.Or(checkReceipts(req), procedure.CheckDuration("visibility", req.GetVisibility(), 0, visibilityMax))
 }
 
-// checkNotes is checkSet for what came with levelVersions.
+// checkNotes is checkSet for the fields added in levelVersions.
 func checkNotes(notes map[string]string) error {
 	bytes := 0
 	for name, value := range notes { //tidy:order because only the sum counts

@@ -1,51 +1,46 @@
-// Package queue is queues of messages by name: what sending, receiving and acknowledging mean.
-// It is a procedure of the state machine, and pure.
+// Package queue implements message queues. It is a pure procedure of the state machine.
 //
-// # How messages are kept
+// # How messages are stored
 //
-// Waiting messages lie in lanes, one for each group and priority, each in order. Lanes with
-// something to receive stand in rings, one for each priority and load; the load is roughly how many
-// of the lane's messages are with receivers. A receiver gets the first message of the first lane of the first
-// ring, and the lane goes to the end of its ring. So a group waits behind those that have fewer messages
-// under way, and groups of the same load take turns.
+// Ready messages are stored in ordered lanes, one per group and priority. Lanes with available messages form
+// rings, one per priority and load, where load is roughly the lane's number of messages in flight. A receiver
+// gets the first message of the first lane in the first ring, and that lane moves to the end of its ring. Groups
+// with fewer messages in flight therefore go first, and equally loaded groups are served round-robin.
 //
-//	Q1: a message is in one place: its lane, the delayed ones, or a delivery. So it has one
-//	    receipt at most.
-//	Q2: an operation costs the same however many messages there are: a lane's row has the place of the
-//	    next message, and those that are due are found by one step to the first of them. Only who names one message by
-//	    its number has the queue searched for it, by a read outside of the log (number.go).
-//	Q3: everything that can be received is in the rings, and waiting receivers are signalled when more comes.
-//	Q4: rows of a queue carry its life. Purging begins another life, which puts all earlier rows out
-//	    of reach at once, whatever names them; they are removed bit by bit.
-//	Q5: no operation delivers more than the limits leave room for (limit.go, group.go). When there is more room than
-//	    before, as many waiting receivers are signalled as can have a message.
+//	Q1: a message is in its lane, delayed, or in one delivery. It therefore has at most one receipt.
+//	Q2: an operation's cost does not depend on the number of messages. A lane's row points to its next message, and
+//	    one seek finds the due messages. Only a lookup by ID searches the queue, with a read outside the log
+//	    (number.go).
+//	Q3: every available message is in the rings, and waiting receivers are signaled when more arrive.
+//	Q4: a queue's rows include its generation (Life). A purge starts a new generation, which makes all earlier rows
+//	    unreachable at once. They are deleted incrementally.
+//	Q5: no operation delivers more than the limits allow (limit.go, group.go). When capacity increases, as many
+//	    waiting receivers are signaled as can get a message.
 //
-// A message that comes back is written anew, in a second row of places of its lane that is served
-// before the first. So nothing has to be put between two waiting messages, but for the few of a run (run.go).
+// A returned message is rewritten to a second sequence in its lane, which is served first. Messages are therefore
+// never inserted between others, except for the few in a run (run.go).
 //
 // # The life of an operation
 //
-// A worker asks for a message, and is ready to wait for it. The files are in the order in which the
-// request passes them; those without a directory are in this package.
+// A worker receives a message with a long poll. Files without a directory are in this package.
 //
-//  1. gateway/calls.go takes the call and hands it to gateway/route/kv.go, as all front doors do.
-//  2. gateway/route/admit.go asks gateway/meter whether the tenant's rates allow it, and reads the operation's row in the
-//     table of procedure.go. The table says how the request is checked (check.go), which permission it takes on the name of
-//     the queue, and from which feature level on there are queues. The catalog names the shard, and
-//     gateway/route/call.go makes a command of the request.
-//  3. gateway/route/router.go brings the command to the node that leads the shard, through gateway/peer if that is
-//     another one. There shards/host/proposer.go writes it to the Raft log, in one entry with others.
-//  4. On each replica shards/machine/machine.go applies the entry. shards/machine/procedures.go finds the operation by the
-//     numbers in the command, and runs it in a transaction (shards/machine/tx.go).
-//  5. receive.go opens the queue (queue.go) and takes the first message of the lane whose turn it is (lane.go). It writes a
-//     delivery: a row that says which messages the worker has and until when, with a timer for that
-//     moment. If the worker named a lease, the delivery hangs on it. The answer has the message and its receipt.
-//  6. The transaction commits all rows together, or none if anything was refused. Once they are readable, the
-//     proposer answers the worker, on the way that the command came.
-//  7. If there was no message, gateway/route/await.go has the worker wait at the shard's leader (shards/host/waits.go), where
-//     that takes some hundred bytes and no goroutine. Whoever sends a message signals the queue's name (queue.go). Then as many
-//     waiting receivers as there are new messages are told, and the gateway runs steps 2 to 6 for them again.
-//  8. The worker acknowledges by the receipt, which takes the same way and ends in settle.go: the message
-//     is deleted, and the delivery with its last message. If the time is over or the lease ends before that, the machine wakes the
-//     queue (timer.go, settle.go), and the message goes back to its lane, or to the dead letters (dead.go).
+//  1. gateway/internal/connectapi/calls.go passes the call to gateway/route/executor.go, as every protocol does.
+//  2. gateway/route/admit.go checks the rate limits (gateway/meter), and reads the operation's declaration in
+//     procedure.go for its validation (check.go), permission and feature level. The catalog supplies the shard,
+//     and gateway/route/call.go builds the command.
+//  3. gateway/route/router.go sends the command to the shard's leader, through gateway/peer if that is another
+//     node. There, shards/host/proposer.go batches it with others into a Raft log entry.
+//  4. On each replica, shards/machine/machine.go applies the entry. shards/machine/procedures.go looks up the
+//     operation by number, and runs it in a transaction (shards/machine/tx.go).
+//  5. receive.go opens the queue (queue.go) and takes the first message of the next lane (lane.go). It writes a
+//     delivery row with the worker's messages, and sets a timer for their visibility timeout. If the worker gave
+//     a lease, the delivery is attached to it. The response contains the message and its receipt.
+//  6. The transaction commits all rows, or none after a refusal. Once they are readable, the proposer returns the
+//     response along the same path.
+//  7. If there was no message, gateway/route/await.go waits at the shard's leader (shards/host/waits.go), which
+//     costs a few hundred bytes and no goroutine. A send signals the queue (queue.go) and wakes one receiver per
+//     new message. The gateway then repeats steps 2 to 6 for each.
+//  8. The worker's acknowledgment follows the same path to settle.go, which deletes the message, and the delivery
+//     once it is empty. If the visibility timeout or lease expires first (timer.go, settle.go), the message
+//     returns to its lane or moves to the dead-letter queue (dead.go).
 package queue

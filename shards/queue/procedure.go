@@ -8,20 +8,20 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// ID is the procedure's: see procedure.Procedure.
+// ID identifies the procedure. See procedure.Procedure.
 const ID = 2
 
-// level is the feature level that brought queues.
+// level is the feature level that introduced queues.
 const level = 5
 
-// Who may do what.
+// The permissions that operations require.
 const (
 	sends    = tenancy.ActionQueueSend
 	receives = tenancy.ActionQueueReceive
 	manages  = sends | receives
 )
 
-// Procedure is queues as the state machine runs them.
+// Procedure returns the queue procedure for the state machine.
 func Procedure() *procedure.Procedure {
 	sending := newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendsAnew)
 	sending.Attributes = func(req *flotillav1.SendMessagesRequest, visit func(map[string]string)) {
@@ -74,7 +74,7 @@ func declare[R named](number uint8, action tenancy.Action, check func(R) error) 
 	return procedure.OfOne(number, level, action, R.GetQueue, check)
 }
 
-// billed has the messages counted that are sent or received.
+// billed meters the messages that an operation sends or receives.
 func billed[R proto.Message](d procedure.Declaration[R]) procedure.Declaration[R] {
 	d.Messages = func(answer proto.Message) (count int) {
 		switch a := answer.(type) {
@@ -92,7 +92,7 @@ func billed[R proto.Message](d procedure.Declaration[R]) procedure.Declaration[R
 	return d
 }
 
-// newer is a declaration of which some requests take levelLimits, with which all that is newer came.
+// newer makes matching requests require levelLimits, which introduced all the newer fields.
 func newer[R proto.Message](d procedure.Declaration[R], is func(R) bool) procedure.Declaration[R] {
 	d.LevelOf = func(req R) uint32 {
 		if is(req) {
@@ -119,20 +119,20 @@ func explaining(req *flotillav1.NackMessagesRequest) bool {
 	return req.GetReason() != "" || req.GetDeadLetter()
 }
 
-// later is a declaration that came with levelNumbers.
+// later marks an operation as introduced in levelNumbers.
 func later[R proto.Message](d procedure.Declaration[R]) procedure.Declaration[R] {
 	d.Level = levelNumbers
 	return d
 }
 
-// accessed adds what else an operation touches, now or later by itself.
+// accessed adds the permissions for an operation's other effects, including delayed ones.
 func accessed[R proto.Message](d procedure.Declaration[R], more func(R) []procedure.Access) procedure.Declaration[R] {
 	first := d.Access
 	d.Access = func(req R) []procedure.Access { return append(first(req), more(req)...) }
 	return d
 }
 
-// leaving: what hangs on leases is touched by who may receive.
+// leaving requires the receive permission to attach a message to a lease.
 func leaving(req *flotillav1.SendMessagesRequest) []procedure.Access {
 	for _, m := range req.GetMessages() {
 		if m.GetAfterLease() != 0 {
@@ -142,7 +142,7 @@ func leaving(req *flotillav1.SendMessagesRequest) []procedure.Access {
 	return nil
 }
 
-// redriving: only the dead letters know where they come from.
+// redriving requires permission to send to the target, or to all queues if messages return to their sources.
 func redriving[R interface{ GetTo() string }](req R) []procedure.Access {
 	if req.GetTo() == "" {
 		return []procedure.Access{{Action: sends, Names: tenancy.AllKeys()}}
@@ -150,7 +150,7 @@ func redriving[R interface{ GetTo() string }](req R) []procedure.Access {
 	return []procedure.Access{procedure.On(sends, req.GetTo())}
 }
 
-// awaitAfter is how who has received nothing waits.
+// awaitAfter returns the request that waits for messages after an empty receive.
 func awaitAfter(req *flotillav1.ReceiveMessagesRequest, answer *flotillav1.ReceiveMessagesResponse) proto.Message {
 	if len(answer.GetMessages()) > 0 || answer.GetOver() {
 		return nil

@@ -8,28 +8,28 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// A queue as an operation finds it.
+// queue is one operation's view of a queue.
 type queue struct {
 	rows procedure.Reader
 	name string
 	// QueueState is empty if there is no such queue.
 	*internalv1.QueueState
-	// lanes are those that were looked at, and visited the same in that order.
+	// lanes caches the lanes that were read. visited lists them in that order.
 	lanes   map[laneID]*lane
 	visited []*lane
-	// groups are the same, if groups have limits.
+	// groups and grouped do the same for groups, if those have limits.
 	groups  map[string]*group
 	grouped []*group
 	// headBytes is the size of the messages that headSentMS has read.
 	headBytes int
 
-	// What follows is of operations that may change something.
+	// The following fields are only for writes.
 	tx      procedure.Tx
 	others  *session
 	changed bool
 	// large is SendMessagesRequest.large.
 	large bool
-	// arrived is how many messages can be received that could not be before.
+	// arrived is the number of messages that became available.
 	arrived int
 	// buried is the size in bytes of the spent messages that a receive has moved to the dead-letter queue.
 	buried  int
@@ -44,7 +44,7 @@ func queueOf(rows procedure.Reader, name string, state *internalv1.QueueState) *
 	return &queue{rows: rows, name: name, QueueState: state, lanes: make(map[laneID]*lane)}
 }
 
-// A session is the queues that one operation changes: one may send dead letters to another.
+// session holds the queues that one operation changes. With dead letters, there can be several.
 type session struct {
 	tx     procedure.Tx
 	queues []*queue
@@ -62,7 +62,7 @@ func (s *session) open(name string) *queue {
 	return q
 }
 
-// save stores what has changed.
+// save stores the changed queues.
 func (s *session) save() {
 	for _, q := range s.queues {
 		if q.changed {
@@ -71,7 +71,7 @@ func (s *session) save() {
 	}
 }
 
-// idleMS is after how long a queue is forgotten that has neither settings nor messages.
+// idleMS is how long a queue without settings or messages is kept.
 const idleMS = 10 * 60 * 1000
 
 func (q *queue) save() {
@@ -97,7 +97,7 @@ func (q *queue) idle() bool {
 
 func (q *queue) messages() uint64 { return q.GetReady() + q.GetInFlight() + q.GetDelayed() }
 
-// change has the queue saved, with a life if it has none yet.
+// change marks the queue for saving, and assigns its generation (Life) if it has none.
 func (q *queue) change() {
 	q.changed = true
 	if q.GetLife() == 0 {
@@ -109,5 +109,5 @@ func (q *queue) change() {
 	}
 }
 
-// ms is a time in milliseconds, 0 if it is absent.
+// ms converts a duration to milliseconds. nil is 0.
 func ms(d *durationpb.Duration) uint64 { return uint64(max(0, d.AsDuration().Milliseconds())) }

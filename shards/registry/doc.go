@@ -1,14 +1,11 @@
-// Package registry is services and their instances by name: registering, resolving, and what
-// happens when an instance dies. It is a procedure of the state machine, and pure.
+// Package registry implements service discovery. It is a pure procedure of the state machine.
 //
-//	V1: each change of what is returned about a service gives it a new version, and signals all
-//	    callers that wait for the service.
-//	V2: a registration is named by its token. A request for one that has ended never touches
-//	    its successor under the same id.
-//	V3: all instances of a service fit into one answer.
-//	V4: the end of a registration signals the callers that wait for it, whatever the reason.
+//	V1: every visible change to a service gives it a new version, and signals all its waiters.
+//	V2: a token identifies each registration. A request for an ended registration never affects a successor with
+//	    the same ID.
+//	V3: all instances of a service fit in one response.
+//	V4: when a registration ends for any reason, its waiters are signaled.
 //
-// An instance whose lease ends is forgotten at once, unless its service keeps instances when too many
-// go at the same time. Then it is not listed, but remembered for a minute, and listed as doubtful if the
-// others follow.
+// An instance is removed when its lease ends, unless its service is configured to keep instances during mass
+// failures. It is then hidden but remembered for a minute, and listed as doubtful if others fail too.
 package registry

@@ -1,5 +1,4 @@
-// Package replica ties a shard's machine to its store, as the on-disk state
-// machine that the consensus library drives.
+// Package replica adapts a shard's state machine and store to the Raft library's on-disk state machine.
 package replica
 
 import (

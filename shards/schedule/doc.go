@@ -1,11 +1,10 @@
-// Package schedule is schedules by name, which send messages to queues when they are due. It is a
-// procedure of the state machine, and pure.
+// Package schedule sends messages to queues on a schedule. It is a pure procedure of the state machine.
 //
-//	S1: each due time is covered by exactly one entry of the ledger, in the order of time: the next one
-//	    is worked out from the last that was covered.
-//	S2: all replicas work out the same times: how far a zone is ahead of UTC comes with the request,
-//	    and not from the time zones that a node knows.
-//	S3: one wake covers a limited number of due times, however long ago the last one was.
+//	S1: exactly one ledger entry covers each scheduled time, in order. The next time is computed from the last one
+//	    covered.
+//	S2: all replicas compute the same times, because UTC offsets come with the request and not from a node's time
+//	    zone database.
+//	S3: each timer firing covers a limited number of scheduled times, however many were missed.
 //
-// If later runs wait for a run to end, the queue that has its message tells the schedule when it does.
+// If later runs must wait for a run to finish, the queue notifies the schedule when it does.
 package schedule

@@ -1,27 +1,21 @@
-// Package transport carries Raft messages and snapshots between nodes, for the
-// consensus library, whose wire interfaces it implements.
+// Package transport sends Raft messages and snapshots between nodes. It implements the Raft library's transport
+// interfaces.
 //
 //	library ── GetConnection(node id) ──► dial ── hello ──► welcome ── batch… ──► handler
 //	           GetSnapshotConnection      dial ── hello ──► welcome ── chunk… ──► handler
 //	                                                          done ◄── last chunk
 //
-// The library names nodes by their ids. The address is looked up each time
-// that a node is dialed, so a node may come back under another address. A connection
-// goes one way: each of two nodes dials the other. It begins with a handshake
-// (handshake.go), in which both sides make sure that they belong to one cluster
-// and that the right node is reached; after that it carries frames (frame.go). A connection for
-// messages is made again when the other side has closed it (messages.go).
+// The library identifies nodes by ID. Addresses are resolved on every dial, so a node can restart with a new
+// address. Connections are one-way, so each node dials the other. A handshake verifies the cluster and node IDs
+// (handshake.go), and frames follow (frame.go). A message connection is reopened if the peer closes it
+// (messages.go).
 //
-// With TLS both sides show the certificate of a node; one of a client, of
-// the same authority, is refused (VerifyNode). Without TLS anybody who reaches
-// the port can pass for a node, so it must then be reached from this machine only.
+// With TLS, both sides present a node certificate. Client certificates from the same CA are rejected
+// (VerifyNode). Without TLS, anyone who can connect can impersonate a node, so the port must be local only.
 //
-//	X1: before the handshake a connection costs a bounded, small amount of
-//	    memory, and a bounded time.
-//	X2: data is decoded only if its length and checksum are
-//	    right, and the library gets nothing on which its decoders would loop,
-//	    recurse or panic.
-//	X3: an error of a connection ends only that connection.
-//	X4: a send takes at most writeTimeout for each piece that the peer
-//	    accepts, and ends when the library stops.
+//	X1: before the handshake, a connection uses a small, bounded amount of memory and time.
+//	X2: data is decoded only if its length and checksum are valid. The library never gets input that would make its
+//	    decoders loop, recurse or panic.
+//	X3: an error on a connection closes only that connection.
+//	X4: a send takes at most writeTimeout per piece that the peer accepts, and ends when the library stops.
 package transport

@@ -1,4 +1,4 @@
-// Package turns has reads that visit many keys take turns.
+// Package turns limits the concurrency of long reads, and shares the slots fairly among tenants.
 package turns
 
 import (

@@ -1,12 +1,11 @@
-// Package watch brings the changes of namespaces to those who watch them.
+// Package watch delivers the changes of namespaces to watchers.
 //
 //	apply goroutine          worker of a feed           caller of Stream.Next
 //	Recorder → Hub ────────→ feed.queue → index ──────→ watcher.buffer → Answer
 //	                              │ too much, or a gap          ↑
 //	                              └────────→ history on disk ───┘
 //
-// What a front door does, with one goroutine for the requests that come in and
-// one for the answers:
+// A protocol handler uses one goroutine for requests and one for responses:
 //
 //	stream := watch.NewStream(watch.StreamConfig{})
 //	defer stream.Close()
@@ -15,33 +14,28 @@
 //	answers, err := stream.Next(ctx, answers[:0])
 //	for _, a := range answers { ... }           // send each
 //
-// The events of a watch come in the order of their revisions, each once, none
-// left out; those of one revision in one answer, unless fragments were asked for.
+// A watch gets every event exactly once, in revision order. The events of one revision arrive in one response,
+// unless the client requested fragments.
 //
 // # The life of a watch
 //
-//  1. Recorder. While a batch is applied, the replica asks of each namespace whether anybody
-//     watches it. Of those that are watched it notes the versions that are written, once; of the
-//     others, nothing. When the batch is readable (R2) the notes go to the namespace's feed,
-//     which never blocks: if too much waits there, the feed notes a gap instead.
-//  2. Index. A worker, which runs only while a feed has something to do, finds the watches that
-//     an event concerns: those of the key by a map, those of ranges by a tree, so that ten
-//     thousand watches cost a few comparisons. The event goes into the buffer of each; all share
-//     one copy.
-//  3. Stream. One goroutine of the front door takes the answers of all watches of its caller in
-//     turn. Connect, server-sent events and etcd only spell them differently.
-//  4. Falling behind. Buffers are bounded, for each watch and for each tenant. A watch that would
-//     have more leaves the index, gives out what it has, and reads on in the history: from the
-//     feed's last events while they reach back so far, else page by page from disk. When it has
-//     caught up it joins the index again. So a slow watch delays nobody and holds no memory, and
-//     compaction may overtake it, which it is told if it has missed something: what is purged
-//     leaves behind roughly which keys were deleted, and when (shards/mvcc/deletions.go).
-//  5. Elsewhere. On a node without the replica all this happens on one that has it; a relay
-//     brings the answers, no faster than their caller takes them. When that node is lost the
-//     watch goes on at another one, from where it was, and its caller notices nothing: see
-//     gateway/watching. A replica that does not lead catches up before a watch begins, so a
-//     caller that comes from another node is never shown an older state than it knows.
+//  1. Recorder. While it applies a batch, the replica records the versions written to watched namespaces, and
+//     nothing for others. Once the batch is readable (R2), the events go to the namespace's feed. The feed never
+//     blocks: if it is full, it records a gap instead.
+//  2. Index. A worker, which runs only while the feed has work, matches each event to watches. It uses a map for
+//     keys and a tree for ranges, so ten thousand watches cost a few comparisons. The buffers of all matching
+//     watches share one copy of the event.
+//  3. Stream. One handler goroutine reads the responses of all its client's watches, round-robin. Connect,
+//     server-sent events and etcd differ only in encoding.
+//  4. Falling behind. Buffers are limited per watch and per tenant. A watch that overflows leaves the index,
+//     drains its buffer, and continues from the feed's recent events or from disk. It rejoins the index once it
+//     has caught up. A slow watch therefore delays no other watch and holds no memory. If compaction overtakes
+//     it, it fails only if it missed something: purging keeps an approximate record of which keys were deleted
+//     and when (shards/mvcc/deletions.go).
+//  5. Remote watches. A node without a replica relays responses from another node, at the client's pace. If that
+//     node fails, the watch resumes elsewhere without the client noticing (see gateway/watching). A follower
+//     catches up before a watch starts, so a client that switches nodes never sees older state.
 //
-// A namespace that nobody watches costs nothing, and an idle watch some hundred bytes. The catalog
-// follows its own records in the same way, and so notices a revoked API key.
+// An unwatched namespace costs nothing, and an idle watch a few hundred bytes. The catalog watches its own
+// records in the same way, which is how it learns of revoked API keys.
 package watch

@@ -1,14 +1,12 @@
-// Package workgroup divides the partitions of a group among its workers. It is a procedure of the state
-// machine, and pure.
+// Package workgroup assigns a group's partitions to its workers. It is a pure procedure of the state machine.
 //
-//	W1: a partition has one owner at most. It passes on only after its owner has released it, its owner's
-//	    lease has ended, or its owner was thrown out for want of progress.
-//	W2: once no worker comes or goes and all partitions that were asked back are released, the shares of any
-//	    two workers differ by one partition at most.
-//	W3: as few partitions as possible are asked back for that.
-//	W4: each change of a worker's partitions gives its assignment a new version, and signals only that
-//	    worker.
+//	W1: a partition has at most one owner. It is reassigned only after the owner releases it, loses its lease, or
+//	    is evicted for lack of progress.
+//	W2: once membership is stable and all revoked partitions are released, the shares of any two workers differ by
+//	    at most one partition.
+//	W3: rebalancing revokes as few partitions as possible.
+//	W4: every change to a worker's partitions gives its assignment a new version, and signals only that worker.
 //
-// A worker that is away keeps its partitions until its time is over. Until then they do not count towards the
-// others' shares, and nobody can take them. The same holds for a worker whose successor waits for it to stop.
+// An absent worker keeps its partitions for its grace period. Meanwhile, they cannot be reassigned and do not
+// count toward other workers' shares. The same applies to a worker whose successor is waiting for it to stop.
 package workgroup

@@ -1,8 +1,8 @@
-// Package refusal is how an error says for itself what callers are told of it: the
-// one declaration that the API's error table, the way between nodes and the etcd
-// port all read. What declares nothing is a fault of the platform to them.
+// Package refusal lets an error declare how clients see it. The native API, the etcd API and forwarding between
+// nodes all use that declaration, and treat errors without one as internal. It has no retry policy.
 //
-// It decides nothing about retries, and knows no error of its own.
+// The state machine stores the errors of individual queue messages, so their text must never change.
+// TestStoredErrorsNeverChange in shards/queue lists them.
 package refusal
 
 import (

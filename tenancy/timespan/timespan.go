@@ -1,4 +1,4 @@
-// Package timespan reads times as people write them, the same on the command line, in settings and in URLs.
+// Package timespan parses durations such as "7d", for flags, settings and URLs.
 package timespan
 
 import (

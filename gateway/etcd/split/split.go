@@ -1,14 +1,13 @@
-// Package split serves gRPC and other HTTP on one port: it tells them apart by what a
-// connection begins with, and never looks at it again. gRPC keeps its own transport, which
-// is faster than serving it through net/http.
+// Package split serves gRPC and other HTTP traffic on one port. It inspects only the start of each connection, so
+// gRPC keeps its own transport, which is faster than net/http.
 //
-//	begin    what speaks it                                goes to
+//	start    protocol                                      server
 //	PRI      HTTP/2 without TLS                            gRPC
-//	else     HTTP/1.1                                      the HTTP server
-//	TLS      offers h2 alone, as clients of gRPC do        gRPC
-//	TLS      offers anything else: browsers, curl, probes  the HTTP server
+//	other    HTTP/1.1                                      HTTP
+//	TLS      offers only h2, as gRPC clients do            gRPC
+//	TLS      offers anything else: browsers, curl, probes  HTTP
 //
-// So the HTTP server also gets gRPC of the few clients that would speak HTTP/1.1 too.
+// The HTTP server therefore also gets the few gRPC clients that offer HTTP/1.1.
 package split
 
 import (

@@ -87,7 +87,7 @@ func (a *API) openWaitStream(ctx context.Context) (end func(), err error) {
 	return end, nil
 }
 
-// sendHeld sends a message of a stream that counts until the caller has taken it.
+// sendHeld sends a stream message, and counts it toward the response buffer until the client has read it.
 func sendHeld(hold *unread.Hold, stall *intercept.Stall, message proto.Message, send func() error) error {
 	if err := hold.Resize(proto.Size(message)); err != nil {
 		return err

@@ -15,8 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// signingKeyKept is for how long a gateway signs with a key without asking which one
-// is to be used.
+// signingKeyKept is how long a gateway caches the token signing key.
 const signingKeyKept = time.Minute
 
 // authHandler serves flotilla.v1.AuthService.
@@ -89,7 +88,7 @@ func (h *authHandler) WhoAmI(ctx context.Context, _ *flotillav1.WhoAmIRequest) (
 	return told, nil
 }
 
-// signingKey is the key to sign with.
+// signingKey returns the current token signing key.
 func (h *authHandler) signingKey(ctx context.Context) (*catalog.TokenKey, error) {
 	h.mu.Lock()
 	key, had := h.key, h.keyHad

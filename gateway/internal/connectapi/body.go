@@ -11,7 +11,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// procedures are the API's procedures of some kind, by their paths.
+// procedures returns the API methods that match a filter, by path.
 func procedures(of func(protoreflect.MethodDescriptor) bool) map[string]protoreflect.MethodDescriptor {
 	paths := make(map[string]protoreflect.MethodDescriptor)
 	api := flotillav1.File_flotilla_v1_kv_proto.Package()
@@ -36,9 +36,8 @@ func isUnary(m protoreflect.MethodDescriptor) bool {
 	return !m.IsStreamingClient() && !m.IsStreamingServer()
 }
 
-// limitBodyTime ends requests whose single message does not arrive in time: a
-// deadline of the call does not end the reading of a body that trickles in.
-// Streams may be silent for as long as they like.
+// limitBodyTime fails requests whose only message does not arrive in time, because a call's deadline does not
+// interrupt the reading of a slow body. Client streams have no such limit.
 func limitBodyTime(next http.Handler, timeout time.Duration, log *slog.Logger) http.Handler {
 	bounded := procedures(takesOneMessage)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

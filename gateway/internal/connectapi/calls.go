@@ -16,11 +16,11 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// A message is one whose type only the schema of its method tells.
+// message wraps a request or response whose type is chosen at run time.
 type message struct{ proto.Message }
 
-// serveRequests serves each method whose request has a row in the table of operations: it passes the request on. So an
-// operation needs no handler of its own. Get and Put have one all the same, which spares the most frequent ones reflection.
+// serveRequests registers a generic handler for each method in the operation table. Get and Put, the most
+// frequent methods, have their own handlers to avoid reflection.
 func serveRequests(mux *http.ServeMux, kv *route.Executor, options connect.HandlerOption) {
 	ops := make(map[protoreflect.FullName]*procedure.Op)
 	for _, op := range machine.Requests() {
@@ -49,8 +49,8 @@ func serveRequests(mux *http.ServeMux, kv *route.Executor, options connect.Handl
 	}
 }
 
-// answerOf is an answer as a method returns it. Some return less than the operation does, such as AwaitLock, which says
-// nothing of the token that its caller knows.
+// answerOf converts an operation's response to the method's output type, which may have fewer fields. For
+// example, AwaitLock omits the token that its caller already has.
 func answerOf(method protoreflect.MethodDescriptor, answer proto.Message) proto.Message {
 	all := answer.ProtoReflect()
 	if all.Descriptor() == method.Output() {
@@ -58,7 +58,7 @@ func answerOf(method protoreflect.MethodDescriptor, answer proto.Message) proto.
 	}
 	kind, err := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
 	if err != nil {
-		return answer // it is built in, as its method is
+		return answer // unreachable: the type is compiled in
 	}
 	part := kind.New()
 	for i := range method.Output().Fields().Len() {

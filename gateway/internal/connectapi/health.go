@@ -16,7 +16,7 @@ import (
 	_ "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// healthBytesMax is more than any question about health has.
+// healthBytesMax exceeds the size of any valid health check.
 const healthBytesMax = 4 << 10
 
 // HealthHandler serves gRPC health checks for the node and its services. They need no credential.
@@ -24,8 +24,7 @@ func HealthHandler(ready func() error, services []string) (string, http.Handler)
 	return grpchealth.NewHandler(&checker{ready, services}, connect.WithReadMaxBytes(healthBytesMax))
 }
 
-// checker answers gRPC's health checks as /readyz does, of the node and of each service alike. It
-// implements grpchealth.Checker.
+// checker implements grpchealth.Checker. It reports the result of /readyz for the node and every service.
 type checker struct {
 	ready    func() error
 	services []string
@@ -43,7 +42,7 @@ func (c *checker) Check(_ context.Context, req *grpchealth.CheckRequest) (*grpch
 	return &grpchealth.CheckResponse{Status: status}, nil
 }
 
-// Services are the names of all services of some packages.
+// Services returns the names of all services in the given packages.
 func Services(packages ...protoreflect.FullName) (names []string) {
 	for _, name := range packages {
 		protoregistry.GlobalFiles.RangeFilesByPackage(name, func(file protoreflect.FileDescriptor) bool {

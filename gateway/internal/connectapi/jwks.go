@@ -14,23 +14,22 @@ import (
 )
 
 const (
-	// jwksPath is where the public keys of tokens are told.
+	// jwksPath serves the public keys that verify tokens.
 	jwksPath = "/.well-known/jwks.json"
-	// jwksTimeout bounds the reading of the keys.
+	// jwksTimeout is the timeout for reading the keys.
 	jwksTimeout = 5 * time.Second
-	// jwksAgain is after what time keys that could not be read are read again.
+	// jwksAgain is the delay before a failed read is retried.
 	jwksAgain = time.Second
 )
 
-// jwks is the keys by which anybody can verify the tokens that the cluster gives out.
-// Anybody may ask, so the answer is kept, and while it is read all who ask wait for
-// that one reading, no longer than they want to.
+// jwks serves the public keys that verify the cluster's tokens. The endpoint is unauthenticated, so the response
+// is cached and concurrent requests share one read.
 type jwks struct {
 	read func(context.Context) ([]byte, error)
 	now  func() time.Time
 	log  *slog.Logger
 
-	// turn is held by the reader of the keys; it guards the rest.
+	// turn protects the fields below. It is a channel so that waiting for it can be canceled.
 	turn chan struct{}
 	text []byte
 	err  error
@@ -63,7 +62,7 @@ func (j *jwks) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(text)
 }
 
-// current is the answer. Keys that cannot be read anew are told as they were.
+// current returns the encoded keys. If a refresh fails, it returns the cached keys.
 func (j *jwks) current(ctx context.Context) ([]byte, error) {
 	select {
 	case j.turn <- struct{}{}:
@@ -74,7 +73,7 @@ func (j *jwks) current(ctx context.Context) ([]byte, error) {
 	if j.now().Before(j.next) {
 		return j.text, j.err
 	}
-	// The answer is for all who wait, so it is read also if this one has gone away.
+	// Other requests wait for this read, so it continues if this client disconnects.
 	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), jwksTimeout)
 	defer cancel()
 	text, err := j.read(reading)
@@ -89,16 +88,16 @@ func (j *jwks) current(ctx context.Context) ([]byte, error) {
 	return j.text, j.err
 }
 
-// tellKeys reads the keys.
+// tellKeys reads and encodes the public keys.
 func tellKeys(ctx context.Context, records *catalog.Catalog) ([]byte, error) {
-	if _, err := records.SigningKey(ctx); err != nil { // so that the next one to sign is in it
+	if _, err := records.SigningKey(ctx); err != nil { // ensures that the list includes the next signing key
 		return nil, err
 	}
 	list, err := records.TokenKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
-	set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{}} // of which none is [], not null
+	set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{}} // encodes as [] instead of null
 	for _, k := range list {
 		set.Keys = append(set.Keys, jose.JSONWebKey{Key: k.Public(), KeyID: k.ID, Use: "sig", Algorithm: string(jose.EdDSA)})
 	}

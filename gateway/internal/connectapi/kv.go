@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// batchAnswerBytesMax is after how many bytes of answers a batch reads no more.
+// batchAnswerBytesMax is the total response size at which a batch stops reading.
 const batchAnswerBytesMax = 16 << 20
 
 // kvHandler serves flotilla.v1.KVService.
@@ -63,7 +63,7 @@ func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*f
 	for i, op := range req.GetOperations() {
 		place[op] = i
 	}
-	// Each operation has its own place, so the answers need no lock.
+	// Each operation writes its own element, so results needs no lock.
 	results := make([]*flotillav1.OperationResult, len(place))
 	room := &batchRoom{hold: intercept.HoldOf(ctx)}
 	pipeline := h.Exec.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
@@ -80,13 +80,13 @@ func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*f
 	return &flotillav1.BatchResponse{Results: results}, nil
 }
 
-// batchRoom is the room for the answers of one batch, which has to keep all of them to its end.
+// batchRoom limits the responses of one batch, which stay in memory until it completes.
 type batchRoom struct {
 	hold     *unread.Hold
 	answered atomic.Int64
 }
 
-// check refuses more if there are too many bytes already.
+// check fails if more bytes would exceed the limit.
 func (r *batchRoom) check(more int) error {
 	if bytes := r.answered.Load() + int64(more); bytes > batchAnswerBytesMax {
 		return &mvcc.TooLargeError{Limit: "batch_answer_bytes_max", Value: uint64(bytes), Max: batchAnswerBytesMax}
@@ -94,10 +94,10 @@ func (r *batchRoom) check(more int) error {
 	return nil
 }
 
-// take takes the room for an answer. Reads that were begun at once may come to more than there is, and so may what writes return of
-// what was there before: those were carried out all the same.
+// take reserves memory for a response. Concurrent reads can exceed the limit, and so can writes that return
+// previous values. Such writes have already been applied.
 func (r *batchRoom) take(op *flotillav1.Operation, bytes int) error {
-	if bytes <= 2*overheadBytes { // that it was done has to be told
+	if bytes <= 2*overheadBytes { // a plain acknowledgment is always delivered
 		return nil
 	}
 	err := r.check(bytes)
@@ -113,7 +113,7 @@ func (r *batchRoom) take(op *flotillav1.Operation, bytes int) error {
 	return err
 }
 
-// resultOf is the answer to an operation as the API spells it.
+// resultOf converts the outcome of an operation to its API form.
 func (h *kvHandler) resultOf(ctx context.Context, op *flotillav1.Operation, response proto.Message, err error) *flotillav1.OperationResult {
 	result := &flotillav1.OperationResult{Id: op.GetId()}
 	var called *anypb.Any
@@ -128,7 +128,7 @@ func (h *kvHandler) resultOf(ctx context.Context, op *flotillav1.Operation, resp
 		result.Result = &flotillav1.OperationResult_Call{Call: called}
 		return result
 	}
-	switch r := response.(type) { // the most frequent ones without reflection
+	switch r := response.(type) { // avoids reflection for the most frequent types
 	case *flotillav1.GetResponse:
 		result.Result = &flotillav1.OperationResult_Get{Get: r}
 	case *flotillav1.PutResponse:

@@ -19,13 +19,11 @@ type leaseHandler struct {
 	*API
 }
 
-// renewalsOfStreamMax bounds the requests of one stream that are on their way. A
-// caller that sends more is not read from until some are answered.
+// renewalsOfStreamMax is the number of pending requests at which a stream stops reading.
 const renewalsOfStreamMax = 64
 
-// KeepAliveStream implements LeaseService. Requests are carried out side by
-// side, so those that are sent together share a command, and are answered in
-// their order by a goroutine of their own.
+// KeepAliveStream implements LeaseService. Requests run concurrently so that they can share a command. A second
+// goroutine sends the responses in order.
 func (h *leaseHandler) KeepAliveStream(
 	ctx context.Context, stream *connect.BidiStream[flotillav1.KeepAliveStreamRequest, flotillav1.KeepAliveStreamResponse],
 ) error {
@@ -46,18 +44,17 @@ func (h *leaseHandler) KeepAliveStream(
 	}()
 	err := h.startRenewals(ctx, stream.Receive, renewals)
 	close(renewals)
-	return errors.Join(<-sent, err) // an error of sending is also why the rest ended
+	return errors.Join(<-sent, err) // a send error is the root cause
 }
 
-// renewal is one request on its way.
+// renewal is one pending request.
 type renewal struct {
 	done     chan struct{} // closed when response or err is set
 	response *flotillav1.KeepAliveResponse
 	err      error
 }
 
-// sendRenewals sends the answers of requests, in their order, up to the first
-// that failed.
+// sendRenewals sends responses in request order, until the first failure.
 func sendRenewals(renewals <-chan *renewal, send func(*flotillav1.KeepAliveStreamResponse) error) (err error) {
 	defer intercept.Recovered(&err)
 	for r := range renewals {
@@ -72,7 +69,7 @@ func sendRenewals(renewals <-chan *renewal, send func(*flotillav1.KeepAliveStrea
 	return nil
 }
 
-// startRenewals starts requests as they come, as long as they come.
+// startRenewals starts each request as it arrives.
 func (h *leaseHandler) startRenewals(
 	ctx context.Context, receive func() (*flotillav1.KeepAliveStreamRequest, error), renewals chan<- *renewal,
 ) error {
@@ -88,7 +85,7 @@ func (h *leaseHandler) startRenewals(
 	})
 }
 
-// renew carries one request out.
+// renew runs one request.
 func (h *leaseHandler) renew(ctx context.Context, req *flotillav1.KeepAliveRequest, r *renewal) {
 	defer close(r.done)
 	defer intercept.Recovered(&r.err)

@@ -19,12 +19,11 @@ import (
 	"github.com/flotillakv/flotilla/gateway/rest"
 )
 
-// The RPC library reads the message of a unary call before any interceptor runs. What it
-// refuses there, because it is too large or cannot be decoded, it answers by itself, without a
-// reason and, if it is too large, with a code that tells clients to try again.
+// Connect decodes a unary request before any interceptor runs, and rejects malformed or oversized messages
+// itself. Those errors have no reason, and the code for an oversized message makes clients retry.
 
-// tellRefusals has those answers told as all others are. It holds an answer back until
-// releaseResponse has seen the call, or the handler has ended without it.
+// tellRefusals converts those errors to the API's format. It buffers the response until releaseResponse sees the
+// call or the handler returns.
 func tellRefusals(next http.Handler, log *slog.Logger) http.Handler {
 	unary, writer := procedures(isUnary), connect.NewErrorWriter()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -38,7 +37,7 @@ func tellRefusals(next http.Handler, log *slog.Logger) http.Handler {
 			return
 		}
 		refusal := held.refusal()
-		if refusal == nil || apierr.IsInternal(refusal) { // of a kind that the table does not know
+		if refusal == nil || apierr.IsInternal(refusal) { // not in the error table
 			held.release()
 			return
 		}
@@ -65,7 +64,7 @@ func releaseResponse(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// heldAnswer keeps what is written until it is released.
+// heldAnswer buffers a response until it is released.
 type heldAnswer struct {
 	http.ResponseWriter
 	released bool
@@ -73,7 +72,7 @@ type heldAnswer struct {
 	body     bytes.Buffer
 }
 
-// Unwrap is what http.ResponseController looks for.
+// Unwrap supports http.ResponseController.
 func (h *heldAnswer) Unwrap() http.ResponseWriter { return h.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
@@ -85,7 +84,7 @@ func (h *heldAnswer) WriteHeader(status int) {
 	h.status = status
 }
 
-// Write implements http.ResponseWriter. What is kept is the library's own text.
+// Write implements http.ResponseWriter. Only the library's own errors are buffered.
 func (h *heldAnswer) Write(b []byte) (int, error) {
 	if h.released {
 		return h.ResponseWriter.Write(b)
@@ -96,11 +95,11 @@ func (h *heldAnswer) Write(b []byte) (int, error) {
 // Flush implements http.Flusher.
 func (h *heldAnswer) Flush() {
 	if h.released {
-		_ = http.NewResponseController(h.ResponseWriter).Flush() // a caller that went away is not our error
+		_ = http.NewResponseController(h.ResponseWriter).Flush() // fails only if the client disconnected
 	}
 }
 
-// release lets out what was kept, and all that follows.
+// release writes the buffered data and stops buffering.
 func (h *heldAnswer) release() {
 	if h.released {
 		return
@@ -114,7 +113,7 @@ func (h *heldAnswer) release() {
 	}
 }
 
-// refusal is the error that the kept answer tells, in whichever protocol, or nil.
+// refusal returns the error in the buffered Connect or gRPC response, or nil.
 func (h *heldAnswer) refusal() error {
 	header := h.Header()
 	for _, prefix := range []string{"", http.TrailerPrefix} {
@@ -136,8 +135,8 @@ func (h *heldAnswer) refusal() error {
 	return nil
 }
 
-// CheckQuery refuses a call by GET whose query cannot be read. It has the request in
-// it, and the library goes on with what it can decode.
+// CheckQuery rejects a GET call with a malformed query. The query contains the request, and the library would run
+// whatever part it can decode.
 func CheckQuery(next http.Handler) http.Handler {
 	errors := connect.NewErrorWriter()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -145,7 +144,7 @@ func CheckQuery(next http.Handler) http.Handler {
 			if _, err := rest.QueryOf(r); err != nil {
 				_, id := intercept.WithRequestID(r.Context())
 				w.Header().Set(intercept.RequestIDHeader, id)
-				_ = errors.Write(w, r, apierr.ToConnect(err, id)) // a caller that went away is not our error
+				_ = errors.Write(w, r, apierr.ToConnect(err, id)) // fails only if the client disconnected
 				return
 			}
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// observeWait is how long an observer waits with one request.
+// observeWait is the duration of each long poll.
 const observeWait = 10 * time.Minute
 
 // observers serves the streams of several services that return a state, and return it again after each change.
@@ -27,8 +27,7 @@ type observers struct {
 	*API
 }
 
-// observe sends answers until the caller leaves. next waits for the next one; it is nil if nothing has
-// changed.
+// observe sends responses until the client disconnects. next blocks, and returns nil if nothing changed.
 func observe[A any, M interface {
 	*A
 	proto.Message
@@ -38,7 +37,7 @@ func observe[A any, M interface {
 		return err
 	}
 	defer end()
-	stream.ResponseHeader().Set("X-Accel-Buffering", "no") // nginx would keep answers back until they fill a buffer
+	stream.ResponseHeader().Set("X-Accel-Buffering", "no") // stops nginx from buffering responses
 	stall := intercept.NewStall(ctx, o.StallMax)
 	defer stall.Close()
 	hold := intercept.HoldOf(ctx)
@@ -101,7 +100,7 @@ func (o *observers) ObserveConfigs(ctx context.Context, req *flotillav1.ObserveC
 	})
 }
 
-// knownSerials is what a caller has who was served documents.
+// knownSerials returns the serials that the client has after receiving the documents.
 func knownSerials(ask *flotillav1.FetchConfigsRequest, served []*flotillav1.ConfigDocument) []uint64 {
 	known := make([]uint64, len(ask.GetNames()))
 	copy(known, ask.GetKnownSerials())

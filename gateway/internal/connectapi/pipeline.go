@@ -18,29 +18,24 @@ import (
 )
 
 const (
-	// operationTimeout is how long an operation of a batch or pipeline may
-	// take.
+	// operationTimeout is the timeout of each operation in a batch or pipeline.
 	operationTimeout = 10 * time.Second
-	// pipelineOperationsMax bounds the operations of one pipeline that are not
-	// yet answered. A caller that sends more is not read from until some are.
+	// pipelineOperationsMax is the number of pending operations at which a pipeline stops reading.
 	pipelineOperationsMax = 16_384
-	// pipelineBytesMax bounds their requests and the answers not yet sent, in
-	// bytes, likewise.
+	// pipelineBytesMax is the same limit for the total size of pending requests and unsent responses.
 	pipelineBytesMax = 32 << 20
-	// pipelineAnswerBytesMax is from how many bytes of answers not yet sent a
-	// pipeline's reads wait for the caller to take some.
+	// pipelineAnswerBytesMax is the size of unsent responses at which reads pause.
 	pipelineAnswerBytesMax = 16 << 20
-	// pipelineUnsentBytesMax bounds the answers not yet sent, those of writes
-	// included. They come while the shard applies, where nothing can wait: a
-	// caller that asks for more without reading it loses its stream, and so
-	// does one whose tenant has no room left for them (see unread.Answers).
+	// pipelineUnsentBytesMax limits all unsent responses. Responses to writes arrive while the shard applies entries,
+	// which cannot block. The stream is therefore closed if it exceeds this limit or the tenant's response buffer
+	// (see unread.Answers).
 	pipelineUnsentBytesMax = 128 << 20
-	// pipelineMessageBytes is when an answering message is full.
+	// pipelineMessageBytes is the size at which a response message is full.
 	pipelineMessageBytes = 1 << 20
 )
 
-// Pipeline implements KVService. It reads and starts operations on the RPC's
-// own goroutine; another sends what is answered, as much as there is at once.
+// Pipeline implements KVService. The call's goroutine starts operations, and a second one sends their results in
+// batches.
 func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse]) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -80,8 +75,7 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 	return errors.Join(err, <-sent)
 }
 
-// receive starts operations as they come, until the caller closes its side or
-// the node begins to stop.
+// receive starts operations as they arrive, until the client closes its side or the node stops.
 func (h *kvHandler) receive(
 	ctx context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse],
 	answers *answerQueue, start func([]*flotillav1.Operation),
@@ -102,11 +96,10 @@ func (h *kvHandler) receive(
 	})
 }
 
-// overheadBytes is what an operation or an answer takes besides keys and values.
+// overheadBytes is the size of an operation or result without its keys and values.
 const overheadBytes = 64
 
-// operationBytes is about how many bytes a request takes. It is asked twice for
-// each operation, so those that are frequent and simple are not encoded for it.
+// operationBytes estimates a request's size. It runs twice per operation, so it has fast paths.
 func operationBytes(op *flotillav1.Operation) int {
 	switch o := op.GetOperation().(type) {
 	case *flotillav1.Operation_Get:
@@ -120,7 +113,7 @@ func operationBytes(op *flotillav1.Operation) int {
 	}
 }
 
-// resultBytes is about how many bytes an answer takes, and never less.
+// resultBytes estimates a result's size, and never underestimates it.
 func resultBytes(result *flotillav1.OperationResult) int {
 	switch r := result.GetResult().(type) {
 	case *flotillav1.OperationResult_Get:
@@ -135,14 +128,14 @@ func resultBytes(result *flotillav1.OperationResult) int {
 	return overheadBytes + proto.Size(result)
 }
 
-// answerQueue gathers a pipeline's answers and bounds what is on its way.
+// answerQueue batches a pipeline's responses and limits its pending operations.
 type answerQueue struct {
 	*unread.Queue[*flotillav1.OperationResult]
-	// ofTenant is the same for all that the tenant's callers leave unread.
+	// ofTenant is the tenant's share of the node's response buffer.
 	ofTenant *unread.Part
 
 	mu sync.Mutex
-	// leaders go with the next answers, at most leadersMax.
+	// leaders holds up to leadersMax hints for the next message.
 	leaders []*flotillav1.NamespaceLeader
 }
 
@@ -150,7 +143,7 @@ func newAnswerQueue(ofTenant *unread.Part) *answerQueue {
 	return &answerQueue{Queue: unread.NewQueue[*flotillav1.OperationResult](pipelineUnsentBytesMax, ofTenant), ofTenant: ofTenant}
 }
 
-// admit waits until there is room for more operations.
+// admit waits until the pipeline can accept more operations.
 func (q *answerQueue) admit(ctx context.Context, operations, bytes int) error {
 	err := q.Wait(ctx, func(l unread.Load) bool {
 		onWay := l.Begun + l.Unsent
@@ -162,8 +155,7 @@ func (q *answerQueue) admit(ctx context.Context, operations, bytes int) error {
 	return err
 }
 
-// room waits until there is room for one more answer. It refuses one while what is
-// unread elsewhere leaves none.
+// room waits until another response fits. It fails if the tenant's response buffer is full.
 func (q *answerQueue) room(ctx context.Context) error {
 	if q.ofTenant.Full() {
 		return q.ofTenant.Refused()
@@ -177,15 +169,15 @@ func (q *answerQueue) room(ctx context.Context) error {
 	return nil
 }
 
-// add queues the answer to an operation. requestBytes is the size of its request.
+// add queues an operation's result. requestBytes is the size of its request.
 func (q *answerQueue) add(result *flotillav1.OperationResult, requestBytes int) (kept bool) {
 	return q.Add(result, resultBytes(result), 1, requestBytes)
 }
 
-// leadersMax bounds the leaders that wait to be told. They are told again.
+// leadersMax limits the unsent leader hints. Dropped hints are repeated later.
 const leadersMax = 256
 
-// tell has the next answers say who leads.
+// tell adds a leader hint to the next message.
 func (q *answerQueue) tell(leader *flotillav1.NamespaceLeader) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -194,7 +186,7 @@ func (q *answerQueue) tell(leader *flotillav1.NamespaceLeader) {
 	}
 }
 
-// send sends answers until the queue is closed and empty, or sending fails.
+// send sends responses until the queue is closed and empty, or sending fails.
 func (q *answerQueue) send(send func(*flotillav1.PipelineResponse) error) error {
 	return q.Send(pipelineMessageBytes, func(results []*flotillav1.OperationResult) error {
 		return send(&flotillav1.PipelineResponse{Results: results, Leaders: q.takeLeaders()})
@@ -209,8 +201,8 @@ func (q *answerQueue) takeLeaders() []*flotillav1.NamespaceLeader {
 	return leaders
 }
 
-// errOver is why nothing is queued once its pipeline has ended.
+// errOver ends the queue of a closed stream.
 var errOver = errors.New("the stream has ended")
 
-// giveUp drops what is not sent, when nothing is added or sent any more.
+// giveUp drops unsent responses once the stream is finished.
 func (q *answerQueue) giveUp() { q.End(errOver) }

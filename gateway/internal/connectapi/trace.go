@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/traces"
 )
 
-// traceCalls has spans made of calls. They are a part of their callers' traces, if those say so.
+// traceCalls creates spans for calls, as children of the client's span if it sends one.
 func traceCalls(tracer *traces.Tracer) []connect.Interceptor {
 	if tracer == nil {
 		return nil
@@ -18,12 +18,12 @@ func traceCalls(tracer *traces.Tracer) []connect.Interceptor {
 	spans, err := otelconnect.NewInterceptor(otelconnect.WithTracerProvider(tracer.Provider()), otelconnect.WithPropagator(propagation.TraceContext{}),
 		otelconnect.WithTrustRemote(), otelconnect.WithoutMetrics())
 	if err != nil {
-		return nil // it has nothing to measure with, which alone fails
+		return nil // only the setup of metrics can fail, and they are disabled
 	}
 	return []connect.Interceptor{wanted{spans, tracer}}
 }
 
-// wanted has an interceptor see those calls alone that are traced.
+// wanted runs an interceptor only for sampled calls.
 type wanted struct {
 	connect.Interceptor
 	tracer *traces.Tracer

@@ -26,7 +26,7 @@ func (h *watchHandler) Watch(ctx context.Context, stream *connect.BidiStream[flo
 	return h.watchAll(ctx, stream.Receive, stream.Send)
 }
 
-// watchesManyMax is how many watches WatchMany begins.
+// watchesManyMax is the maximum number of watches in a WatchMany request.
 const watchesManyMax = 1000
 
 // WatchMany implements WatchService.
@@ -48,15 +48,14 @@ func (h *watchHandler) WatchMany(ctx context.Context, req *flotillav1.WatchManyR
 	})
 }
 
-// watchAll carries out requests until there are no more, on a goroutine of their own, and sends the answers
-// on the RPC's until the last watch has ended.
+// watchAll handles requests on a second goroutine, and sends responses until the last watch ends.
 func (h *watchHandler) watchAll(ctx context.Context, receive func() (*flotillav1.WatchRequest, error), send func(*flotillav1.WatchResponse) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watches := h.newWatches(ctx)
 	defer watches.Close()
 	defer h.Watches.Add(watches.Watches)()
-	go func() { // ends when the RPC ends, which ends receive
+	go func() { // exits with the RPC, because receive then fails
 		if err := receiveWatches(ctx, receive, watches); errors.Is(err, io.EOF) {
 			watches.EndAfter(io.EOF)
 		} else {
@@ -64,13 +63,13 @@ func (h *watchHandler) watchAll(ctx context.Context, receive func() (*flotillav1
 		}
 	}()
 	err := h.send(ctx, watches, send)
-	if errors.Is(err, io.EOF) { // the caller asks no more, and has no watches left
+	if errors.Is(err, io.EOF) { // the client closed its side and has no watches left
 		return nil
 	}
 	return err
 }
 
-// receiveWatches carries out requests until there are no more.
+// receiveWatches handles requests until receive fails.
 func receiveWatches(ctx context.Context, receive func() (*flotillav1.WatchRequest, error), watches *route.Watches) (err error) {
 	defer intercept.Recovered(&err)
 	for {
@@ -123,11 +122,10 @@ func (h *watchHandler) WatchOne(ctx context.Context, req *flotillav1.WatchOneReq
 	return err
 }
 
-// silenceHeader tells after how many seconds without a word something is wrong, more or less.
+// silenceHeader reports roughly how many seconds a healthy stream can stay silent.
 const silenceHeader = "Flotilla-Silence-Max"
 
-// tellStream says in a stream's headers how it is to be passed on, and listened to: nginx
-// would keep events back until they fill a buffer.
+// tellStream announces the heartbeat interval, and stops nginx from buffering events.
 func (h *watchHandler) tellStream(header http.Header) {
 	header.Set("X-Accel-Buffering", "no")
 	header.Set(silenceHeader, strconv.FormatFloat(h.WatchSilenceMax.Seconds(), 'f', -1, 64))
@@ -139,7 +137,7 @@ func (h *watchHandler) newWatches(ctx context.Context) *route.Watches {
 	})
 }
 
-// send sends what the watches have to tell, until they or the caller end.
+// send sends watch responses until the watches end or the client disconnects.
 func (h *watchHandler) send(ctx context.Context, watches *route.Watches, send func(*flotillav1.WatchResponse) error) error {
 	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
@@ -155,11 +153,11 @@ func (h *watchHandler) send(ctx context.Context, watches *route.Watches, send fu
 				return err
 			}
 		}
-		clear(answers) // what was sent is not kept while nothing happens
+		clear(answers) // frees sent events while the stream is idle
 	}
 }
 
-// responseOf is an answer as the API spells it.
+// responseOf converts a watch response to its API form.
 func (h *watchHandler) responseOf(ctx context.Context, a *watch.Answer) *flotillav1.WatchResponse {
 	response := &flotillav1.WatchResponse{
 		WatchId: a.WatchID, Revision: uint64(a.Revision), Created: a.Created && !a.Canceled,

@@ -1,7 +1,7 @@
-// Command generate writes the files of gateway/openapi. Its argument is the root of the repository, by default the current directory.
+// Command generate writes the files of gateway/openapi. Its argument is the repository root (default ".").
 //
-// The shapes of RPCs come from the code in proto/gen, so generate that first. Their texts are the comments in
-// proto/flotilla/v1. The plain routes come from the table of gateway/rest.
+// RPC schemas come from proto/gen, so generate that first. Their descriptions come from the comments in
+// proto/flotilla/v1, and the plain HTTP routes from the table in gateway/rest.
 package main
 
 import (

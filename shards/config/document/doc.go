@@ -1,6 +1,5 @@
-// Package document is what configuration documents mean: JSON, YAML and TOML in the ways in which
-// people save them, the schemas they must satisfy, and how two of them differ.
+// Package document parses, validates and compares JSON, YAML and TOML configuration documents.
 //
-// A gateway asks it before a document is written to the log. The state machine does not: another
-// version of it, or of a library it uses, might come to another result.
+// The gateway calls it before a document enters the log. The state machine must not, because another version of
+// this package or its libraries could produce a different result.
 package document

@@ -1,4 +1,3 @@
-// Package mvcctest is for tests of the key space and of what stands on it: a
-// storage in memory that is strict about its contract, and hooks that know
-// leases and locks by name. It is never part of the product.
+// Package mvcctest provides test doubles for package mvcc: an in-memory store that strictly enforces the storage
+// contract, and hooks with named leases and locks. Only tests may use it.
 package mvcctest

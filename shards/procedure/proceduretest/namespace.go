@@ -1,5 +1,4 @@
-// Package proceduretest runs procedures without a machine: on a namespace that is in memory, one
-// request after the other.
+// Package proceduretest runs procedures sequentially on an in-memory namespace, without a state machine.
 package proceduretest
 
 import (
