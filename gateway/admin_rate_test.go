@@ -83,9 +83,9 @@ func TestAuditOfARetry(t *testing.T) {
 	}
 	require.NoError(t, force())
 	require.Len(t, told(), 1)
-	require.Contains(t, told()[0], fmt.Sprintf("lock taken from %d", holders))
+	require.Contains(t, told()[0], fmt.Sprintf("lock force-released (holders: %d", holders))
 	require.Equal(t, connect.CodeAlreadyExists, connect.CodeOf(force()))
-	require.Equal(t, "default: lock taken from all who held it", told()[0])
+	require.Equal(t, "default: lock force-released for all holders", told()[0])
 }
 
 // TestKeysThatCouldDoNothing are refused where they are made, with the reason.
@@ -96,7 +96,7 @@ func TestKeysThatCouldDoNothing(t *testing.T) {
 	_, err := client.CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{Permissions: []*flotillav1.Permission{
 		{Actions: []flotillav1.Action{flotillav1.Action_ACTION_ADMIN}, Namespace: "default"},
 	}})
-	require.ErrorContains(t, err, "admin needs all namespaces")
+	require.ErrorContains(t, err, "admin applies to all namespaces")
 	require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(err))
 	list, err := client.ListAPIKeys(t.Context(), &flotillav1.ListAPIKeysRequest{})
 	require.NoError(t, err)

@@ -102,7 +102,7 @@ func fromHere(serve http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
 		if ip := net.ParseIP(host); ip == nil || !ip.IsLoopback() {
-			http.Error(w, "profiles are served to this machine alone: ask through a tunnel, such as ssh -L", http.StatusForbidden)
+			http.Error(w, "profiles are available only from localhost: use a tunnel, such as ssh -L", http.StatusForbidden)
 			return
 		}
 		checked.ServeHTTP(w, r)
@@ -119,7 +119,7 @@ func checkTextQuery(next http.Handler, numbers ...string) http.Handler {
 		}
 		for name, values := range query {
 			if _, err := strconv.ParseFloat(values[0], 64); err != nil && slices.Contains(numbers, name) {
-				writeText(w, http.StatusBadRequest, name+" must be a number, or be left out")
+				writeText(w, http.StatusBadRequest, name+" must be a number")
 				return
 			}
 		}

@@ -94,9 +94,9 @@ func Await(ctx context.Context, tenant tenancy.TenantID, command *internalv1.Com
 		return r.Response, r.Err
 	case <-ctx.Done():
 		if call.Cancel() {
-			return nil, fmt.Errorf("wait in line: %w", ctx.Err())
+			return nil, fmt.Errorf("wait in the queue: %w", ctx.Err())
 		}
-		return nil, fmt.Errorf("wait for the answer: %w", ErrOutcomeUnknown)
+		return nil, fmt.Errorf("wait for the response: %w", ErrOutcomeUnknown)
 	}
 }
 

@@ -45,7 +45,7 @@ var (
 	ErrDiskFull = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_DISK_FULL, Code: codes.ResourceExhausted, HTTPStatus: 507,
 		What:       "the node's disk is nearly full",
-		Advice:     "nothing was applied; reads are served, and writes again once the operator has made room",
+		Advice:     "nothing was applied; reads still work, and writes resume once an operator frees disk space",
 		RetryAfter: 5 * time.Second,
 	}
 	// ErrOutcomeUnknown says that a proposal may or may not be applied: it was
@@ -101,14 +101,14 @@ type BusyError struct {
 }
 
 func (e *BusyError) Error() string {
-	return fmt.Sprintf("too many requests wait on shard %d (bound of the %s queue)", e.Shard, e.Queue)
+	return fmt.Sprintf("too many requests are waiting on shard %d (the %s queue is full)", e.Shard, e.Queue)
 }
 
 // Told is what callers are told of it.
 func (e *BusyError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted,
-		What: "too many requests are waiting", Advice: "nothing was applied, try again more slowly",
+		What: "too many requests are waiting", Advice: "nothing was applied, try again at a lower rate",
 		Facts: refusal.Facts{"queue": e.Queue}, RetryAfter: cmp.Or(e.RetryAfter, 50*time.Millisecond),
 	}
 }
@@ -151,25 +151,25 @@ type LogMissingError struct {
 
 func (e *LogMissingError) Error() string {
 	if e.Partly {
-		return fmt.Sprintf("the Raft log of replica %d of shard %d is an older copy, and lacks what the replica has acknowledged since: have the replica replaced", e.Replica, e.Shard)
+		return fmt.Sprintf("the Raft log of replica %d of shard %d is an older copy, and lacks entries that the replica acknowledged: replace the replica", e.Replica, e.Shard)
 	}
-	return fmt.Sprintf("the Raft log of replica %d of shard %d is missing, or was damaged and moved aside (log-*.damaged-*): restore a complete copy of the data directory, or have the replica replaced. "+
-		"If no other node has the shard, run 'flotilla recover' to continue with what is left", e.Replica, e.Shard)
+	return fmt.Sprintf("the Raft log of replica %d of shard %d is missing, or was damaged and moved aside (log-*.damaged-*): restore a complete copy of the data directory, or replace the replica. "+
+		"If no other node has the shard, run 'flotilla recover' to continue with the remaining data", e.Replica, e.Shard)
 }
 
 // DifferError refuses what needs a replica that a quorum agrees with.
 type DifferError struct{ Shard ShardID }
 
 func (e *DifferError) Error() string {
-	return fmt.Sprintf("the replicas of shard %d have different histories, and no quorum agrees: put back copies of all nodes' data directories that were made while all were stopped", e.Shard)
+	return fmt.Sprintf("the replicas of shard %d have different histories, and no quorum agrees: restore all data directories from copies taken while all nodes were stopped", e.Shard)
 }
 
 // Told is what callers are told of it.
 func (*DifferError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
-		What:       "the replicas of the namespace's shard differ, and nobody can tell which is right",
-		Advice:     "nothing was applied, serializable reads go on; the platform's operators have to mend it",
+		What:       "the replicas of the namespace's shard have diverged, and no quorum agrees",
+		Advice:     "nothing was applied, and serializable reads still work; an operator must repair the shard",
 		RetryAfter: 10 * time.Second,
 	}
 }

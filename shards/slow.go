@@ -47,7 +47,7 @@ func NewSlowLog(threshold time.Duration, log *slog.Logger, reg prometheus.Regist
 	l := &SlowLog{
 		threshold: threshold, log: log, ofTenant: make(map[tenancy.TenantID]int),
 		total: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "flotilla_slow_operations_total", Help: "Operations that took as long as --slow-operation or longer.",
+			Name: "flotilla_slow_operations_total", Help: "Operations that took at least --slow-operation.",
 		}),
 	}
 	reg.MustRegister(l.total)

@@ -18,7 +18,7 @@ var (
 	ErrUnauthenticated = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNAUTHENTICATED, Code: codes.Unauthenticated,
 		What:   "the credential is missing or not valid",
-		Advice: "send \"Authorization: Bearer <API key or token>\" with one that is neither expired nor revoked",
+		Advice: "send \"Authorization: Bearer <API key or token>\" with a credential that is not expired or revoked",
 	}
 	// ErrIssuerUnreachable says that the keys of a token's issuer are not to be had
 	// now, so that the token was not looked at. Its sender is not told: it is told
@@ -34,8 +34,8 @@ var (
 	// namespaces.
 	ErrKeepsNamespaces = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-		What:   "the credential may not delete namespaces, because who made it may not",
-		Advice: "ask an owner among the operators to delete them, or for a key that may (`flotilla key create --tenant`)",
+		What:   "the credential may not delete namespaces, because its creator may not",
+		Advice: "ask an operator with the owner role to delete them, or to create a key that can (`flotilla key create --tenant`)",
 	}
 	// ErrTenantNotFound says that the tenant does not exist.
 	ErrTenantNotFound = &refusal.Error{
@@ -67,14 +67,14 @@ type AlreadyExistsError struct {
 }
 
 func (e *AlreadyExistsError) Error() string {
-	return fmt.Sprintf("the %s %q exists already", e.What, e.Name)
+	return fmt.Sprintf("the %s %q already exists", e.What, e.Name)
 }
 
 // Told is what callers are told of it.
 func (e *AlreadyExistsError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		Advice: "use the one that is there, or take another name", Facts: refusal.Facts{"name": e.Name},
+		Advice: "use the existing one, or choose another name", Facts: refusal.Facts{"name": e.Name},
 	}
 }
 
@@ -151,7 +151,7 @@ func (*QuotaError) Refusal() {}
 func (e *QuotaError) Told() refusal.Error {
 	advice := "use less, or ask the operator for a higher limit"
 	if e.Limit == LimitFailedLogins {
-		advice = "look for a program that sends a credential which has ended, give it a good one, and wait"
+		advice = "find the client that sends an expired or revoked credential, replace the credential, and wait"
 	}
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
@@ -203,9 +203,9 @@ func (e *InvalidNameError) Error() string {
 		article = "an"
 	}
 	if e.Reserved {
-		return fmt.Sprintf("%q cannot be the name of %s %s: names that begin with %q are the platform's", name, article, e.What, reservedPrefix)
+		return fmt.Sprintf("%q cannot be the name of %s %s: names that begin with %q are reserved", name, article, e.What, reservedPrefix)
 	}
-	return fmt.Sprintf("%q cannot be the name of %s %s: it takes 1 to %d of a-z, 0-9 and '-', with no '-' at its ends",
+	return fmt.Sprintf("%q cannot be the name of %s %s: use 1 to %d characters from a-z, 0-9 and '-', with no leading or trailing '-'",
 		name, article, e.What, NameBytesMax)
 }
 

@@ -64,7 +64,7 @@ func TestPlans(t *testing.T) {
 	}
 	_, err := tenancy.PlanLimits("gold")
 	require.Equal(t, &tenancy.PlanNotFoundError{Plan: "gold"}, err)
-	require.ErrorContains(t, err, "it takes free, standard, unlimited")
+	require.ErrorContains(t, err, "expected one of free, standard, unlimited")
 }
 
 func TestLimitsChecks(t *testing.T) {

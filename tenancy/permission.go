@@ -103,7 +103,7 @@ func (s Span) String() string {
 	case len(s.End) == len(s.Start)+1 && s.End[len(s.Start)] == 0 && bytes.HasPrefix(s.End, s.Start):
 		return quote(s.Start)
 	case bytes.Equal(s.End, prefixEnd(s.Start)):
-		return "what begins with " + quote(s.Start)
+		return "the prefix " + quote(s.Start)
 	case len(s.End) == 0:
 		return "everything from " + quote(s.Start) + " on"
 	default:

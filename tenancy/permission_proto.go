@@ -47,7 +47,7 @@ func ParsePermissions(list []*flotillav1.Permission) (Permissions, error) {
 		return FullAccess(), nil
 	}
 	if len(list) > PermissionsMax {
-		return nil, invalidPermission("a credential takes up to %d", PermissionsMax)
+		return nil, invalidPermission("a credential can have at most %d", PermissionsMax)
 	}
 	permissions := make(Permissions, len(list))
 	prefixes := 0
@@ -58,20 +58,20 @@ func ParsePermissions(list []*flotillav1.Permission) (Permissions, error) {
 			}
 		}
 		if len(p.GetPrefix()) > prefixBytesMax {
-			return nil, invalidPermission("a prefix takes up to %d bytes", prefixBytesMax)
+			return nil, invalidPermission("a prefix can have at most %d bytes", prefixBytesMax)
 		}
 		if prefixes += len(p.GetPrefix()); prefixes > prefixesBytesMax {
-			return nil, invalidPermission("the prefixes of a credential take up to %d bytes together", prefixesBytesMax)
+			return nil, invalidPermission("a credential's prefixes can total at most %d bytes", prefixesBytesMax)
 		}
 		permissions[i] = Permission{Namespace: p.GetNamespace(), Prefix: p.GetPrefix()}
 		for _, action := range p.GetActions() {
 			if action < flotillav1.Action_ACTION_READ || int(action) > len(actionNames) {
-				return nil, invalidPermission("there is no action %d", action)
+				return nil, invalidPermission("unknown action %d", action)
 			}
 			permissions[i].Actions |= 1 << (action - 1)
 		}
 		if permissions[i].Actions == 0 {
-			return nil, invalidPermission("each takes one action or more")
+			return nil, invalidPermission("each requires at least one action")
 		}
 	}
 	return permissions, nil
@@ -88,10 +88,10 @@ func ParseNewPermissions(list []*flotillav1.Permission) (Permissions, error) {
 	}
 	for _, p := range permissions {
 		if p.Actions&ActionAdmin != 0 && (p.Namespace != "" || len(p.Prefix) > 0) {
-			return nil, invalidPermission("admin needs all namespaces: name no namespace and no prefix with it, and other actions in a permission of their own")
+			return nil, invalidPermission("admin applies to all namespaces: omit the namespace and prefix, and put other actions in a separate permission")
 		}
 		if p.Actions&ActionLease != 0 && len(p.Prefix) > 0 {
-			return nil, invalidPermission("lease needs every key of the namespace, as a lease may have any: name no prefix with it, and other actions in a permission of their own")
+			return nil, invalidPermission("lease applies to the whole namespace, because any key can have a lease: omit the prefix, and put other actions in a separate permission")
 		}
 	}
 	return permissions, nil

@@ -147,7 +147,7 @@ func TestPermissionsOfTheAPI(t *testing.T) {
 	require.NoError(t, err)
 	long.Prefix = long.Prefix[:2731]
 	_, err = tenancy.ParsePermissions([]*flotillav1.Permission{long, long, long})
-	require.EqualError(t, err, "the permissions are not valid: the prefixes of a credential take up to 8192 bytes together")
+	require.EqualError(t, err, "the permissions are not valid: a credential's prefixes can total at most 8192 bytes")
 }
 
 func TestPermissionsWithin(t *testing.T) {
@@ -178,14 +178,14 @@ func TestNewPermissionsAreOfUse(t *testing.T) {
 		"nothing said":           {nil, ""},
 		"everything":             {tenancy.FullAccess(), ""},
 		"admin":                  {tenancy.Permissions{in(admin, "", "")}, ""},
-		"admin of a namespace":   {tenancy.Permissions{in(admin, "default", "")}, "admin needs all namespaces"},
-		"admin under a prefix":   {tenancy.Permissions{in(admin, "", "x/")}, "admin needs all namespaces"},
-		"admin beside another":   {tenancy.Permissions{in(read|admin, "default", "")}, "admin needs all namespaces"},
-		"a second one":           {tenancy.Permissions{in(admin, "", ""), in(read, "app", "x/"), in(admin, "app", "")}, "admin needs all namespaces"},
+		"admin of a namespace":   {tenancy.Permissions{in(admin, "default", "")}, "admin applies to all namespaces"},
+		"admin under a prefix":   {tenancy.Permissions{in(admin, "", "x/")}, "admin applies to all namespaces"},
+		"admin beside another":   {tenancy.Permissions{in(read|admin, "default", "")}, "admin applies to all namespaces"},
+		"a second one":           {tenancy.Permissions{in(admin, "", ""), in(read, "app", "x/"), in(admin, "app", "")}, "admin applies to all namespaces"},
 		"lease":                  {tenancy.Permissions{in(lease, "", "")}, ""},
 		"lease in a namespace":   {tenancy.Permissions{in(lease, "default", "")}, ""},
-		"lease under a prefix":   {tenancy.Permissions{in(lease, "default", "x/")}, "lease needs every key"},
-		"lease beside another":   {tenancy.Permissions{in(read|lease, "", "x/")}, "lease needs every key"},
+		"lease under a prefix":   {tenancy.Permissions{in(lease, "default", "x/")}, "lease applies to the whole namespace"},
+		"lease beside another":   {tenancy.Permissions{in(read|lease, "", "x/")}, "lease applies to the whole namespace"},
 		"all but those two":      {tenancy.Permissions{in(tenancy.AllActions&^(lease|admin), "default", "x/")}, ""},
 		"all of one namespace":   {tenancy.Permissions{in(tenancy.AllActions&^admin, "default", "")}, ""},
 		"each in a part of them": {tenancy.Permissions{in(read, "default", "x/"), in(lease, "default", ""), in(admin, "", "")}, ""},
@@ -210,7 +210,7 @@ func TestDeniedErrorSaysWhatIsMissing(t *testing.T) {
 	p := &tenancy.Principal{}
 	for text, keys := range map[string]tenancy.Span{
 		`the credential lacks the permission "write" on "orders/7" in the namespace "live"`:                    tenancy.OneKey([]byte("orders/7")),
-		`the credential lacks the permission "write" on what begins with "orders/" in the namespace "live"`:    tenancy.KeysWith([]byte("orders/")),
+		`the credential lacks the permission "write" on the prefix "orders/" in the namespace "live"`:          tenancy.KeysWith([]byte("orders/")),
 		`the credential lacks the permission "write" on everything in the namespace "live"`:                    tenancy.AllKeys(),
 		`the credential lacks the permission "write" on everything from "a" up to "c" in the namespace "live"`: {Start: []byte("a"), End: []byte("c")},
 		`the credential lacks the permission "write" on everything from "a\xff" on in the namespace "live"`:    {Start: []byte("a\xff")},

@@ -52,7 +52,7 @@ type PlanNotFoundError struct {
 // Error quotes no more of the name than a valid one could have.
 func (e *PlanNotFoundError) Error() string {
 	plan := e.Plan[:min(len(e.Plan), NameBytesMax)]
-	return fmt.Sprintf("there is no plan %q: it takes %s", plan, strings.Join([]string{PlanFree, PlanStandard, PlanUnlimited}, ", "))
+	return fmt.Sprintf("unknown plan %q: expected one of %s", plan, strings.Join([]string{PlanFree, PlanStandard, PlanUnlimited}, ", "))
 }
 
 // Told is what callers are told of it.

@@ -68,7 +68,7 @@ func (a *administration) deleteNamespaces(ctx context.Context, tenant tenancy.Te
 
 func checkNames(names []string) error {
 	if n := len(names); n == 0 || n > catalog.NamespacesCreatedMax {
-		return &mvcc.InvalidError{Field: "names", Message: "takes 1 to 100 names"}
+		return &mvcc.InvalidError{Field: "names", Message: "must contain 1 to 100 names"}
 	}
 	return nil
 }
@@ -175,7 +175,7 @@ func newAPIKey(ctx context.Context, tenant tenancy.TenantID) (*catalog.APIKey, s
 
 func checkDescription(text string) error {
 	if len(text) > descriptionBytesMax {
-		return &mvcc.InvalidError{Field: "description", Message: "takes up to 256 bytes"}
+		return &mvcc.InvalidError{Field: "description", Message: "must be at most 256 bytes"}
 	}
 	return nil
 }
@@ -236,7 +236,7 @@ func (a *administration) rotateAPIKey(ctx context.Context, tenant tenancy.Tenant
 		overlap = req.GetOverlap().AsDuration()
 	}
 	if overlap < 0 || overlap > overlapMax {
-		return nil, &mvcc.InvalidError{Field: "overlap", Message: fmt.Sprintf("takes 0 to %d days", overlapMax/(24*time.Hour))}
+		return nil, &mvcc.InvalidError{Field: "overlap", Message: fmt.Sprintf("must be 0 to %d days", overlapMax/(24*time.Hour))}
 	}
 	expire, err := a.expiry(req.GetExpireTime())
 	if err != nil {
@@ -267,7 +267,7 @@ func (a *administration) revokeAPIKey(ctx context.Context, tenant tenancy.Tenant
 
 func checkKeyID(id string) error {
 	if !auth.ValidID(id) {
-		return &mvcc.InvalidError{Field: "id", Message: "is not the id of an API key: `flotilla key list` lists the tenant's"}
+		return &mvcc.InvalidError{Field: "id", Message: "is not an API key ID: see `flotilla key list`"}
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func (h *operatorHandler) ReadBackup(ctx context.Context, req *adminv1.ReadBacku
 	from := req.GetFrom()
 	if req.GetOutline() { // begin after the keys and their history: the moments come last
 		if from, err = proto.Marshal(&internalv1.ExportPlace{Table: uint32(machine.TableAges), Revision: math.MaxInt64}); err != nil {
-			return nil, fmt.Errorf("encode where the moments of a backup begin: %w", err)
+			return nil, fmt.Errorf("encode the start times of a backup: %w", err)
 		}
 	}
 	part, state, err := h.catalog.ReadBackup(ctx, backup, from, since, backupPartBytes)
@@ -167,7 +167,7 @@ func (h *operatorHandler) AlignRestore(ctx context.Context, req *adminv1.AlignRe
 func restoreID(field, text string) (tenancy.NamespaceID, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, &mvcc.InvalidError{Field: field, Message: "is none that the beginning of the restore has answered"}
+		return 0, &mvcc.InvalidError{Field: field, Message: "is not a value that was returned when the restore began"}
 	}
 	return tenancy.NamespaceID(id), nil
 }
@@ -210,7 +210,7 @@ func decodeRows(encoded []byte) (rows []*internalv1.MovedRow, err error) {
 		one, n := protowire.ConsumeBytes(encoded)
 		row := &internalv1.MovedRow{}
 		if n < 0 || proto.Unmarshal(one, row) != nil {
-			return nil, &mvcc.InvalidError{Field: "rows", Message: "are none that reading the backup has answered"}
+			return nil, &mvcc.InvalidError{Field: "rows", Message: "must be rows that were read from a backup"}
 		}
 		rows, encoded = append(rows, row), encoded[n:]
 	}

@@ -35,7 +35,7 @@ func (h *operatorHandler) ListUsage(ctx context.Context, req *adminv1.ListUsageR
 	after, err := strconv.ParseUint(cmp.Or(number, "0"), 10, 63)
 	limit, wrong := strconv.ParseUint(cmp.Or(size, "0"), 10, 64)
 	if err != nil || wrong != nil {
-		return nil, &mvcc.InvalidError{Field: "page_token", Message: "must be from the answer before"}
+		return nil, &mvcc.InvalidError{Field: "page_token", Message: "must come from the previous response"}
 	}
 	bill, prefix := h.catalog.BillPresent, ""
 	if removed {

@@ -119,7 +119,7 @@ func (h *operatorHandler) SnapshotShard(ctx context.Context, req *adminv1.Snapsh
 			if err != nil {
 				told.Error = status.Convert(err).Message()
 				if status.Code(err) == codes.Unimplemented {
-					told.Error = "the node runs an earlier version, which does this by itself alone"
+					told.Error = "the node runs an older version, which only takes snapshots automatically"
 				}
 				return
 			}

@@ -33,7 +33,7 @@ func TestOperatorsAreWarnedOfLoad(t *testing.T) {
 		"n2": {Replicas: []*internalv1.ReplicaLoad{{Shard: 7, Replica: 2, AppliedIndex: 20_000}}},
 	}).answer(nil)
 	require.Equal(t, []string{
-		"n2 uses 87 % of its disk: it takes no replicas, and those that it has go to others",
+		"n2 uses 87 % of its disk: it accepts no new replicas, and its replicas move to other nodes",
 		"the replica of shard 7 on n2 is 30000 log entries behind",
 	}, told.GetWarnings())
 	require.EqualValues(t, 5, told.GetNodes()[0].GetLoad().GetDataBytes())

@@ -81,7 +81,7 @@ func (h *operatorHandler) SendNamespace(ctx context.Context, req *adminv1.SendNa
 	var only *catalog.Backup
 	if req.GetMove() != "" {
 		if move, err = catalog.ParseBackup(req.GetMove()); err != nil {
-			return nil, &mvcc.InvalidError{Field: "move", Message: "is not the id of a move"}
+			return nil, &mvcc.InvalidError{Field: "move", Message: "is not a valid move ID"}
 		}
 		only = &move
 	}
@@ -140,12 +140,12 @@ func (h *operatorHandler) look(ctx context.Context, tenant tenancy.TenantID, nam
 	return found, err
 }
 
-var errNoStep = &mvcc.InvalidError{Field: "step", Message: "must be one that this version knows"}
+var errNoStep = &mvcc.InvalidError{Field: "step", Message: "is not supported by this server version"}
 
 // checkLine refuses a text that cannot stand in a record and in a message.
 func checkLine(field, text string) error {
 	if text == "" || len(text) > descriptionBytesMax || strings.ContainsFunc(text, unicode.IsControl) {
-		return &mvcc.InvalidError{Field: field, Message: "takes one line of 1 to 256 bytes"}
+		return &mvcc.InvalidError{Field: field, Message: "must be a single line of 1 to 256 bytes"}
 	}
 	return nil
 }

@@ -19,16 +19,16 @@ const (
 // SetOrigins implements TenantService.
 func (h *tenantHandler) SetOrigins(ctx context.Context, req *flotillav1.SetOriginsRequest) (*flotillav1.SetOriginsResponse, error) {
 	if len(req.GetOrigins()) > tenantOriginsMax {
-		return nil, &mvcc.InvalidError{Field: "origins", Message: fmt.Sprintf("takes up to %d", tenantOriginsMax)}
+		return nil, &mvcc.InvalidError{Field: "origins", Message: fmt.Sprintf("must contain at most %d origins", tenantOriginsMax)}
 	}
 	origins := make([]string, len(req.GetOrigins()))
 	for i, text := range req.GetOrigins() {
 		if len(text) > originBytesMax {
-			return nil, &mvcc.InvalidError{Field: "origins", Message: fmt.Sprintf("takes up to %d bytes for each", originBytesMax)}
+			return nil, &mvcc.InvalidError{Field: "origins", Message: fmt.Sprintf("must be at most %d bytes each", originBytesMax)}
 		}
 		var err error
 		if origins[i], err = intercept.ParseOrigin(text); err != nil {
-			return nil, &mvcc.InvalidError{Field: "origins", Message: "cannot be taken: " + err.Error()}
+			return nil, &mvcc.InvalidError{Field: "origins", Message: "is invalid: " + err.Error()}
 		}
 	}
 	return &flotillav1.SetOriginsResponse{Origins: origins}, h.catalog.SetOrigins(ctx, caller(ctx).Tenant, origins)

@@ -81,7 +81,7 @@ func (h *operatorHandler) ReadPacked(ctx context.Context, req *adminv1.ReadPacke
 	}
 	for _, name := range append([]string{s.After}, s.Names...) {
 		if len(name) > packedNameBytesMax {
-			return nil, &mvcc.InvalidError{Field: "names", Message: fmt.Sprintf("takes up to %d bytes for each", packedNameBytesMax)}
+			return nil, &mvcc.InvalidError{Field: "names", Message: fmt.Sprintf("must be at most %d bytes each", packedNameBytesMax)}
 		}
 	}
 	response := &adminv1.ReadPackedResponse{}

@@ -78,7 +78,7 @@ func (h *operatorHandler) shardsAskedFor(ctx context.Context, req *adminv1.GetPl
 	case req.GetTenant() == "" && req.GetNamespace() == "" && len(names) == 0:
 		return nil, nil, nil
 	case len(names) > namespacesAskedMax:
-		return nil, nil, &mvcc.InvalidError{Field: "namespaces", Message: fmt.Sprintf("takes up to %d names", namespacesAskedMax)}
+		return nil, nil, &mvcc.InvalidError{Field: "namespaces", Message: fmt.Sprintf("must contain at most %d names", namespacesAskedMax)}
 	case len(names) > 0 && req.GetNamespace() != "":
 		return nil, nil, &mvcc.InvalidError{Field: "namespaces", Message: "must be empty if namespace is set"}
 	}
@@ -230,7 +230,7 @@ func (t *placementTeller) node(n plan.Node) *adminv1.PlacementNode {
 		t.warn("%s: %s", record.GetName(), damage)
 	}
 	if lacks := plan.Lacks(n); lacks != "" && record.GetHosts() {
-		t.warn("%s: it takes no replicas, and those that it has go to others", lacks)
+		t.warn("%s: it accepts no new replicas, and its replicas move to other nodes", lacks)
 	}
 	if ms := record.GetDeadSinceMs(); ms != 0 {
 		told.State, told.DeadSince = "dead", timeOf(ms)
@@ -274,7 +274,7 @@ func (t *placementTeller) shard(s plan.Shard) *adminv1.PlacementShard {
 		n.Leads++
 	}
 	if voters > 0 && living <= voters/2 {
-		t.warn("shard %d has no quorum: %d of its %d voters live", s.ID, living, voters)
+		t.warn("shard %d has no quorum: %d of its %d voters are alive", s.ID, living, voters)
 	}
 	if move := s.Record.GetMove(); move != nil {
 		told.Move = &adminv1.ReplicaMove{
@@ -322,7 +322,7 @@ func (h *operatorHandler) ListPlacementSteps(ctx context.Context, _ *adminv1.Lis
 // PausePlacement implements AdminService.
 func (h *operatorHandler) PausePlacement(ctx context.Context, req *adminv1.PausePlacementRequest) (*adminv1.PausePlacementResponse, error) {
 	if len(req.GetReason()) > descriptionBytesMax {
-		return nil, &mvcc.InvalidError{Field: "reason", Message: fmt.Sprintf("takes up to %d bytes", descriptionBytesMax)}
+		return nil, &mvcc.InvalidError{Field: "reason", Message: fmt.Sprintf("must be at most %d bytes", descriptionBytesMax)}
 	}
 	return &adminv1.PausePlacementResponse{}, h.steering.Pause(ctx, req.GetReason())
 }

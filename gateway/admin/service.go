@@ -176,7 +176,7 @@ const actorBytesMax = 256
 // empty result would be misleading.
 func checkActor(actor string) error {
 	if len(actor) > actorBytesMax {
-		return &mvcc.InvalidError{Field: "actor", Message: fmt.Sprintf("takes up to %d bytes", actorBytesMax)}
+		return &mvcc.InvalidError{Field: "actor", Message: fmt.Sprintf("must be at most %d bytes", actorBytesMax)}
 	}
 	if actor == "" || actor == catalog.ActorPlatform {
 		return nil
@@ -184,7 +184,7 @@ func checkActor(actor string) error {
 	kinds := []string{"operator:", "key:", "issuer:", "node:"}
 	if !slices.ContainsFunc(kinds, func(kind string) bool { return strings.HasPrefix(actor, kind) }) {
 		return &mvcc.InvalidError{Field: "actor", Message: fmt.Sprintf(
-			"takes a name as the list has it: it begins with %s, or is %s", strings.Join(kinds, ", "), catalog.ActorPlatform)}
+			"must start with one of %s, or be %s", strings.Join(kinds, ", "), catalog.ActorPlatform)}
 	}
 	return nil
 }
@@ -193,7 +193,7 @@ func checkActor(actor string) error {
 func (h *operatorHandler) ListAudit(ctx context.Context, req *adminv1.ListAuditRequest) (*adminv1.ListAuditResponse, error) {
 	filter := catalog.AuditFilter{Number: tenancy.TenantNumber(req.GetTenantNumber()), Actor: req.GetActor(), Before: req.GetPageToken(), Limit: int(min(req.GetPageSize(), pageSizeMax))}
 	if filter.Before != "" && !catalog.ValidAuditID(filter.Before) {
-		return nil, &mvcc.InvalidError{Field: "page_token", Message: "must be from the answer before"}
+		return nil, &mvcc.InvalidError{Field: "page_token", Message: "must come from the previous response"}
 	}
 	if err := checkActor(filter.Actor); err != nil {
 		return nil, err
@@ -222,7 +222,7 @@ func (h *operatorHandler) CreateOperator(ctx context.Context, req *adminv1.Creat
 		return nil, err
 	}
 	if asked.GetRole() < catalog.RoleViewer || asked.GetRole() > catalog.RoleOwner {
-		return nil, &mvcc.InvalidError{Field: "role", Message: "takes viewer, operator or owner"}
+		return nil, &mvcc.InvalidError{Field: "role", Message: "must be viewer, operator or owner"}
 	}
 	expire, err := h.expiry(asked.GetExpireTime())
 	if err != nil {
@@ -284,7 +284,7 @@ func (h *operatorHandler) ExchangeToken(ctx context.Context, _ *adminv1.Exchange
 // RemoveNode implements AdminService.
 func (h *operatorHandler) RemoveNode(ctx context.Context, req *adminv1.RemoveNodeRequest) (*adminv1.RemoveNodeResponse, error) {
 	if req.GetNode() == "" {
-		return nil, &mvcc.InvalidError{Field: "node", Message: "takes the id or the name of a node"}
+		return nil, &mvcc.InvalidError{Field: "node", Message: "must be a node ID or name"}
 	}
 	return &adminv1.RemoveNodeResponse{}, h.catalog.RemoveNode(ctx, req.GetNode())
 }

@@ -57,7 +57,7 @@ func restoredTenant(name string, state []byte) (restore catalog.TenantRestore, e
 	}
 	restore.Backup = &internalv1.TenantBackupState{}
 	if proto.Unmarshal(state, restore.Backup) != nil || restore.Backup.GetRecord() == nil {
-		return restore, &mvcc.InvalidError{Field: "state", Message: "is none that the export of the tenant has answered"}
+		return restore, &mvcc.InvalidError{Field: "state", Message: "is not a value from a tenant export"}
 	}
 	digest := sha256.Sum256(state)
 	restore.Digest, restore.Keys = digest[:], restore.Backup.GetApiKeys()
@@ -77,7 +77,7 @@ func (h *operatorHandler) EndTenantRestore(ctx context.Context, req *adminv1.End
 	}
 	if key := req.GetNewApiKey(); key != nil {
 		if !auth.ValidID(key.GetId()) || len(key.GetSecretHash()) != auth.HashBytes {
-			return nil, &mvcc.InvalidError{Field: "new_api_key", Message: "takes the id of an API key, and the SHA-256 of its secret"}
+			return nil, &mvcc.InvalidError{Field: "new_api_key", Message: "must contain an API key ID and the SHA-256 of its secret"}
 		}
 		restore.Backup.Record.EtcdUser = nil // its certificate is one of the old credentials
 		restore.Keys = []*internalv1.APIKeyBackup{{Id: key.GetId(), Record: &internalv1.APIKeyRecord{
@@ -101,7 +101,7 @@ func (h *operatorHandler) ExportOperators(ctx context.Context, _ *adminv1.Export
 func (h *operatorHandler) RestoreOperators(ctx context.Context, req *adminv1.RestoreOperatorsRequest) (*adminv1.RestoreOperatorsResponse, error) {
 	state := &internalv1.OperatorsBackupState{}
 	if proto.Unmarshal(req.GetState(), state) != nil {
-		return nil, &mvcc.InvalidError{Field: "state", Message: "is none that the export of the operators has answered"}
+		return nil, &mvcc.InvalidError{Field: "state", Message: "is not a value from an operator export"}
 	}
 	restored, taken, err := h.catalog.RestoreOperators(ctx, state)
 	return &adminv1.RestoreOperatorsResponse{Restored: restored, Taken: taken}, err

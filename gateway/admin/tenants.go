@@ -27,7 +27,7 @@ func tenantID(name string) (tenancy.TenantID, error) {
 // CreateTenants implements AdminService.
 func (h *operatorHandler) CreateTenants(ctx context.Context, req *adminv1.CreateTenantsRequest) (*adminv1.CreateTenantsResponse, error) {
 	if n := len(req.GetTenants()); n == 0 || n > catalog.TenantsCreatedMax {
-		return nil, &mvcc.InvalidError{Field: "tenants", Message: fmt.Sprintf("takes 1 to %d tenants", catalog.TenantsCreatedMax)}
+		return nil, &mvcc.InvalidError{Field: "tenants", Message: fmt.Sprintf("must contain 1 to %d tenants", catalog.TenantsCreatedMax)}
 	}
 	response := &adminv1.CreateTenantsResponse{Results: make([]*adminv1.CreatedTenant, len(req.GetTenants()))}
 	var list []catalog.NewTenant
@@ -91,7 +91,7 @@ func checkLimits(own *flotillav1.Limits) error {
 		{"history_seconds", own.GetHistorySeconds(), tenancy.HistorySecondsMax},
 	} {
 		if l.value > l.most {
-			return &mvcc.InvalidError{Field: "limits." + l.name, Message: fmt.Sprintf("takes up to %d", l.most)}
+			return &mvcc.InvalidError{Field: "limits." + l.name, Message: fmt.Sprintf("must be at most %d", l.most)}
 		}
 	}
 	for _, l := range []struct {
@@ -102,14 +102,14 @@ func checkLimits(own *flotillav1.Limits) error {
 		{"history_seconds", own.GetHistorySeconds(), tenancy.HistorySecondsMin},
 	} {
 		if l.value != 0 && l.value < l.least {
-			return &mvcc.InvalidError{Field: "limits." + l.name, Message: fmt.Sprintf("takes no less than %d", l.least)}
+			return &mvcc.InvalidError{Field: "limits." + l.name, Message: fmt.Sprintf("must be at least %d", l.least)}
 		}
 	}
 	return nil
 }
 
 func badWeight() error {
-	return &mvcc.InvalidError{Field: "weight", Message: fmt.Sprintf("takes 1 to %d", catalog.WeightMax)}
+	return &mvcc.InvalidError{Field: "weight", Message: fmt.Sprintf("must be 1 to %d", catalog.WeightMax)}
 }
 
 func tenantOf(t *catalog.Tenant) *adminv1.Tenant {
@@ -154,7 +154,7 @@ func (h *operatorHandler) ListRemovedTenants(ctx context.Context, req *adminv1.L
 	var after uint64
 	if token := req.GetPageToken(); token != "" {
 		if after, err = strconv.ParseUint(token, 10, 64); err != nil {
-			return nil, &mvcc.InvalidError{Field: "page_token", Message: "must be from the answer before"}
+			return nil, &mvcc.InvalidError{Field: "page_token", Message: "must come from the previous response"}
 		}
 	}
 	list, more, err := h.catalog.ListRemovedTenants(ctx, tenancy.TenantNumber(after), limit)
@@ -230,7 +230,7 @@ func (h *operatorHandler) DeleteTenant(ctx context.Context, req *adminv1.DeleteT
 		grace = req.GetGrace().AsDuration()
 	}
 	if grace < 0 || grace > catalog.GraceMax {
-		return nil, &mvcc.InvalidError{Field: "grace", Message: fmt.Sprintf("takes 0 to %d days", catalog.GraceMax/(24*time.Hour))}
+		return nil, &mvcc.InvalidError{Field: "grace", Message: fmt.Sprintf("must be 0 to %d days", catalog.GraceMax/(24*time.Hour))}
 	}
 	tenant, err := answerTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.DeleteTenant(ctx, id, grace) })
 	return &adminv1.DeleteTenantResponse{Tenant: tenant}, err

@@ -17,13 +17,13 @@ func TestLimitsThatWouldNotHold(t *testing.T) {
 		KeyBytesMax: 4 << 10, ValueBytesMax: 4 << 20, RequestBytesMax: 4 << 20, TxnOperationsMax: 1024, KeysMax: 1 << 62,
 	}))
 	for want, own := range map[string]*flotillav1.Limits{
-		"limits.key_bytes_max: takes up to 4096":             {KeyBytesMax: 4<<10 + 1},
-		"limits.value_bytes_max: takes up to 4194304":        {ValueBytesMax: 4<<20 + 1},
-		"limits.request_bytes_max: takes up to 4194304":      {RequestBytesMax: 4<<20 + 1},
-		"limits.txn_operations_max: takes up to 1024":        {TxnOperationsMax: 1025},
-		"limits.history_seconds: takes up to 2592000":        {HistorySeconds: 30*24*60*60 + 1},
-		"limits.request_bytes_max: takes no less than 16384": {RequestBytesMax: 1},
-		"limits.history_seconds: takes no less than 3600":    {HistorySeconds: 3599},
+		"limits.key_bytes_max: must be at most 4096":        {KeyBytesMax: 4<<10 + 1},
+		"limits.value_bytes_max: must be at most 4194304":   {ValueBytesMax: 4<<20 + 1},
+		"limits.request_bytes_max: must be at most 4194304": {RequestBytesMax: 4<<20 + 1},
+		"limits.txn_operations_max: must be at most 1024":   {TxnOperationsMax: 1025},
+		"limits.history_seconds: must be at most 2592000":   {HistorySeconds: 30*24*60*60 + 1},
+		"limits.request_bytes_max: must be at least 16384":  {RequestBytesMax: 1},
+		"limits.history_seconds: must be at least 3600":     {HistorySeconds: 3599},
 	} {
 		require.EqualError(t, checkLimits(own), want)
 	}
@@ -38,7 +38,7 @@ func TestActorsOfTheAuditLog(t *testing.T) {
 	}
 	for _, actor := range []string{"foo", "eve", "operator", "Operator:eve", "flotilla:n1"} {
 		require.EqualError(t, checkActor(actor),
-			"actor: takes a name as the list has it: it begins with operator:, key:, issuer:, node:, or is flotilla", actor)
+			"actor: must start with one of operator:, key:, issuer:, node:, or be flotilla", actor)
 	}
-	require.ErrorContains(t, checkActor("operator:"+strings.Repeat("x", 256)), "up to 256 bytes")
+	require.ErrorContains(t, checkActor("operator:"+strings.Repeat("x", 256)), "at most 256 bytes")
 }

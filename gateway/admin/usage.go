@@ -59,7 +59,7 @@ func (h *operatorHandler) usageOfRemoved(ctx context.Context, req *adminv1.GetUs
 		return nil, err
 	}
 	if name := req.GetTenant(); name != "" && name != string(removed.Tenant.ID) {
-		return nil, &mvcc.InvalidError{Field: "tenant", Message: fmt.Sprintf("is not the name that tenant %d had", req.GetNumber())}
+		return nil, &mvcc.InvalidError{Field: "tenant", Message: fmt.Sprintf("does not match the name of tenant %d", req.GetNumber())}
 	}
 	first, last, err := usageHours(req.GetUsage(), removed.RemoveTime)
 	if err != nil {

@@ -33,10 +33,10 @@ func find(err error, requestID string) answer {
 	if !ok {
 		said = refusal.Error{
 			Reason: flotillav1.Reason_REASON_INTERNAL, Code: codes.Internal,
-			What: "the server failed; this is not the request's fault",
+			What: "internal server error",
 		}
 		if requestID != "" {
-			said.What += ". When you report it, name request " + requestID
+			said.What += ". When you report it, include request ID " + requestID
 		}
 	}
 	told := said.Proto()

@@ -52,7 +52,7 @@ var table = []row{
 		match: matchIs(context.DeadlineExceeded),
 		code:  connect.CodeDeadlineExceeded, status: http.StatusGatewayTimeout,
 		reason: flotillav1.Reason_REASON_DEADLINE_EXCEEDED,
-		advice: "nothing was applied, try again with more time",
+		advice: "nothing was applied, try again with a longer timeout",
 	},
 	{
 		match: matchIs(context.Canceled),
@@ -66,7 +66,7 @@ var table = []row{
 		match: matchCutOff,
 		code:  connect.CodeInvalidArgument, status: http.StatusBadRequest,
 		reason: flotillav1.Reason_REASON_INVALID_FIELD,
-		advice: "see what is between the client and the server",
+		advice: "check the proxies between the client and the server",
 	},
 	{
 		match: matchCode(connect.CodeInvalidArgument),
@@ -90,7 +90,7 @@ var table = []row{
 		match: matchCode(connect.CodeDeadlineExceeded),
 		code:  connect.CodeDeadlineExceeded, status: http.StatusGatewayTimeout,
 		reason: flotillav1.Reason_REASON_DEADLINE_EXCEEDED,
-		advice: "nothing was applied, try again with more time",
+		advice: "nothing was applied, try again with a longer timeout",
 	},
 	{
 		match: matchCode(connect.CodeCanceled),
@@ -100,4 +100,4 @@ var table = []row{
 	},
 }
 
-const adviceUnknown = "it may or may not have been applied; try again only with the same request id, or read what is there"
+const adviceUnknown = "it may or may not have been applied; retry only with the same request ID, or read the current state"

@@ -102,22 +102,22 @@ func samples() []sample {
 		{
 			name: "lease exists", err: mvcc.ErrLeaseExists,
 			code: connect.CodeAlreadyExists, status: 409, reason: flotillav1.Reason_REASON_LEASE_EXISTS,
-			message: "a lease of this id exists: take another",
+			message: "a lease with this ID already exists: use another",
 		},
 		{
 			name: "watch not found", err: watch.ErrWatchNotFound,
 			code: connect.CodeNotFound, status: 404, reason: flotillav1.Reason_REASON_WATCH_NOT_FOUND,
-			message: "the stream has no watch of this id: it may have ended",
+			message: "the stream has no watch with this ID: it may already have ended",
 		},
 		{
 			name: "watch id in use", err: watch.ErrWatchIDInUse,
 			code: connect.CodeAlreadyExists, status: 409, reason: flotillav1.Reason_REASON_ALREADY_EXISTS,
-			message: "the stream has a watch of this id already: take another",
+			message: "the stream already has a watch with this ID: use another",
 		},
 		{
 			name: "stream stalled", err: fmt.Errorf("%w for 30s: write: timeout", watch.ErrStalled),
 			code: connect.CodeUnavailable, status: 503, reason: flotillav1.Reason_REASON_STREAM_STALLED,
-			message: "the caller took no answers: create the watches again", retryAfter: 100 * time.Millisecond,
+			message: "the client read no responses: create the watches again", retryAfter: 100 * time.Millisecond,
 		},
 		{
 			name: "fencing token stale", err: mvcc.ErrFencingTokenStale,
@@ -132,17 +132,17 @@ func samples() []sample {
 		{
 			name: "somebody leads", err: lock.ErrLed,
 			code: connect.CodeFailedPrecondition, status: 409, reason: flotillav1.Reason_REASON_LOCK_HELD,
-			message: "somebody else leads",
+			message: "another candidate is the leader",
 		},
 		{
 			name: "lock of another kind", err: lock.ErrDiffers,
 			code: connect.CodeFailedPrecondition, status: 409, reason: flotillav1.Reason_REASON_LOCK_DIFFERS,
-			message: "take another name",
+			message: "use another name",
 		},
 		{
 			name: "nothing to wait for", err: lock.ErrNoClaim,
 			code: connect.CodeFailedPrecondition, status: 412, reason: flotillav1.Reason_REASON_FENCING_TOKEN_STALE,
-			message: "its lease has ended, it was released, or it was never given out",
+			message: "its lease has ended, it was released, or it was never issued",
 		},
 		{
 			name: "already applied", err: &machine.AlreadyAppliedError{Revision: 3},
@@ -152,7 +152,7 @@ func samples() []sample {
 		{
 			name: "request id reused", err: &machine.RequestIDReusedError{},
 			code: connect.CodeFailedPrecondition, status: 422, reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED,
-			message: "take an id of its own for each write",
+			message: "use a unique ID for each write",
 		},
 		{
 			name: "wrong epoch", err: &machine.WrongEpochError{Epoch: 2},
@@ -188,7 +188,7 @@ func samples() []sample {
 		{
 			name: "replicas differ", err: &shards.DifferError{Shard: 3},
 			code: connect.CodeUnavailable, status: 503, reason: flotillav1.Reason_REASON_NOT_LEADER,
-			message:    "the replicas of the namespace's shard differ, and nobody can tell which is right: nothing was applied, serializable reads go on; the platform's operators have to mend it",
+			message:    "the replicas of the namespace's shard have diverged, and no quorum agrees: nothing was applied, and serializable reads still work; an operator must repair the shard",
 			retryAfter: 10 * time.Second,
 		},
 		{
@@ -249,7 +249,7 @@ func samples() []sample {
 		{
 			name: "who keeps namespaces", err: tenancy.ErrKeepsNamespaces,
 			code: connect.CodePermissionDenied, status: 403, reason: flotillav1.Reason_REASON_PERMISSION_DENIED,
-			message: "because who made it may not: ask an owner among the operators",
+			message: "because its creator may not: ask an operator with the owner role",
 		},
 		{
 			name: "removed tenant not found", err: catalog.ErrRemovedTenantNotFound,
@@ -264,7 +264,7 @@ func samples() []sample {
 		{
 			name: "already exists", err: &tenancy.AlreadyExistsError{What: "namespace", Name: "app"},
 			code: connect.CodeAlreadyExists, status: 409, reason: flotillav1.Reason_REASON_ALREADY_EXISTS,
-			metadata: map[string]string{"name": "app"}, message: `the namespace "app" exists already`,
+			metadata: map[string]string{"name": "app"}, message: `the namespace "app" already exists`,
 		},
 		{
 			name: "quota", err: &tenancy.QuotaError{Limit: "namespaces_max", Value: 3},
@@ -289,7 +289,7 @@ func samples() []sample {
 		{
 			name: "no such path", err: ErrNoSuchPath,
 			code: connect.CodeUnimplemented, status: 404, reason: flotillav1.Reason_REASON_UNIMPLEMENTED,
-			message: "there is nothing at this path: keys are at /v1/kv/{key}",
+			message: "path not found: keys are at /v1/kv/{key}",
 		},
 		{
 			name: "wrong method", err: &MethodError{Allow: "GET, PUT"},
@@ -311,7 +311,7 @@ func samples() []sample {
 			code: connect.CodePermissionDenied, status: 403, reason: flotillav1.Reason_REASON_TENANT_SUSPENDED,
 		},
 		{
-			name: "permissions", err: &tenancy.InvalidPermissionError{Message: "each takes one action or more"},
+			name: "permissions", err: &tenancy.InvalidPermissionError{Message: "each requires at least one action"},
 			code: connect.CodeInvalidArgument, status: 400, reason: flotillav1.Reason_REASON_INVALID_FIELD,
 			metadata: map[string]string{"field": "permissions"},
 		},
@@ -338,7 +338,7 @@ func samples() []sample {
 			name: "failed logins", err: &tenancy.QuotaError{Limit: tenancy.LimitFailedLogins, Value: 60, RetryAfter: time.Second},
 			code: connect.CodeResourceExhausted, status: 429, reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, retryAfter: time.Second,
 			metadata: map[string]string{"limit": "failed_logins_per_minute", "value": "60"},
-			message:  "of 60 is reached: look for a program that sends a credential which has ended",
+			message:  "of 60 is reached: find the client that sends an expired or revoked credential",
 		},
 		{
 			name: "operator", err: catalog.ErrOperatorNotFound,
@@ -403,7 +403,7 @@ func samples() []sample {
 		{
 			name: "unknown", err: errors.New("secret of the storage"),
 			code: connect.CodeInternal, status: 500, reason: flotillav1.Reason_REASON_INTERNAL,
-			message: "the server failed; this is not the request's fault. When you report it, name request req-1",
+			message: "internal server error. When you report it, include request ID req-1",
 		},
 	}
 }

@@ -96,7 +96,7 @@ func assign(into, from any) error {
 	to, ok := into.(proto.Message)
 	source, isMessage := from.(proto.Message)
 	if !ok || !isMessage || to.ProtoReflect().Descriptor() != source.ProtoReflect().Descriptor() {
-		return status.Errorf(codes.Internal, "a %T was to be a %T", from, into)
+		return status.Errorf(codes.Internal, "got a %T, expected a %T", from, into)
 	}
 	fields := to.ProtoReflect()
 	source.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -229,7 +229,7 @@ func (s clientSide) receive(m, answer any) error {
 	case encodedMessage:
 		into, ok := m.(proto.Message)
 		if !ok {
-			return errors.New("an answer is to be no message")
+			return errors.New("the response is not a protobuf message")
 		}
 		var encoded []byte
 		for _, part := range a {

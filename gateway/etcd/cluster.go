@@ -45,7 +45,7 @@ func (s *clusterServer) MemberList(ctx context.Context, _ *pb.MemberListRequest)
 }
 
 var errPlacement = status.Error(codes.Unimplemented,
-	"flotilla: members are not changed by clients: the platform's placement decides which nodes there are")
+	"flotilla: clients cannot change members: operators manage the cluster's nodes")
 
 // MemberAdd implements Cluster: it is refused.
 func (*clusterServer) MemberAdd(context.Context, *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {

@@ -69,8 +69,8 @@ var table = []row{
 // Errors that etcd has no word for.
 var (
 	errNamespaceNotFound = status.Error(codes.NotFound, "flotilla: the namespace does not exist: create it with `flotilla namespace create`")
-	errAnswerTooLarge    = status.Error(codes.ResourceExhausted, "flotilla: the answer is larger than 128 MiB, or 32 MiB as JSON: set a limit, or use RangeStream")
-	errFault             = status.Error(codes.Internal, "flotilla: the server failed; this is not the request's fault")
+	errAnswerTooLarge    = status.Error(codes.ResourceExhausted, "flotilla: the response is larger than 128 MiB, or 32 MiB as JSON: set a limit, or use RangeStream")
+	errFault             = status.Error(codes.Internal, "flotilla: internal server error")
 )
 
 func is(target error) func(error) bool {

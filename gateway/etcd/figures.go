@@ -88,16 +88,16 @@ func (s *Server) figures(ctx context.Context) ([]figure, error) {
 	member := strconv.FormatUint(s.identity.member, 16)
 	return []figure{
 		{name: "etcd_server_has_leader", help: "Whether the namespace has a leader.", value: bit(st.GetLeader() != 0)},
-		{name: "etcd_server_is_leader", help: "Whether this member leads it.", value: bit(st.GetLeader() == s.identity.member)},
-		{name: "etcd_server_id", help: "This member.", value: 1, label: "server_id", labelled: member},
-		{name: "etcd_server_version", help: "The version of etcd that is spoken.", value: 1, label: "server_version", labelled: st.GetVersion()},
-		{name: "etcd_cluster_version", help: "The version of etcd that is spoken.", value: 1, label: "cluster_version", labelled: storageVersion},
+		{name: "etcd_server_is_leader", help: "Whether this member is the namespace's leader.", value: bit(st.GetLeader() == s.identity.member)},
+		{name: "etcd_server_id", help: "The ID of this member.", value: 1, label: "server_id", labelled: member},
+		{name: "etcd_server_version", help: "The supported etcd API version.", value: 1, label: "server_version", labelled: st.GetVersion()},
+		{name: "etcd_cluster_version", help: "The supported etcd API version.", value: 1, label: "cluster_version", labelled: storageVersion},
 		{name: "etcd_server_quota_backend_bytes", help: "Bytes that the namespace may store.", value: float64(st.GetDbSizeQuota())},
 		{name: "etcd_mvcc_db_total_size_in_bytes", help: "Bytes that the namespace stores.", value: float64(st.GetDbSize())},
-		{name: "etcd_mvcc_db_total_size_in_use_in_bytes", help: "Bytes of its keys and their newest values.", value: float64(st.GetDbSizeInUse())},
-		{name: "etcd_debugging_mvcc_keys_total", help: "Its keys.", value: float64(state.Keys)},
-		{name: "etcd_debugging_mvcc_current_revision", help: "Its newest revision.", value: float64(state.Revision)},
-		{name: "etcd_debugging_mvcc_compact_revision", help: "Its oldest readable revision.", value: float64(compactRevision(state))},
-		{name: "etcd_debugging_server_alarms", help: "Whether writes are refused for want of space.", value: bit(len(s.alarms(c, state)) > 0), label: "alarm_type", labelled: pb.AlarmType_NOSPACE.String()},
+		{name: "etcd_mvcc_db_total_size_in_use_in_bytes", help: "Size of the namespace's keys and their latest values, in bytes.", value: float64(st.GetDbSizeInUse())},
+		{name: "etcd_debugging_mvcc_keys_total", help: "Number of keys in the namespace.", value: float64(state.Keys)},
+		{name: "etcd_debugging_mvcc_current_revision", help: "The namespace's current revision.", value: float64(state.Revision)},
+		{name: "etcd_debugging_mvcc_compact_revision", help: "The namespace's oldest readable revision.", value: float64(compactRevision(state))},
+		{name: "etcd_debugging_server_alarms", help: "Whether writes are rejected for lack of space.", value: bit(len(s.alarms(c, state)) > 0), label: "alarm_type", labelled: pb.AlarmType_NOSPACE.String()},
 	}, nil
 }

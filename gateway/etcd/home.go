@@ -24,7 +24,7 @@ import (
 // An operator has no namespace. Its gets, puts and deletes go to the tenant whose home prefix, /NAME/, contains the keys.
 
 var errNoHome = status.Error(codes.Unimplemented,
-	"flotilla: an operator's keys must lie under one prefix /NAME/, by which their user is found: ask for one user's keys at a time")
+	"flotilla: an operator's request must stay within one user's prefix /NAME/: access one user's keys at a time")
 
 // answerInHome runs an operator's Range, Put or DeleteRange.
 func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {

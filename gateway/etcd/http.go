@@ -37,7 +37,7 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 	mux := http.NewServeMux()
 	procedures, err := s.newJSON(life)
 	if err != nil {
-		s.log.Error("the etcd API is not served as JSON", "err", err)
+		s.log.Error("failed to set up the etcd JSON API", "err", err)
 	}
 	s.handleHealth(mux)
 	mux.HandleFunc("GET /version", serveVersion)

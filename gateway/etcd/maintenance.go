@@ -61,7 +61,7 @@ func (s *Server) statusOf(c *caller, state mvcc.State, leader string) *pb.Status
 		response.Errors = append(response.Errors, "etcdserver: no leader")
 	}
 	if replica.Stale {
-		response.Errors = append(response.Errors, "flotilla: stale: no quorum has confirmed what this member has since it started")
+		response.Errors = append(response.Errors, "flotilla: stale: no quorum has confirmed this member's data since it started")
 	}
 	for _, alarm := range s.alarms(c, state) {
 		response.Errors = append(response.Errors, alarm.String())
@@ -96,7 +96,7 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 			}
 		}
 	case pb.AlarmRequest_ACTIVATE:
-		return nil, status.Error(codes.Unimplemented, "flotilla: alarms are not raised by clients: they tell the state of the node and of the namespace")
+		return nil, status.Error(codes.Unimplemented, "flotilla: clients cannot raise alarms: alarms reflect the state of the node and the namespace")
 	case pb.AlarmRequest_DEACTIVATE:
 	}
 	return response, nil
@@ -160,10 +160,10 @@ func compactRevision(state mvcc.State) int64 {
 
 // MoveLeader implements Maintenance. It always fails.
 func (*maintenanceServer) MoveLeader(context.Context, *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "flotilla: leaders are not moved by clients: the platform's placement does")
+	return nil, status.Error(codes.Unimplemented, "flotilla: clients cannot move leaders: the cluster places them automatically")
 }
 
 // Downgrade implements Maintenance. It always fails.
 func (*maintenanceServer) Downgrade(context.Context, *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "flotilla: versions are not changed by clients: the platform's operators do")
+	return nil, status.Error(codes.Unimplemented, "flotilla: clients cannot downgrade the cluster: operators manage its version")
 }

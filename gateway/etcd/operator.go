@@ -73,7 +73,7 @@ func (d *door) operator(ctx context.Context) (*catalog.Operator, error) {
 	operator, err := d.auth.VouchedOperator(ctx, d.catalog, name)
 	if errors.Is(err, tenancy.ErrUnauthenticated) {
 		return nil, status.Errorf(codes.PermissionDenied,
-			"flotilla: the certificate stands for the operator %s, who does not exist or has expired: see `flotilla operator list`", name)
+			"flotilla: the certificate maps to the operator %s, who does not exist or has expired: see `flotilla operator list`", name)
 	}
 	return &operator.Operator, err
 }
@@ -97,7 +97,7 @@ func (s *Server) answerOperator(ctx context.Context, c *call) (any, error) {
 		return nil, notForOperators(c.Procedure)
 	}
 	if o.Role < least {
-		return nil, status.Errorf(codes.PermissionDenied, "flotilla: %s needs the role %s, and the operator %s has the role %s",
+		return nil, status.Errorf(codes.PermissionDenied, "flotilla: %s requires the role %s, but the operator %s has the role %s",
 			procedure, catalog.RoleName(least), o.Name, catalog.RoleName(o.Role))
 	}
 	ctx, cancel := context.WithTimeout(ctx, intercept.TimeoutMax)
@@ -112,7 +112,7 @@ func (s *Server) answerOperator(ctx context.Context, c *call) (any, error) {
 // notForOperators rejects a procedure that requires a namespace.
 func notForOperators(method string) error {
 	return status.Errorf(codes.Unimplemented,
-		"flotilla: %s is not served to operators, who manage users and roles, and get, put and delete keys under /NAME/: call it as a user",
+		"flotilla: %s is not available to operators, who can only manage users and roles, and get, put and delete keys under /NAME/: call it as a user",
 		method[strings.LastIndexByte(method, '/')+1:])
 }
 

@@ -276,7 +276,7 @@ func (s *Server) streamRange(ctx context.Context, c *caller, r *pb.RangeRequest,
 		return err
 	}
 	if last.GetHeader() == nil {
-		return errors.New("a range was answered with nothing")
+		return errors.New("a range returned no pages")
 	}
 	return send(last)
 }

@@ -161,7 +161,7 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 		snapshots: newSnapshots(),
 	}
 	if err := removeSnapshots(cfg.TempDir); err != nil {
-		log.Warn("what is left of snapshots was not removed", "err", err)
+		log.Warn("failed to remove leftover snapshot files", "err", err)
 	}
 	inHTTP := []grpc.ServerOption{
 		grpc.UnaryInterceptor(s.unary), grpc.StreamInterceptor(s.stream), grpc.ForceServerCodecV2(newCodec()),

@@ -33,7 +33,7 @@ const (
 func (s *authServer) manage(ctx context.Context, what string, run func(*catalog.Catalog) error) (*pb.ResponseHeader, error) {
 	c := callerFrom(ctx)
 	if !c.operator {
-		return nil, status.Errorf(codes.Unimplemented, "flotilla: %s is served only to the operators in --etcd-operators: "+
+		return nil, status.Errorf(codes.Unimplemented, "flotilla: %s is available only to the operators in --etcd-operators: "+
 			"a tenant's users are API keys, which `flotilla key create`, `list` and `revoke` manage", what)
 	}
 	return s.header(c, 0), run(s.cfg.Catalog)
@@ -47,7 +47,7 @@ func (s *authServer) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*
 
 // AuthDisable implements Auth: it is refused.
 func (*authServer) AuthDisable(context.Context, *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
-	return nil, unmapped("AuthDisable", "the credential says whose keys a call is about")
+	return nil, unmapped("AuthDisable", "the credential identifies the tenant")
 }
 
 // UserAdd implements Auth.
@@ -206,10 +206,10 @@ func (s *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRev
 
 // unmapped refuses what etcd has and tenants do not.
 func unmapped(what, advice string) error {
-	return status.Errorf(codes.Unimplemented, "flotilla: %s is not served: %s", what, advice)
+	return status.Errorf(codes.Unimplemented, "flotilla: %s is not supported: %s", what, advice)
 }
 
-var errRoot = unmapped("a user or role named root", "operators take its place: see `flotilla operator create` and --etcd-operators")
+var errRoot = unmapped("a user or role named root", "use an operator instead: see `flotilla operator create` and --etcd-operators")
 
 // cut shortens a name that is looked up, so that one that is too long is not found like any other.
 func cut(name string) string { return name[:min(len(name), catalog.EtcdNameBytesMax+1)] }
@@ -231,10 +231,10 @@ func (s *authServer) checkUserName(name string) error {
 	case name == rootName:
 		return errRoot
 	case s.cfg.Operators.Certificates[name] != "":
-		return status.Error(codes.InvalidArgument, "flotilla: a certificate of this name stands for an operator: choose another name")
+		return status.Error(codes.InvalidArgument, "flotilla: this name is reserved for an operator's certificate: choose another name")
 	case strings.Contains(name, "/") || auth.ValidID(name):
 		return status.Error(codes.InvalidArgument,
-			"flotilla: a name with a slash, or of exactly 16 of a-z and 2-7, stands for an API key: choose another name")
+			"flotilla: names with a slash, or with exactly 16 characters from a-z and 2-7, are reserved for API keys: choose another name")
 	}
 	return checkName("user", name)
 }
@@ -242,7 +242,7 @@ func (s *authServer) checkUserName(name string) error {
 // password is what is stored of a new password.
 func (s *authServer) password(ctx context.Context, text, hashed string) (catalog.EtcdPassword, error) {
 	if hashed != "" {
-		return catalog.EtcdPassword{}, unmapped("a password that is hashed already", "send the password itself")
+		return catalog.EtcdPassword{}, unmapped("a pre-hashed password", "send the password itself")
 	}
 	if text == "" {
 		return catalog.EtcdPassword{}, nil

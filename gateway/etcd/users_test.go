@@ -37,7 +37,7 @@ func TestOperatorsRoles(t *testing.T) {
 			}
 			require.ErrorIs(t, anybody.conn.Invoke(as(ctx, p.operators["other"]), method, empty, empty), rpctypes.ErrGRPCInvalidAuthToken, call)
 			if strings.HasPrefix(call, "Auth/") {
-				require.ErrorContains(t, p.connect("a").conn.Invoke(ctx, method, empty, empty), "served only to the operators", call)
+				require.ErrorContains(t, p.connect("a").conn.Invoke(ctx, method, empty, empty), "available only to the operators", call)
 			}
 		}
 	}
@@ -87,13 +87,13 @@ func TestWhatCannotBeMappedIsRefused(t *testing.T) {
 		{root.addUser(t, "a"), "user name already exists"},
 		{root.addUser(t, ""), "user name is empty"},
 		{root.addUser(t, "root"), "named root"},
-		{root.addUser(t, "admin"), "stands for an operator"},
-		{root.addUser(t, "acme/default/abcdefghijklmnop"), "stands for an API key"},
-		{root.addUser(t, "abcdefghijklmnop"), "stands for an API key"},
+		{root.addUser(t, "admin"), "reserved for an operator"},
+		{root.addUser(t, "acme/default/abcdefghijklmnop"), "reserved for API keys"},
+		{root.addUser(t, "abcdefghijklmnop"), "reserved for API keys"},
 		{root.addUser(t, "a\nb"), "printable text"},
 		{root.addUser(t, strings.Repeat("x", 256)), "255 bytes"},
 		{errorOf(root.UserGet(ctx, &pb.AuthUserGetRequest{Name: strings.Repeat("x", 1<<20)})), "user name not found"},
-		{errorOf(root.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "c", HashedPassword: "x"})), "hashed already"},
+		{errorOf(root.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "c", HashedPassword: "x"})), "pre-hashed"},
 		{errorOf(root.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "a"})), "role name already exists"},
 		{errorOf(root.UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{Name: "b", Role: "a"})), "role is not granted"},
 		{root.grant(t, "b", "root"), "named root"},
@@ -104,13 +104,13 @@ func TestWhatCannotBeMappedIsRefused(t *testing.T) {
 		{permit("/b/", "/c/"), "not a prefix"},
 		{permit("/b/", "\x00"), "not a prefix"},
 		{root.permit(t, "b", strings.Repeat("x", 513), authpb.Permission_READ), "512 bytes"},
-		{errorOf(root.AuthDisable(ctx, &pb.AuthDisableRequest{})), "AuthDisable is not served"},
-		{get("/", "0"), "one prefix /NAME/"},
-		{get("/a/", "/b0"), "one prefix /NAME/"},
-		{get("/a/", "\x00"), "one prefix /NAME/"},
-		{root.put(t, "key"), "one prefix /NAME/"},
-		{errorOf(root.Txn(ctx, &pb.TxnRequest{})), "Txn is not served to operators"},
-		{errorOf(watch.Recv()), "Watch is not served to operators"},
+		{errorOf(root.AuthDisable(ctx, &pb.AuthDisableRequest{})), "AuthDisable is not supported"},
+		{get("/", "0"), "one user's prefix /NAME/"},
+		{get("/a/", "/b0"), "one user's prefix /NAME/"},
+		{get("/a/", "\x00"), "one user's prefix /NAME/"},
+		{root.put(t, "key"), "one user's prefix /NAME/"},
+		{errorOf(root.Txn(ctx, &pb.TxnRequest{})), "Txn is not available to operators"},
+		{errorOf(watch.Recv()), "Watch is not available to operators"},
 		{p.connect("b").put(t, "/a/pods/x"), "permission denied"},
 	} {
 		require.ErrorContains(t, refused.err, refused.says)

@@ -56,7 +56,7 @@ func NewGuard(now func() time.Time, reg prometheus.Registerer) *Guard {
 	until, _ := simplelru.NewLRU[suspect, time.Time](failuresKept, nil) // it fails for a size of 0 alone
 	g := &Guard{now: now, until: until, failed: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "flotilla_gateway_failed_logins_total",
-		Help: "Requests with a credential that is malformed, unknown, expired or revoked (wrong), or refused because too many of these came before (refused).",
+		Help: "Failed logins, by outcome: wrong (malformed, unknown, expired or revoked credential) or refused (too many earlier failures).",
 	}, []string{"outcome"})}
 	reg.MustRegister(g.failed)
 	return g

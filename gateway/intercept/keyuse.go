@@ -90,7 +90,7 @@ func (u *KeyUses) write(ctx context.Context) {
 		if err == nil {
 			continue
 		}
-		u.log.Debug("uses of API keys are not noted", "keys", len(part), "err", err)
+		u.log.Debug("failed to record API key usage", "keys", len(part), "err", err)
 		u.mu.Lock()
 		for _, id := range part {
 			u.noted.Remove(id)

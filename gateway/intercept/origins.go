@@ -44,7 +44,7 @@ type Origins struct {
 // ParseOrigins reads origins as ParseOrigin does, and tenantOrigins.
 func ParseOrigins(list []string) (Origins, error) {
 	if len(list) > originsMax {
-		return Origins{}, fmt.Errorf("%d are too many: up to %d are taken", len(list), originsMax)
+		return Origins{}, fmt.Errorf("too many origins: got %d, the limit is %d", len(list), originsMax)
 	}
 	var o Origins
 	for _, text := range list {
@@ -54,7 +54,7 @@ func ParseOrigins(list []string) (Origins, error) {
 		}
 		origin, err := ParseOrigin(text)
 		if err != nil {
-			return Origins{}, fmt.Errorf("%w, and %s those that each tenant names", err, tenantOrigins)
+			return Origins{}, fmt.Errorf("%w, and %s allows the origins that each tenant configures", err, tenantOrigins)
 		}
 		o.allowed = append(o.allowed, origin)
 	}
@@ -71,7 +71,7 @@ func ParseOrigin(text string) (string, error) {
 	origin := strings.ToLower(strings.TrimSuffix(text, "/"))
 	at, err := url.Parse(origin)
 	if err != nil || at.Host == "" || at.Scheme+"://"+at.Host != origin || strings.Contains(strings.TrimPrefix(at.Host, "*."), "*") {
-		return "", fmt.Errorf("%q is no origin, such as https://app.example.com, https://*.example.com or http://localhost:5173; * is every site", text)
+		return "", fmt.Errorf("invalid origin %q: expected a form such as https://app.example.com, https://*.example.com or http://localhost:5173; * allows all origins", text)
 	}
 	switch at.Scheme {
 	case "https":
@@ -138,7 +138,7 @@ func (a *ofTenant) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 // browser never sends with this question, would not help.
 var errOrigin = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
-	What: "pages of this site may not call from a browser", Advice: "the setting --allow-origins of the nodes names the sites that may",
+	What: "browser requests from this origin are not allowed", Advice: "add the origin to --allow-origins on the nodes",
 }
 
 // Handler has browsers give a handler's answers to the pages of these origins, and answers

@@ -31,7 +31,7 @@ func TestOrigins(t *testing.T) {
 	}
 	for _, text := range []string{"", "example.com", "https://", "https://example.com/app", "https://u@example.com", "https://a.*.com", "https://*", "localhost:80", "null"} {
 		_, err := ParseOrigins([]string{text})
-		require.ErrorContains(t, err, "is no origin", text)
+		require.ErrorContains(t, err, "invalid origin", text)
 	}
 	_, err := ParseOrigins(make([]string, originsMax+1))
 	require.ErrorContains(t, err, "too many")

@@ -30,7 +30,7 @@ type Proxies struct{ trusted []netip.Prefix }
 // failed logins would hold it, and the audit log would say what it likes.
 func ParseProxies(list []string) (Proxies, error) {
 	if len(list) > proxiesMax {
-		return Proxies{}, fmt.Errorf("%d are too many: up to %d are taken", len(list), proxiesMax)
+		return Proxies{}, fmt.Errorf("too many proxies: got %d, the limit is %d", len(list), proxiesMax)
 	}
 	var p Proxies
 	for _, text := range list {
@@ -48,17 +48,17 @@ func parseProxy(text string) (netip.Prefix, error) {
 	if err != nil {
 		address, notAddress := netip.ParseAddr(text)
 		if notAddress != nil || address.Zone() != "" {
-			return netip.Prefix{}, fmt.Errorf("%q is no address, and no range such as 10.0.0.0/8 or 2001:db8::/32", text)
+			return netip.Prefix{}, fmt.Errorf("invalid address %q: expected an IP address, or a range such as 10.0.0.0/8 or 2001:db8::/32", text)
 		}
 		prefix = netip.PrefixFrom(address, address.BitLen())
 	}
 	switch {
 	case prefix.Addr().Is4In6():
-		return netip.Prefix{}, fmt.Errorf("%q is IPv4 in the form of IPv6: say it as IPv4", text)
+		return netip.Prefix{}, fmt.Errorf("%q is an IPv4-mapped IPv6 address: write it as IPv4", text)
 	case prefix.Bits() == 0:
-		return netip.Prefix{}, fmt.Errorf("%q is every address, so every caller could say that it came from anywhere: name the proxies", text)
+		return netip.Prefix{}, fmt.Errorf("%q matches every address, which would let any client forge its address: list only the proxies", text)
 	case prefix != prefix.Masked():
-		return netip.Prefix{}, fmt.Errorf("%q is an address in a range: say %s for the range, or %s for the address", text, prefix.Masked(), prefix.Addr())
+		return netip.Prefix{}, fmt.Errorf("%q has host bits set: use %s for the range, or %s for the address", text, prefix.Masked(), prefix.Addr())
 	}
 	return prefix, nil
 }

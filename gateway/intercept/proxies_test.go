@@ -70,16 +70,16 @@ func TestParseProxies(t *testing.T) {
 		"192.0.2.1":            "",
 		"::1":                  "",
 		"2001:db8::/32":        "",
-		"":                     "no address",
-		"lb.example.com":       "no address",
-		"10.0.0.0/33":          "no address",
-		"fe80::1%eth0":         "no address",
-		"10.0.0.1/8":           "say 10.0.0.0/8 for the range, or 10.0.0.1 for the address",
-		"0.0.0.0/0":            "every caller could say that it came from anywhere",
-		"::/0":                 "every caller could say that it came from anywhere",
-		"::ffff:10.0.0.0/104":  "say it as IPv4",
-		"::ffff:192.0.2.1":     "say it as IPv4",
-		"10.0.0.0/8 127.0.0.1": "no address",
+		"":                     "invalid address",
+		"lb.example.com":       "invalid address",
+		"10.0.0.0/33":          "invalid address",
+		"fe80::1%eth0":         "invalid address",
+		"10.0.0.1/8":           "use 10.0.0.0/8 for the range, or 10.0.0.1 for the address",
+		"0.0.0.0/0":            "would let any client forge its address",
+		"::/0":                 "would let any client forge its address",
+		"::ffff:10.0.0.0/104":  "write it as IPv4",
+		"::ffff:192.0.2.1":     "write it as IPv4",
+		"10.0.0.0/8 127.0.0.1": "invalid address",
 	} {
 		_, err := ParseProxies([]string{"127.0.0.1", text})
 		if want == "" {
@@ -89,7 +89,7 @@ func TestParseProxies(t *testing.T) {
 		}
 	}
 	_, err := ParseProxies(make([]string, proxiesMax+1))
-	require.ErrorContains(t, err, "257 are too many")
+	require.ErrorContains(t, err, "too many proxies: got 257")
 }
 
 // The handler sees the client, and who called the handler still its own request.

@@ -96,7 +96,7 @@ func (m *Meter) seize(node string, now time.Time) (p *peer, n ask, down bool) {
 	return p, ask{number: p.sent, ahead: int64(p.sent - p.answered)}, p.down
 }
 
-var errSilent = errors.New("it does not answer")
+var errSilent = errors.New("the node is not responding")
 
 // release notes how an ask went.
 func (m *Meter) release(p *peer, number uint64, err error) {
@@ -114,7 +114,7 @@ func (m *Meter) release(p *peer, number uint64, err error) {
 	}
 	if p.down {
 		p.down = false
-		m.cfg.Log.Info("rates are shared with their home again", "node_id", p.node)
+		m.cfg.Log.Info("reconnected to the rate limit home node", "node_id", p.node)
 	}
 	// Those that are gone from the cluster are forgotten.
 	if m.nodes.now().records.GetNodes()[p.node] == nil {
@@ -125,7 +125,7 @@ func (m *Meter) release(p *peer, number uint64, err error) {
 // setDown needs mu.
 func (m *Meter) setDown(p *peer, why error) {
 	if !p.down {
-		m.cfg.Log.Warn("the home of rates is not reached: each node grants its part of them", "node_id", p.node, "err", why)
+		m.cfg.Log.Warn("rate limit home node is unreachable; using this node's share of the limits", "node_id", p.node, "err", why)
 	}
 	p.down = true
 }
@@ -166,7 +166,7 @@ func (m *Meter) askSome(ctx context.Context, node string, n ask, tenants []*Tena
 		return err
 	}
 	if len(response.GetGrants()) != len(asked) {
-		return fmt.Errorf("node %s answered %d asks of %d", node, len(response.GetGrants()), len(asked))
+		return fmt.Errorf("node %s responded to %d of %d token requests", node, len(response.GetGrants()), len(asked))
 	}
 	now := m.cfg.Now()
 	for i, grant := range response.GetGrants() {

@@ -169,13 +169,13 @@ func (m *Meter) Count(ctx context.Context) error {
 		case <-ctx.Done():
 			// Nobody is served any more, and nothing is to be lost.
 			if err := m.ledger.flushAll(context.WithoutCancel(ctx)); err != nil {
-				m.cfg.Log.Error("usage of the last seconds is lost", "err", err)
+				m.cfg.Log.Error("failed to store the last seconds of usage", "err", err)
 			}
 			return nil
 		case <-timer.C:
 		}
 		if err := m.ledger.flush(ctx); err != nil && ctx.Err() == nil {
-			m.cfg.Log.Warn("usage is not written, and will be", "err", err)
+			m.cfg.Log.Warn("failed to store usage; will retry", "err", err)
 		}
 		timer.Reset(m.ledger.next())
 	}

@@ -16,10 +16,10 @@ type metrics struct {
 
 func newMetrics(reg prometheus.Registerer, tenants func() float64) *metrics {
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "flotilla_gateway_refused_requests_total", Help: "Requests refused because a tenant is at a limit.",
+		Name: "flotilla_gateway_refused_requests_total", Help: "Requests rejected because a tenant reached a limit.",
 	}, []string{"limit"})
 	reg.MustRegister(refused, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "flotilla_gateway_active_tenants", Help: "Tenants that this gateway has served within a minute or so.",
+		Name: "flotilla_gateway_active_tenants", Help: "Tenants that this gateway served in about the last minute.",
 	}, tenants))
 	return &metrics{
 		requests: refused.WithLabelValues(limitRequests), bytes: refused.WithLabelValues(limitBytes),

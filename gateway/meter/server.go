@@ -25,7 +25,7 @@ func (m *Meter) Server() *Server { return &Server{meter: m} }
 // Take implements QuotaService.
 func (s *Server) Take(_ context.Context, request *internalv1.TakeRequest) (*internalv1.TakeResponse, error) {
 	if n := len(request.GetAsks()); n > asksMax || request.GetNodeId() == "" || len(request.GetNodeId()) > tenancy.NameBytesMax {
-		return nil, status.Errorf(codes.InvalidArgument, "%d asks of node %.64q", n, request.GetNodeId())
+		return nil, status.Errorf(codes.InvalidArgument, "invalid batch of %d token requests from node %.64q", n, request.GetNodeId())
 	}
 	now := s.meter.cfg.Now()
 	response := &internalv1.TakeResponse{Grants: make([]*internalv1.QuotaGrant, len(request.GetAsks()))}

@@ -275,7 +275,7 @@ func TestPrivateIssuersAreNotAsked(t *testing.T) {
 	keys := New(Config{Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	_, err := keys.Find(t.Context(), issuer.server.URL, "one")
 	require.ErrorIs(t, err, tenancy.ErrIssuerUnreachable)
-	require.ErrorContains(t, err, "not a public one")
+	require.ErrorContains(t, err, "is not public")
 	require.Zero(t, issuer.count(discoveryPath))
 }
 

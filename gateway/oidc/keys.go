@@ -112,7 +112,7 @@ func (k *Keys) Find(ctx context.Context, url, id string) (*auth.IssuerKeys, erro
 	defer i.mu.Unlock()
 	i.asked = k.now()
 	if i.failed = err != nil; i.failed {
-		k.log.Info("keys of an issuer cannot be fetched", "issuer", url, "err", err)
+		k.log.Info("failed to fetch the keys of an issuer", "issuer", url, "err", err)
 	} else {
 		i.keys, i.had = fetched, i.asked
 	}
@@ -205,10 +205,10 @@ func (k *Keys) fetch(ctx context.Context, issuer string) (*auth.IssuerKeys, erro
 		return nil, fmt.Errorf("read the discovery document: %w", err)
 	}
 	if found.Issuer != issuer {
-		return nil, errors.New("the discovery document is of another issuer")
+		return nil, errors.New("the discovery document belongs to another issuer")
 	}
 	if at, err := url.Parse(found.JWKS); err != nil || at.Scheme != "https" {
-		return nil, errors.New("the discovery document names no keys at a URL with https")
+		return nil, errors.New("the discovery document has no HTTPS jwks_uri")
 	}
 	if text, err = k.get(ctx, found.JWKS); err != nil {
 		return nil, err
@@ -228,11 +228,11 @@ func (k *Keys) get(ctx context.Context, url string) ([]byte, error) {
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", url, response.Status)
+		return nil, fmt.Errorf("%s returned %s", url, response.Status)
 	}
 	text, err := io.ReadAll(io.LimitReader(response.Body, documentBytesMax+1))
 	if err == nil && len(text) > documentBytesMax {
-		return nil, fmt.Errorf("%s answers more than %d bytes", url, documentBytesMax)
+		return nil, fmt.Errorf("%s returned more than %d bytes", url, documentBytesMax)
 	}
 	return text, err
 }

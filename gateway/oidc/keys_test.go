@@ -66,7 +66,7 @@ func TestAddressesThatAreNotPublic(t *testing.T) {
 	} {
 		_, err := keys.Find(t.Context(), "https://"+host, "")
 		require.ErrorIs(t, err, tenancy.ErrIssuerUnreachable, host)
-		require.ErrorContains(t, err, "not a public one", host)
+		require.ErrorContains(t, err, "is not public", host)
 		require.NotErrorIs(t, err, context.DeadlineExceeded)
 	}
 }

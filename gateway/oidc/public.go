@@ -19,7 +19,7 @@ func publicOnly(_, address string, _ syscall.RawConn) error {
 	ip := at.Addr().Unmap()
 	special := slices.ContainsFunc(specialSpaces, func(p netip.Prefix) bool { return p.Contains(ip.WithZone("")) })
 	if !ip.IsGlobalUnicast() || ip.IsPrivate() || special {
-		return errors.New("the address is not a public one")
+		return errors.New("the address is not public")
 	}
 	return nil
 }

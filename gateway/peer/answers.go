@@ -29,7 +29,7 @@ const (
 	unsentBytesHard = 256<<20 + answerBytesMax
 )
 
-var errNotTaken = errors.New("the answers are not taken")
+var errNotTaken = errors.New("the peer is not reading its responses")
 
 // answers gathers the answers of one stream, and bounds what it has begun.
 type answers struct {

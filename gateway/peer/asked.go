@@ -72,7 +72,7 @@ func (x *exchange) ask(op *internalv1.PeerOperation, deadline time.Time) {
 	}
 	if len(queries) == 0 || len(queries) > groupQueriesMax {
 		x.metrics.malformed.Inc()
-		x.failed(a, &mvcc.InvalidError{Field: "queries", Message: "are none, or too many"})
+		x.failed(a, &mvcc.InvalidError{Field: "queries", Message: "is empty or has too many entries"})
 		return
 	}
 	gathers, key := x.short, readKey{shard: shards.ShardID(op.GetShardId())}
@@ -106,7 +106,7 @@ func (a *asked) ended(err error) {
 func (x *exchange) failed(a *asked, err error) {
 	failed := encodeError(err)
 	if failed.GetKind() == internalv1.PeerErrorKind_PEER_ERROR_KIND_UNSPECIFIED {
-		x.cfg.Log.Error("queries of another node failed", "err", err)
+		x.cfg.Log.Error("forwarded queries failed", "err", err)
 	}
 	a.ended(err)
 	x.answers.add(&internalv1.PeerAnswer{Id: a.id, Answer: &internalv1.PeerAnswer_Failed{Failed: failed}}, a.left, a.bytes)

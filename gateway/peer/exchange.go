@@ -155,6 +155,6 @@ func (x *exchange) check(command []byte) error {
 	case *internalv1.Command_Call:
 		return machine.CheckCall(op.Call, false)
 	default:
-		return &mvcc.InvalidError{Field: "command", Message: "is none that another node may send"}
+		return &mvcc.InvalidError{Field: "command", Message: "cannot be forwarded by another node"}
 	}
 }

@@ -48,9 +48,9 @@ func (s *Server) admit(ctx context.Context) error {
 	case s.cfg.NodeID == "":
 		return nil
 	case named(clusterHeader) != s.cfg.ClusterID:
-		return status.Errorf(codes.FailedPrecondition, "this is a node of cluster %s, and the caller looks for one of cluster %q", s.cfg.ClusterID, named(clusterHeader))
+		return status.Errorf(codes.FailedPrecondition, "this node belongs to cluster %s, but the caller expected cluster %q", s.cfg.ClusterID, named(clusterHeader))
 	case named(nodeHeader) != s.cfg.NodeID:
-		return status.Errorf(codes.FailedPrecondition, "this is node %s, and the caller looks for %q", s.cfg.NodeID, named(nodeHeader))
+		return status.Errorf(codes.FailedPrecondition, "this is node %s, but the caller expected %q", s.cfg.NodeID, named(nodeHeader))
 	}
 	return nil
 }

@@ -244,7 +244,7 @@ func (l *link) open() (*session, error) {
 		return nil, l.down
 	}
 	if l.down != nil {
-		l.cfg.Log.Info("node is reached again", "node_id", l.node)
+		l.cfg.Log.Info("node is reachable again", "node_id", l.node)
 	}
 	l.down, l.pause = nil, pauseMin
 	l.session = s

@@ -13,18 +13,18 @@ type metrics struct {
 
 func newMetrics(reg prometheus.Registerer) *metrics {
 	operations := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "flotilla_peer_operations_total", Help: "Commands and queries that other nodes asked for.",
+		Name: "flotilla_peer_operations_total", Help: "Commands and queries forwarded by other nodes.",
 	}, []string{"kind"})
 	m := &metrics{
 		streams: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "flotilla_peer_open_streams", Help: "Streams of operations that other nodes have here.",
+			Name: "flotilla_peer_open_streams", Help: "Open operation streams from other nodes.",
 		}),
 		watches: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "flotilla_peer_open_watch_streams", Help: "Streams of watches that other nodes have here.",
+			Name: "flotilla_peer_open_watch_streams", Help: "Open watch streams from other nodes.",
 		}),
 		commands: operations.WithLabelValues("command"), queries: operations.WithLabelValues("query"),
 		malformed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "flotilla_peer_malformed_total", Help: "Operations of other nodes that could not be understood.",
+			Name: "flotilla_peer_malformed_total", Help: "Malformed operations received from other nodes.",
 		}),
 	}
 	reg.MustRegister(m.streams, m.watches, operations, m.malformed)

@@ -157,7 +157,7 @@ func (g *group) finish(err error) {
 	}
 }
 
-var errAnswer = errors.New("the node answered what was not asked")
+var errAnswer = errors.New("the node sent an unexpected response")
 
 func (g *group) answer(node string, a *internalv1.PeerAnswer) (complete bool) {
 	g.mu.Lock()

@@ -168,7 +168,7 @@ func (s *Server) recovered(ctx context.Context, procedure string, handle func() 
 		return handle()
 	}()
 	if _, told := status.FromError(err); !told && ctx.Err() == nil {
-		s.cfg.Log.Error("request of another node failed", "procedure", procedure, "err", err)
+		s.cfg.Log.Error("forwarded request failed", "procedure", procedure, "err", err)
 	}
 	return err
 }

@@ -181,7 +181,7 @@ func (s *session) end(err error) {
 
 var (
 	errSilent = errors.New("it was silent for too long")
-	errLate   = errors.New("it did not answer in time")
+	errLate   = errors.New("it did not respond in time")
 )
 
 // lateAfter is how long after its deadline an operation that was asked still may

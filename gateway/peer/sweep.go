@@ -61,7 +61,7 @@ func (l *link) sweep() {
 // cut drops the connection with all its streams: its node stands still, or what is
 // between does. What waits turns elsewhere.
 func (l *link) cut() {
-	l.cfg.Log.Warn("node is silent: its connection is cut", "node_id", l.node)
+	l.cfg.Log.Warn("node is not responding; closing the connection", "node_id", l.node)
 	conn, err := dial(l.cfg, l.node, windowBytes)
 	l.mu.Lock()
 	if err != nil || l.closed != nil { // it was made the same way before, so it does not fail

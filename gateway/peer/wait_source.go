@@ -15,7 +15,7 @@ import (
 // waitsIdleMax is for how long the stream of waits to a node stays open without any.
 const waitsIdleMax = time.Minute
 
-var errWaitsIdle = errors.New("nobody waits for it")
+var errWaitsIdle = errors.New("the wait was abandoned")
 
 // waitSource is what a node was asked, and answers when there is an answer. It has one
 // stream, which is opened when somebody waits. When that ends all waits do, and may be
@@ -179,7 +179,7 @@ func (s *waitSource) receive(stream internalv1grpc.PeerService_AwaitClient) erro
 			response, err := decodeAnswer(s.link.node, answer)
 			called, ok := response.(*internalv1.CallAnswer)
 			if err == nil && !ok {
-				err = fmt.Errorf("node %s answered a wait with a %T", s.link.node, response)
+				err = fmt.Errorf("node %s responded to a wait with a %T", s.link.node, response)
 			}
 			w.Done(called, err)
 		}

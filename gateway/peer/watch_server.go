@@ -101,7 +101,7 @@ func (w *watches) receive(ctx context.Context, stream watchStream) (err error) {
 			w.stream.ProgressAll()
 		default:
 			w.metrics.malformed.Inc()
-			return &mvcc.InvalidError{Field: "request", Message: "is none that this version knows"}
+			return &mvcc.InvalidError{Field: "request", Message: "is not supported by this server version"}
 		}
 	}
 }

@@ -57,7 +57,7 @@ func decodeQuery(p *internalv1.PeerQuery) (shards.Query, error) {
 			return q, nil
 		}
 		if !machine.ReadOnly(op, req) {
-			return q, &mvcc.InvalidError{Field: "txn", Message: "is not one that only reads"}
+			return q, &mvcc.InvalidError{Field: "txn", Message: "must be read-only"}
 		}
 		return q, op.Check(req)
 	}
@@ -85,7 +85,7 @@ func encodeAnswer(into *internalv1.PeerAnswer, response proto.Message, err error
 		into.Answer = &internalv1.PeerAnswer_Put{Put: r}
 	default:
 		if response == nil || !mvcc.Choose(into, response) {
-			err := fmt.Errorf("%T is not an answer that this version sends", response)
+			err := fmt.Errorf("unsupported response type %T", response)
 			into.Answer = &internalv1.PeerAnswer_Error{Error: encodeError(err)}
 		}
 	}
@@ -103,10 +103,10 @@ func decodeAnswer(node string, p *internalv1.PeerAnswer) (proto.Message, error) 
 	}
 	answer := mvcc.Chosen(p)
 	if ttls, ok := answer.(*internalv1.LeaseTTLsResponse); ok && len(ttls.GetIds()) != len(ttls.GetTtlSeconds()) {
-		return nil, fmt.Errorf("node %s answered %d leases with %d TTLs", node, len(ttls.GetIds()), len(ttls.GetTtlSeconds()))
+		return nil, fmt.Errorf("node %s returned %d leases with %d TTLs", node, len(ttls.GetIds()), len(ttls.GetTtlSeconds()))
 	}
 	if answer == nil {
-		return nil, fmt.Errorf("node %s gave an answer that this version does not know", node)
+		return nil, fmt.Errorf("node %s sent a response that this version does not support", node)
 	}
 	return answer, nil
 }

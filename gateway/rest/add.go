@@ -24,7 +24,7 @@ func (h *Handler) add(w http.ResponseWriter, r *http.Request, t target) error {
 	}
 	delta, err := strconv.ParseInt(query.Get("add"), 10, 64)
 	if err != nil {
-		return &mvcc.InvalidError{Field: "add", Message: "must be a whole number of 64 bits, such as 1 or -5"}
+		return &mvcc.InvalidError{Field: "add", Message: "must be a 64-bit integer, such as 1 or -5"}
 	}
 	condition, err := conditionOf(r)
 	if err != nil {
@@ -32,7 +32,7 @@ func (h *Handler) add(w http.ResponseWriter, r *http.Request, t target) error {
 	}
 	precondition, ok := condition.precondition()
 	if !ok {
-		return &mvcc.InvalidError{Field: "If-Match", Message: "and If-None-Match take one ETag, or *, when adding"}
+		return &mvcc.InvalidError{Field: "If-Match", Message: "with add, If-Match and If-None-Match accept only one ETag or *"}
 	}
 	response, err := route.Do[*flotillav1.AddResponse](r.Context(), h.exec, &flotillav1.AddRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Key: t.key, Delta: delta, Precondition: precondition, Fence: fence,

@@ -31,7 +31,7 @@ func attributesOf(r *http.Request) (attributes map[string]string, _ error) {
 		return nil, nil
 	}
 	if len(values) > 1 || !utf8.ValidString(values[0]) || json.Unmarshal([]byte(values[0]), &attributes) != nil {
-		return nil, &mvcc.InvalidError{Field: attributesHeader, Message: `must be one JSON object of texts in UTF-8, such as {"kind":"welcome"}`}
+		return nil, &mvcc.InvalidError{Field: attributesHeader, Message: `must be one JSON object with UTF-8 string values, such as {"kind":"welcome"}`}
 	}
 	return attributes, nil
 }

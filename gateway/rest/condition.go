@@ -113,7 +113,7 @@ func named(r *http.Request, name string, weak bool) (condition, error) {
 		return condition{revisions: []uint64{0}, noneOf: true}, nil
 	}
 	if len(tags) == 0 || len(tags) > conditionTagsMax {
-		return condition{}, &mvcc.InvalidError{Field: name, Message: fmt.Sprintf("takes 1 to %d ETags on a write, or *", conditionTagsMax)}
+		return condition{}, &mvcc.InvalidError{Field: name, Message: fmt.Sprintf("must contain 1 to %d ETags on a write, or *", conditionTagsMax)}
 	}
 	var c condition
 	for _, tag := range tags {
@@ -122,7 +122,7 @@ func named(r *http.Request, name string, weak bool) (condition, error) {
 			opaque = `"` + tag + `"` // accepts an unquoted revision
 		}
 		if len(opaque) < 2 || opaque[0] != '"' || strings.IndexByte(opaque[1:], '"') != len(opaque)-2 {
-			return condition{}, &mvcc.InvalidError{Field: name, Message: "takes the ETags that reads gave, with their quotes, or *"}
+			return condition{}, &mvcc.InvalidError{Field: name, Message: "must contain quoted ETags from earlier responses, or *"}
 		}
 		revision, err := strconv.ParseUint(opaque[1:len(opaque)-1], 10, 64)
 		switch {
@@ -200,8 +200,8 @@ func (e conditionError) Unwrap() error { return e.error }
 func (c condition) refused(err error) error {
 	switch {
 	case c.weak && errors.As(err, new(*mvcc.RevisionMismatchError)):
-		return conditionError{&mvcc.InvalidError{Field: "If-Match", Message: "is a weak ETag, as a proxy makes of one when it compresses: " +
-			"send what is between its quotes, or have the proxy compress nothing here"}}
+		return conditionError{&mvcc.InvalidError{Field: "If-Match", Message: "is a weak ETag, probably from a proxy that compresses responses: " +
+			"remove the W/ prefix, or disable compression in the proxy"}}
 	case c.noneOf && errors.Is(err, mvcc.ErrKeyNotFound):
 		return conditionError{err}
 	}

@@ -34,7 +34,7 @@ func goOn(request *flotillav1.RangeRequest, query *params) error {
 	if !query.Has("cursor") {
 		return nil
 	}
-	bad := &mvcc.InvalidError{Field: "cursor", Message: "is none that a list gave: send it whole, or leave it out to begin anew"}
+	bad := &mvcc.InvalidError{Field: "cursor", Message: "is invalid: send the complete cursor from the previous page, or omit it to start over"}
 	encoded, err := base64.RawURLEncoding.DecodeString(query.Get("cursor"))
 	from := &flotillav1.RangeRequest{}
 	if err != nil || proto.Unmarshal(encoded, from) != nil || from.GetRevision() == 0 || len(from.GetKeys().GetStart()) == 0 {
@@ -46,7 +46,7 @@ func goOn(request *flotillav1.RangeRequest, query *params) error {
 		{"revision", strconv.FormatUint(from.GetRevision(), 10)},
 	} {
 		if query.Has(same.name) && query.Get(same.name) != same.of {
-			return &mvcc.InvalidError{Field: "cursor", Message: "is of a list with another " + same.name + ": leave " + same.name + " out, or the cursor"}
+			return &mvcc.InvalidError{Field: "cursor", Message: "belongs to a list with a different " + same.name + ": omit " + same.name + " or the cursor"}
 		}
 	}
 	request.Keys, request.Revision = from.GetKeys(), from.GetRevision()

@@ -51,11 +51,11 @@ func (h *Handler) deleteRange(w http.ResponseWriter, r *http.Request, t target) 
 	bounded := query.Get("prefix")+query.Get("start")+query.Get("end") != ""
 	switch {
 	case all && bounded:
-		return &mvcc.InvalidError{Field: "all", Message: "is for all keys, and cannot stand beside prefix, start and end"}
+		return &mvcc.InvalidError{Field: "all", Message: "cannot be combined with prefix, start or end"}
 	case !all && !bounded:
-		return &mvcc.InvalidError{Field: "query", Message: "must say which keys to delete, by prefix, start and end, or by all=true"}
+		return &mvcc.InvalidError{Field: "query", Message: "must select the keys to delete with prefix, start or end, or with all=true"}
 	case len(r.Header.Values("If-Match"))+len(r.Header.Values("If-None-Match")) > 0:
-		return &mvcc.InvalidError{Field: "If-Match", Message: "and If-None-Match are for single keys: name the key in the path"}
+		return &mvcc.InvalidError{Field: "If-Match", Message: "If-Match and If-None-Match apply only to single keys: put the key in the path"}
 	}
 	response, err := route.Do[*flotillav1.DeleteResponse](r.Context(), h.exec, &flotillav1.DeleteRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Fence: fence,

@@ -216,7 +216,7 @@ func (t *target) unescape(e *Endpoint) (err error) {
 	if t.key != nil {
 		key, err := url.PathUnescape(string(t.key))
 		if err != nil {
-			return &mvcc.InvalidError{Field: "key", Message: "is not percent-encoded as a URL path must be"}
+			return &mvcc.InvalidError{Field: "key", Message: "is not correctly percent-encoded"}
 		}
 		t.key = []byte(key)
 	}

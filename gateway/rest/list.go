@@ -18,14 +18,14 @@ import (
 // errListChanged means that the list's revision does not match If-Match.
 var errListChanged = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_REVISION_MISMATCH, Code: codes.Aborted, HTTPStatus: http.StatusPreconditionFailed,
-	What: "the list has none of these ETags", Advice: "ask without If-Match, or with the parameter revision",
+	What: "the list matches none of these ETags", Advice: "omit If-Match, or use the revision parameter",
 }
 
 // keyList is the response to a list. Revisions are strings, because JSON numbers lose precision above 2^53.
 type keyList struct {
-	Revision   string    `json:"revision" doc:"The revision that the list shows."`
+	Revision   string    `json:"revision" doc:"The revision at which the list was read."`
 	Keys       []listKey `json:"keys" doc:"The keys, in byte order."`
-	More       bool      `json:"more,omitempty" doc:"More keys follow: ask again with the cursor."`
+	More       bool      `json:"more,omitempty" doc:"More keys follow: repeat the request with the cursor."`
 	Cursor     string    `json:"cursor,omitempty" doc:"Continues the list at the same revision."`
 	Next       string    `json:"next,omitempty" doc:"Also continues the list: pass it as start, with revision."`
 	NextBase64 []byte    `json:"next_base64,omitempty" doc:"Replaces next if that is not UTF-8."`

@@ -29,12 +29,12 @@ const lockTTLDefault = time.Minute
 var errRetryDiffers = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED, Code: codes.FailedPrecondition, HTTPStatus: http.StatusUnprocessableEntity,
 	What:   "this Idempotency-Key holds the lock with another value of shared or permits",
-	Advice: "repeat the first request as it was, or use a new key",
+	Advice: "repeat the original request unchanged, or use a new key",
 }
 
 // heldLock is the response to acquiring or renewing a lock.
 type heldLock struct {
-	Fence      string  `json:"fence" doc:"The lock and the token, as the parameter fence takes them."`
+	Fence      string  `json:"fence" doc:"The lock and token, in the format of the fence parameter."`
 	Token      uint64  `json:"token,string" doc:"The fencing token."`
 	TTLSeconds float64 `json:"ttl_seconds" doc:"How long the lock lasts unless it is renewed."`
 }
@@ -42,12 +42,12 @@ type heldLock struct {
 // lockState is the response to reading a lock.
 type lockState struct {
 	Holders []lockHolder `json:"holders" doc:"Empty if the lock is free."`
-	Waiting uint32       `json:"waiting" doc:"How many callers wait for it."`
+	Waiting uint32       `json:"waiting" doc:"The number of waiters."`
 }
 
 type lockHolder struct {
-	Shared bool      `json:"shared" doc:"It shares the lock with others."`
-	Since  time.Time `json:"since" doc:"When it got the lock."`
+	Shared bool      `json:"shared" doc:"Whether the lock is held in shared mode."`
+	Since  time.Time `json:"since" doc:"When the lock was acquired."`
 	Token  uint64    `json:"token,string" doc:"Its fencing token."`
 }
 
@@ -225,7 +225,7 @@ func (h *Handler) leaseOfHolder(r *http.Request, t target, token uint64) (int64,
 func tokenOf(t target) (uint64, error) {
 	token, err := strconv.ParseUint(t.id, 10, 64)
 	if err != nil {
-		return 0, &mvcc.InvalidError{Field: "token", Message: "must be the number that taking the lock has returned; write a slash in the lock's name as %2F"}
+		return 0, &mvcc.InvalidError{Field: "token", Message: "must be the fencing token returned when the lock was acquired; write a slash in the lock's name as %2F"}
 	}
 	return token, t.query.err
 }

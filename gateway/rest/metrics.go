@@ -15,7 +15,7 @@ func (h *Handler) serveMetrics(w http.ResponseWriter, r *http.Request, t target)
 	for _, name := range []string{"namespace", "queue", "prefix"} {
 		// An empty value, as from a variable that is not set, would have an autoscaler follow some other queue.
 		if value := query.Get(name); query.Has(name) && (value == "" || !utf8.ValidString(value)) {
-			query.refuse(&mvcc.InvalidError{Field: name, Message: "must be UTF-8 and not empty, or be left out"})
+			query.refuse(&mvcc.InvalidError{Field: name, Message: "must be non-empty UTF-8"})
 		}
 	}
 	if query.Has("queue") && query.Has("prefix") {

@@ -49,7 +49,7 @@ func (p *params) duration(name string) *durationpb.Duration {
 	}
 	d, err := timespan.Parse(p.Get(name))
 	if err != nil || d < 0 {
-		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be a time such as 30s, 5m or 7d"})
+		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be a duration such as 30s, 5m or 7d"})
 	}
 	return durationpb.New(d)
 }
@@ -66,7 +66,7 @@ const (
 func (p *params) wait() *durationpb.Duration {
 	wait := p.duration("wait")
 	if wait.AsDuration() > waitMax {
-		p.refuse(&mvcc.InvalidError{Field: "wait", Message: "takes up to 1m: ask again to wait for longer"})
+		p.refuse(&mvcc.InvalidError{Field: "wait", Message: "must be at most 1m: repeat the request to wait longer"})
 	}
 	if wait.AsDuration() > waitedMax {
 		return durationpb.New(waitedMax)

@@ -50,7 +50,7 @@ func TestTimes(t *testing.T) {
 	}
 	for _, text := range []string{"", "-5", "-5s", "1d-5h", "5x"} {
 		_, err := of(text)
-		require.ErrorContains(t, err, "must be a time such as 30s, 5m or 7d", text)
+		require.ErrorContains(t, err, "must be a duration such as 30s, 5m or 7d", text)
 	}
 }
 

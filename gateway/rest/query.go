@@ -30,7 +30,7 @@ func QueryOf(r *http.Request) (url.Values, error) {
 		value, valueErr := url.QueryUnescape(rawValue)
 		switch {
 		case err != nil || valueErr != nil:
-			return nil, badQuery(rawName, "has a % that does not begin a code such as %2F: write a % itself as %25")
+			return nil, badQuery(rawName, "has an invalid percent escape: write a literal % as %25")
 		case strings.Contains(part, ";"):
 			return nil, badQuery(rawName, "has a semicolon: write it as %3B, and put & between parameters")
 		case query.Has(name) && !strings.HasSuffix(name, "[]") && query.Get(name) != value:
@@ -66,7 +66,7 @@ func onlyParams(r *http.Request, known []Param) *params {
 			for _, k := range known {
 				names = append(names, k.Name)
 			}
-			p.refuse(badQuery(name, "is not known here; it takes "+cmp.Or(strings.Join(names, ", "), "none")))
+			p.refuse(badQuery(name, "is unknown; supported parameters: "+cmp.Or(strings.Join(names, ", "), "none")))
 		}
 	}
 	return p
@@ -78,7 +78,7 @@ func (p *params) refuse(err error) { p.err = cmp.Or(p.err, err) }
 func (p *params) uint(name string) uint64 {
 	n, err := strconv.ParseUint(cmp.Or(p.Get(name), "0"), 10, 64)
 	if err != nil {
-		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be a whole number that is not negative, or be left out"})
+		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be a non-negative integer"})
 	}
 	return n
 }
@@ -87,7 +87,7 @@ func (p *params) uint(name string) uint64 {
 func (p *params) bool(name string) bool {
 	b, err := strconv.ParseBool(cmp.Or(p.Get(name), "false"))
 	if err != nil {
-		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be true or false, or be left out"})
+		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be true or false"})
 	}
 	return b
 }

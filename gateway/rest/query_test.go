@@ -32,14 +32,14 @@ func TestQueryOf(t *testing.T) {
 		require.Equal(t, want, got.Get("prefix"), query)
 	}
 	for query, wrong := range map[string]string{
-		"prefix=load/100%/":              `"prefix" has a % that`,
-		"prefix=%zz":                     `"prefix" has a % that`,
-		"limit=1&pre%fix=a":              `"pre%fix" has a % that`,
+		"prefix=load/100%/":              `"prefix" has an invalid percent escape`,
+		"prefix=%zz":                     `"prefix" has an invalid percent escape`,
+		"limit=1&pre%fix=a":              `"pre%fix" has an invalid percent escape`,
 		"prefix=a;b":                     `"prefix" has a semicolon`,
 		"prefix=a;limit=3":               `"prefix" has a semicolon`,
 		"prefix=a&prefix=b":              `"prefix" is given twice`,
 		"prefix=a&prefix=":               `"prefix" is given twice`,
-		strings.Repeat("x", 1000) + "=%": `x..." has a % that`,
+		strings.Repeat("x", 1000) + "=%": `x..." has an invalid percent escape`,
 	} {
 		_, err := QueryOf(of(query))
 		require.ErrorAs(t, err, new(*mvcc.InvalidError), query)
@@ -54,7 +54,7 @@ func TestParamsAreKnownAndWellFormed(t *testing.T) {
 	t.Parallel()
 	r := httptest.NewRequest(http.MethodGet, "/v1/kv?prefx=a&limit=-1&keys_only=maybe&revision=7&start_revision=x&prev_kv=2&start=&end", nil)
 	require.ErrorContains(t, onlyParams(r, paramsNamed("limit", "keys_only", "revision", "prefix", "start_revision", "prev_kv", "start", "end")).err, `"prefx"`)
-	require.ErrorContains(t, onlyParams(r, nil).err, "it takes none")
+	require.ErrorContains(t, onlyParams(r, nil).err, "supported parameters: none")
 	known := func() *params {
 		query := onlyParams(r, paramsNamed("limit", "keys_only", "revision", "prefx", "start_revision", "prev_kv", "start", "end"))
 		require.NoError(t, query.err)

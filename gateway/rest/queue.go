@@ -17,8 +17,8 @@ import (
 
 // sentMessage is the response to a send.
 type sentMessage struct {
-	Duplicate bool   `json:"duplicate" doc:"The queue has such a message already, so nothing was sent."`
-	ID        uint64 `json:"id,string" doc:"The message's number."`
+	Duplicate bool   `json:"duplicate" doc:"The message is a duplicate, so it was not enqueued."`
+	ID        uint64 `json:"id,string" doc:"The message ID."`
 }
 
 func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
@@ -96,7 +96,7 @@ func writeMessage(w http.ResponseWriter, m *flotillav1.Message) {
 }
 
 // errNoMessage means that the requested message does not exist.
-var errNoMessage = &refusal.Error{Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound, What: "the queue has no message of this number, or none any more"}
+var errNoMessage = &refusal.Error{Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound, What: "the queue has no message with this ID"}
 
 // lookAt responds with one message without receiving it, and reports its state in a header.
 func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t target) error {

@@ -138,10 +138,10 @@ func (c *call) Fail(_ context.Context, err error) (connect.Code, bool) {
 // checkContent rejects a partial body (RFC 9110, 14.5), and an encoded body, whose encoding would not be stored.
 func checkContent(r *http.Request) error {
 	if r.Header.Get("Content-Range") != "" {
-		return &mvcc.InvalidError{Field: "Content-Range", Message: "is not taken: a write replaces the whole value, so send all of it"}
+		return &mvcc.InvalidError{Field: "Content-Range", Message: "is not supported: a write replaces the whole value, so send all of it"}
 	}
 	if coding := headerOf(r, "Content-Encoding"); coding != "" && !strings.EqualFold(coding, "identity") {
-		return codingError{&mvcc.InvalidError{Field: "Content-Encoding", Message: "is not taken: a value is stored as it is sent, so send it without one"}}
+		return codingError{&mvcc.InvalidError{Field: "Content-Encoding", Message: "is not supported: values are stored as sent, so send the body unencoded"}}
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, limits tenanc
 		return nil, &mvcc.TooLargeError{Limit: "value_bytes_max", Value: uint64(tooLarge.Limit + 1), Max: uint64(tooLarge.Limit)}
 	}
 	if err != nil {
-		return nil, &mvcc.InvalidError{Field: "body", Message: "could not be read to its end; nothing was written"}
+		return nil, &mvcc.InvalidError{Field: "body", Message: "could not be read completely; nothing was written"}
 	}
 	return value, h.middleware.Authenticator.StillValid(r.Context())
 }

@@ -23,7 +23,7 @@ const targetsBytesMax = 16 << 20
 // targetGroup is an instance in the format of Prometheus HTTP service discovery.
 type targetGroup struct {
 	Targets []string          `json:"targets" doc:"The instance's address and port."`
-	Labels  map[string]string `json:"labels" doc:"service, zone and version, and for rules those that begin with __meta_flotilla_."`
+	Labels  map[string]string `json:"labels" doc:"service, zone and version, plus __meta_flotilla_ labels for relabeling."`
 }
 
 // listTargets serves GET /v1/services?format=prometheus. It never returns a partial list, because Prometheus

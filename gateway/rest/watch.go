@@ -90,7 +90,7 @@ func watchOf(r *http.Request, t target) (*flotillav1.WatchCreate, error) {
 	if last := r.Header.Get("Last-Event-ID"); last != "" {
 		seen, err := strconv.ParseUint(last, 10, 63)
 		if err != nil {
-			return nil, &mvcc.InvalidError{Field: "Last-Event-ID", Message: "must be the id of an event that a watch gave"}
+			return nil, &mvcc.InvalidError{Field: "Last-Event-ID", Message: "must be an event ID from an earlier watch"}
 		}
 		from, resumes = seen+1, true
 	}
@@ -195,7 +195,7 @@ func (e endedError) Unwrap() error { return e.error }
 // putEvent describes a write. Data that is not valid UTF-8 uses the base64 fields.
 type putEvent struct {
 	listKey
-	PrevKV *listKey `json:"prev_kv,omitempty" doc:"The version before the change, if there was one and prev_kv asks for it."`
+	PrevKV *listKey `json:"prev_kv,omitempty" doc:"The previous version, if there was one and prev_kv is set."`
 }
 
 // deleteEvent describes a deletion.
@@ -203,7 +203,7 @@ type deleteEvent struct {
 	Key         string   `json:"key,omitempty" doc:"The key, if it is UTF-8."`
 	KeyBase64   []byte   `json:"key_base64,omitempty" doc:"The key, if it is not UTF-8."`
 	ModRevision string   `json:"mod_revision" doc:"The revision of the deletion."`
-	PrevKV      *listKey `json:"prev_kv,omitempty" doc:"The version before the change, if there was one and prev_kv asks for it."`
+	PrevKV      *listKey `json:"prev_kv,omitempty" doc:"The previous version, if there was one and prev_kv is set."`
 }
 
 func writeAnswer(out *bytes.Buffer, a *watch.Answer, requestID string) error {

@@ -67,7 +67,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 		return admitted{}, tenancy.ErrUnauthenticated
 	}
 	if op == nil {
-		return admitted{}, fmt.Errorf("tenants cannot ask for a %T", req)
+		return admitted{}, fmt.Errorf("%T is not a tenant operation", req)
 	}
 	bytes := meter.RequestBytes(op, req)
 	counted, err := let(e.meter, ctx, principal, requests, bytes)
@@ -259,7 +259,7 @@ func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 	fills := false
 	for op := range machine.Parts(a.op, txn) {
 		if op == nil {
-			return &mvcc.InvalidError{Field: "operation", Message: "is none that this version knows"}
+			return &mvcc.InvalidError{Field: "operation", Message: "is not supported by this server version"}
 		}
 		fills = fills || op.Fill != nil
 	}

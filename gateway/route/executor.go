@@ -77,7 +77,7 @@ func Do[A proto.Message](ctx context.Context, e *Executor, req Request) (A, erro
 func as[A proto.Message](response proto.Message, err error) (A, error) {
 	answer, ok := response.(A)
 	if err == nil && !ok {
-		err = fmt.Errorf("an answer is a %T, and not a %T", response, answer)
+		err = fmt.Errorf("got a response of type %T, expected %T", response, answer)
 	}
 	return answer, err
 }
@@ -156,7 +156,7 @@ func (e *Executor) note(ctx context.Context, a *admitted, response proto.Message
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retry.TimeoutDefault) // audit even if the client disconnects
 	defer cancel()
 	if err := e.catalog.Note(ctx, principal.Ref(), subject, a.namespace+": "+detail); err != nil {
-		return fmt.Errorf("%w: it is done, and not in the audit log: %w", shards.ErrOutcomeUnknown, err)
+		return fmt.Errorf("%w: the operation was applied, but writing the audit log failed: %w", shards.ErrOutcomeUnknown, err)
 	}
 	return nil
 }

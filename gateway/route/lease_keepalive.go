@@ -144,7 +144,7 @@ func (e *Executor) renewOnce(ctx context.Context, tenant tenancy.TenantID, calle
 	}
 	response, ok := answer.(*flotillav1.KeepAliveResponse)
 	if !ok || len(response.GetLeases()) != len(ids) {
-		return nil, fmt.Errorf("the answer to the renewal of %d leases is a %T of another number", len(ids), answer)
+		return nil, fmt.Errorf("the renewal of %d leases returned a %T with a different count", len(ids), answer)
 	}
 	return response, nil
 }

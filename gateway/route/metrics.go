@@ -36,7 +36,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "flotilla_gateway_operation_duration_seconds",
-			Help:    "Time from when an operation of a pipeline or a batch came to its answer.",
+			Help:    "Time from the arrival of a pipelined or batched operation to its response.",
 			Buckets: prometheus.ExponentialBuckets(0.000_25, 2, 18), // as those of requests
 		}, []string{"operation", "code"}),
 		kinds: map[*procedure.Op]*operationKind{nil: {name: "unknown"}},

@@ -14,7 +14,7 @@ import (
 // RangeStream reads a range of any size at one revision, part by part.
 func (e *Executor) RangeStream(ctx context.Context, req *flotillav1.RangeRequest, send func(*flotillav1.RangeResponse) error) error {
 	if req.GetCountOnly() || req.GetSortTarget() > flotillav1.SortTarget_SORT_TARGET_KEY {
-		return &mvcc.InvalidError{Field: "range", Message: "a streamed range is ordered by key and has keys: use Range to count or to sort"}
+		return &mvcc.InvalidError{Field: "range", Message: "a streamed range cannot be counted or sorted: use Range"}
 	}
 	return e.Pages(ctx, req, send)
 }

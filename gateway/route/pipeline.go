@@ -196,16 +196,16 @@ func (op *operation) open() error {
 func (op *operation) openCall(call *anypb.Any) error {
 	message, err := call.UnmarshalNew()
 	if err != nil {
-		return &mvcc.InvalidError{Field: "call", Message: "is none that this version knows"}
+		return &mvcc.InvalidError{Field: "call", Message: "is not supported by this server version"}
 	}
 	request, ok := message.(Request)
 	called := machine.OpOf(message)
 	if !ok || called == nil || !called.IsCall || called.Audit != nil {
-		return &mvcc.InvalidError{Field: "call", Message: "is none that goes with others: send it by itself"}
+		return &mvcc.InvalidError{Field: "call", Message: "cannot be part of a batch or pipeline: send it as a separate request"}
 	}
 	op.request, op.op = request, called
 	if intercept.WaitOf(message) != 0 {
-		return &mvcc.InvalidError{Field: "wait", Message: "would hold up others: take a place in the line, and wait with WaitService"}
+		return &mvcc.InvalidError{Field: "wait", Message: "is not allowed in a batch or pipeline: join the wait queue, then wait with WaitService"}
 	}
 	return nil
 }

@@ -89,7 +89,7 @@ func (w *Waits) take(id uint64, bytes int) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, used := w.open[id]; used {
-		return &mvcc.InvalidError{Field: "id", Message: "must not be that of a wait without an answer"}
+		return &mvcc.InvalidError{Field: "id", Message: "is already used by a pending wait"}
 	}
 	if len(w.open) >= openWaitsMax {
 		return &tenancy.QuotaError{Limit: "waits of a stream", Value: openWaitsMax, RetryAfter: time.Second}
@@ -105,7 +105,7 @@ func (w *Waits) admit(ctx context.Context, request proto.Message) (admitted, err
 	req, ok := request.(Request)
 	op := machine.OpOf(request)
 	if !ok || op == nil || !op.Waits() {
-		return admitted{}, &mvcc.InvalidError{Field: "request", Message: "must be one whose answer can be waited for, such as an AwaitLockRequest"}
+		return admitted{}, &mvcc.InvalidError{Field: "request", Message: "must be a request that supports waiting, such as an AwaitLockRequest"}
 	}
 	return w.exec.admit(ctx, op, req, 1, (*meter.Meter).AdmitEach)
 }

@@ -15,7 +15,7 @@ const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 // text writes a report. The label of a namespace is "ns", because Prometheus in Kubernetes sets "namespace" itself.
 func (r *report) text() []byte {
 	w := &writer{tenant: string(r.tenant)}
-	w.begin("flotilla_tenant_metrics_incomplete", "1 if this answer leaves something out: there are too many namespaces or queues, or a namespace has not answered.")
+	w.begin("flotilla_tenant_metrics_incomplete", "1 if this response is incomplete, because there are too many namespaces or queues or a namespace did not respond.")
 	w.add(flag(r.tooManyNamespaces), "reason", "namespaces")
 	w.add(flag(r.tooManyQueues), "reason", "queues")
 	w.add(flag(r.unanswered), "reason", "unanswered")
@@ -48,8 +48,8 @@ func (r *report) writeTenant(w *writer) {
 		one("read_units_total", "Read units since midnight UTC.", u.GetReadUnits())
 		one("write_units_total", "Write units since midnight UTC.", u.GetWriteUnits())
 		one("request_bytes_total", "Bytes of requests since midnight UTC.", u.GetBytesIn())
-		one("answer_bytes_total", "Bytes of answers and events since midnight UTC.", u.GetBytesOut())
-		one("watch_seconds_total", "Seconds for which watches were open since midnight UTC, added up over the watches.", u.GetWatchSeconds())
+		one("answer_bytes_total", "Bytes of responses and events since midnight UTC.", u.GetBytesOut())
+		one("watch_seconds_total", "Total seconds that watches were open since midnight UTC.", u.GetWatchSeconds())
 		one("messages_total", "Messages that were sent or received since midnight UTC.", u.GetMessages())
 	}
 }
@@ -69,8 +69,8 @@ func (r *report) writeNamespaces(w *writer) {
 			each(name+"_max", "The limit "+name+"_max.", func(*namespace) uint64 { return uint64(limit) })
 		}
 	}
-	limited("keys", "Keys, with the messages, locks and all else that counts as one.", r.limits.KeysMax, func(ns *namespace) uint64 { return ns.size.Keys })
-	limited("stored_bytes", "Bytes of the keys and their newest values, with messages and all else.", r.limits.StoredBytesMax, func(ns *namespace) uint64 { return ns.size.LiveBytes })
+	limited("keys", "Number of keys, including messages, locks and other objects that count as keys.", r.limits.KeysMax, func(ns *namespace) uint64 { return ns.size.Keys })
+	limited("stored_bytes", "Size of the keys and their latest values, including messages and other objects.", r.limits.StoredBytesMax, func(ns *namespace) uint64 { return ns.size.LiveBytes })
 }
 
 func (r *report) writeQueues(w *writer) {
@@ -107,7 +107,7 @@ func (r *report) writeQueues(w *writer) {
 			add(float64(most))
 		}
 	})
-	one("backlog_messages", "Messages that are ready or in flight: the work to scale by.", func(q queue) float64 { return float64(q.GetReady() + q.GetInFlight()) })
+	one("backlog_messages", "Messages that are ready or in flight. Use this for autoscaling.", func(q queue) float64 { return float64(q.GetReady() + q.GetInFlight()) })
 	one("oldest_ready_age_seconds", "Time since the oldest message that can be received was sent; 0 if there is none.", func(q queue) float64 {
 		if q.GetOldestAt() == nil {
 			return 0
@@ -127,15 +127,15 @@ func (r *report) writeQueues(w *writer) {
 			add(1, "dead_letter_queue", name)
 		}
 	})
-	one("stopped_groups", "Groups that have stopped at a message.", func(q queue) float64 { return float64(q.GetStopped()) })
-	one("at_limit", "1 while in_flight_max or deliveries_per_second holds deliveries back.", func(q queue) float64 { return flag(q.GetAtLimit()) })
+	one("stopped_groups", "Groups that are blocked by a failed message.", func(q queue) float64 { return float64(q.GetStopped()) })
+	one("at_limit", "1 while in_flight_max or deliveries_per_second throttles deliveries.", func(q queue) float64 { return flag(q.GetAtLimit()) })
 	count("sent", "Messages that were sent.", (*flotillav1.QueueCounts).GetSent)
-	count("delivered", "Deliveries, also repeated ones.", (*flotillav1.QueueCounts).GetDelivered)
+	count("delivered", "Deliveries, including redeliveries.", (*flotillav1.QueueCounts).GetDelivered)
 	count("acked", "Messages that were acknowledged.", (*flotillav1.QueueCounts).GetAcked)
-	count("returned", "Deliveries that were given back, or not acknowledged in time.", (*flotillav1.QueueCounts).GetReturned)
+	count("returned", "Deliveries that were nacked or timed out.", (*flotillav1.QueueCounts).GetReturned)
 	count("dead", "Messages that became dead letters.", (*flotillav1.QueueCounts).GetDead)
 	count("expired", "Messages that were removed when their retention ended.", (*flotillav1.QueueCounts).GetExpired)
-	count("canceled", "Messages that were cancelled.", (*flotillav1.QueueCounts).GetCanceled)
+	count("canceled", "Messages that were canceled.", (*flotillav1.QueueCounts).GetCanceled)
 }
 
 func flag(set bool) float64 {

@@ -98,7 +98,7 @@ func partsOf(r *http.Request) (map[string]string, error) {
 		}
 	}
 	if named != algorithm {
-		return nil, incompleteSignature.with("Unsupported AWS 'algorithm': sign with %s and a pair from 'flotilla key create --aws'.", algorithm)
+		return nil, incompleteSignature.with("Unsupported AWS 'algorithm': sign with %s and an access key from 'flotilla key create --aws'.", algorithm)
 	}
 	return parts, nil
 }

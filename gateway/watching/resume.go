@@ -115,7 +115,7 @@ func (n *Nodes) turn(ctx context.Context) (end func(), err error) {
 	select {
 	case n.resuming <- struct{}{}:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait to go on with a watch: %w", context.Cause(ctx))
+		return nil, fmt.Errorf("wait to resume a watch: %w", context.Cause(ctx))
 	}
 	end = sync.OnceFunc(func() { <-n.resuming })
 	time.AfterFunc(turnMax, end)

@@ -292,7 +292,7 @@ func TestWatchElsewhere(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, "7 canceled at 11", told(t, w))
 		w.Cancel(7)
-		require.Contains(t, told(t, w), "no watch of this id")
+		require.Contains(t, told(t, w), "no watch with this ID")
 		require.Equal(t, "begin 1 of 1024 on 2 from 0, begin 7 of 1024 on 2 from 5, progress 7, progress of all, cancel 7", n2.seen())
 		w.End(errors.New("over"))
 		require.Equal(t, "1 canceled at 13 (over)", told(t, w))

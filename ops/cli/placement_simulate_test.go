@@ -92,7 +92,7 @@ func TestSimulateSaysWhatToWrite(t *testing.T) {
 	for line, want := range map[string]string{
 		"--at 10m:explode":                   "valid events are kill, revive, join",
 		"--at kill=3":                        "expected TIME:EVENT, such as 10m:kill=3",
-		"--at soon:kill=3":                   `"soon" is no time`,
+		"--at soon:kill=3":                   `invalid duration "soon"`,
 		"--at -5m:kill=3":                    "is before the start",
 		"--at 10m:kill":                      "needs a target",
 		"--at 10m:grow=many":                 "needs a count",

@@ -233,11 +233,11 @@ func TestWrongFilesBetweenNodes(t *testing.T) {
 		},
 		"good for servers only": {
 			own(selfMade(t, t.TempDir(), func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }), "self", filepath.Join(dir, "ca.crt")),
-			[]string{"not a node's: it must be good for servers and for clients", "'flotilla cert node n7 --host self.example'"},
+			[]string{"not a node certificate: it must allow both server and client use", "'flotilla cert node n7 --host self.example'"},
 		},
 		"good for whatever": {
 			own(selfMade(t, t.TempDir(), func(c *x509.Certificate) { c.ExtKeyUsage = nil }), "self", filepath.Join(dir, "ca.crt")),
-			[]string{"not a node's"},
+			[]string{"not a node certificate"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

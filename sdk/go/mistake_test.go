@@ -75,7 +75,7 @@ func mistakes(t *testing.T) map[string]struct {
 	pathless := plain(func(w http.ResponseWriter, _ *http.Request) { // as the API answers
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusNotFound)
-		_, _ = w.Write([]byte(`{"code":12,"message":"there is nothing at this path"}`))
+		_, _ = w.Write([]byte(`{"code":12,"message":"path not found"}`))
 	})
 	calls, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -30,25 +30,25 @@ var (
 	// ErrNotFound says that there is no such document, or version.
 	ErrNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_CONFIG_NOT_FOUND, Code: codes.NotFound,
-		What: "there is no configuration document of this name, or it has no such version", Advice: "`flotilla config list` and `flotilla config history` list those that there are",
+		What: "there is no configuration document with this name and version", Advice: "see `flotilla config list` and `flotilla config history`",
 	})
 	// ErrVersion refuses to publish over a version that the author has not seen.
 	ErrVersion = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
-		What: "another version of the document was published meanwhile", Advice: "nothing was published; read the newest version, and try again on top of it",
+		What: "another version of the document was published concurrently", Advice: "nothing was published; read the latest version, reapply your change, and try again",
 	})
 	// errSchema refuses a body that was checked against another schema than the document has by now. In a
 	// transaction an operation before it may have changed that.
 	errSchema = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
 		What:   "the document's schema has changed since the body was checked",
-		Advice: "nothing was published; try again, and if the same transaction changes the schema name the new one in each operation on the document",
+		Advice: "nothing was published; try again, and if the same transaction changes the schema, include the new schema in each operation on the document",
 	})
 	// ErrRollout refuses what names another rollout than there is.
 	ErrRollout = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_ROLLOUT_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What:   "another version of the document is being rolled out than the request names, or none",
-		Advice: "nothing was changed; the error's metadata has the version that is being rolled out (0 is none): promote it, abort it, or name it",
+		What:   "the request does not match the document's current rollout",
+		Advice: "nothing was changed; promote, abort or specify the version being rolled out, which is in the error's metadata (0 means none)",
 	})
 )
 
@@ -57,14 +57,14 @@ func checkNamed[R named](req R) error {
 }
 
 func checkMeaning(req *flotillav1.PublishConfigRequest) error {
-	return procedure.CheckSize("config_json_bytes_max", len(req.GetJson()), 2*bodyBytesMax, "the document is that large as JSON: split it, or repeat less with aliases")
+	return procedure.CheckSize("config_json_bytes_max", len(req.GetJson()), 2*bodyBytesMax, "this is the document's size as JSON: split it, or use fewer aliases")
 }
 
 func checkPublish(req *flotillav1.PublishConfigRequest) error {
 	return cmp.Or(
 		checkNamed(req),
 		procedure.CheckSize("config_body_bytes_max", len(req.GetBody()), bodyBytesMax, "split the document"),
-		procedure.CheckSize("config_schema_bytes_max", len(req.GetSchema()), schemaBytesMax, "leave out what the schema does not need, such as descriptions"),
+		procedure.CheckSize("config_schema_bytes_max", len(req.GetSchema()), schemaBytesMax, "remove unnecessary parts of the schema, such as descriptions"),
 		checkMeaning(req),
 		checkComment(req.GetComment()),
 		checkRollout(req.GetRollout()),
@@ -73,7 +73,7 @@ func checkPublish(req *flotillav1.PublishConfigRequest) error {
 }
 
 func checkComment(comment string) error {
-	return procedure.Require(len(comment) <= commentBytesMax, "comment", "must have %d bytes at most", commentBytesMax)
+	return procedure.Require(len(comment) <= commentBytesMax, "comment", "must be at most %d bytes", commentBytesMax)
 }
 
 func checkRollout(r *flotillav1.Rollout) error {
@@ -85,11 +85,11 @@ func checkRollout(r *flotillav1.Rollout) error {
 
 func checkLabels(field string, labels map[string]string) error {
 	if len(labels) > labelsMax {
-		return mvcc.Invalid(field, "must have %d entries at most", labelsMax)
+		return mvcc.Invalid(field, "must have at most %d entries", labelsMax)
 	}
 	for name, value := range labels { //tidy:order any of the wrong ones is told
 		if name == "" || len(name) > labelBytesMax || len(value) > labelBytesMax {
-			return mvcc.Invalid(field, "must have names of 1 to %d bytes, and values of %d at most", labelBytesMax, labelBytesMax)
+			return mvcc.Invalid(field, "must have names of 1 to %d bytes, and values of at most %d bytes", labelBytesMax, labelBytesMax)
 		}
 	}
 	return nil
@@ -123,7 +123,7 @@ func checkFetch(req *flotillav1.FetchConfigsRequest) error {
 	}
 	return cmp.Or(
 		procedure.Require(len(req.GetKnownSerials()) <= n, "known_serials", "must have no more elements than there are names"),
-		procedure.Require(len(req.GetSubject()) <= subjectBytesMax, "subject", "must have %d bytes at most", subjectBytesMax),
+		procedure.Require(len(req.GetSubject()) <= subjectBytesMax, "subject", "must be at most %d bytes", subjectBytesMax),
 		procedure.CheckWait(req),
 		checkLabels("labels", req.GetLabels()),
 	)
@@ -134,7 +134,7 @@ func checkList(req *flotillav1.ListConfigsRequest) error {
 }
 
 func checkLimit(limit uint32) error {
-	return procedure.Require(limit <= listMax, "limit", "must be %d at most", listMax)
+	return procedure.Require(limit <= listMax, "limit", "must be at most %d", listMax)
 }
 
 func checkHistory(req *flotillav1.ListConfigVersionsRequest) error {

@@ -17,7 +17,7 @@ import (
 func fill(req *flotillav1.PublishConfigRequest, with procedure.Filling) (err error) {
 	req.Author, req.CheckedSchema, req.Json, req.Warnings = with.Caller(), 0, nil, nil
 	if len(req.GetContentType()) > typeBytesMax {
-		return mvcc.Invalid("content_type", "must have %d bytes at most", typeBytesMax)
+		return mvcc.Invalid("content_type", "must be at most %d bytes", typeBytesMax)
 	}
 	if req.ContentType, err = document.TypeOf(req.GetContentType()); err != nil {
 		return mvcc.Invalid("content_type", "%v", err)
@@ -47,7 +47,7 @@ func judge(req *flotillav1.PublishConfigRequest, answer proto.Message) error {
 	}
 	if err := checkAgainst(schema, meaning); err != nil {
 		if req.Schema == nil {
-			return &procedure.QuoteError{Quoting: err, Plain: mvcc.Invalid("body", "does not satisfy the document's schema: who may read the document is told where"), Access: readingOf(req)}
+			return &procedure.QuoteError{Quoting: err, Plain: mvcc.Invalid("body", "does not satisfy the document's schema: details require permission to read the document"), Access: readingOf(req)}
 		}
 		return err
 	}

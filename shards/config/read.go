@@ -51,7 +51,7 @@ func fetch(rows procedure.Rows, req *flotillav1.FetchConfigsRequest) (answer *fl
 			one = readDocument(rows, name, version)
 		}
 		if total += len(one.GetBody()) + len(one.GetJson()); total > fetchBytesMax && len(answer.GetDocuments()) > 0 {
-			return nil, false, refusal.TooLarge("fetched_bytes_max", total, fetchBytesMax, "ask for fewer documents at once")
+			return nil, false, refusal.TooLarge("fetched_bytes_max", total, fetchBytesMax, "request fewer documents at once")
 		}
 		answer.Documents = append(answer.Documents, one)
 	}

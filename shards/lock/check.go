@@ -33,7 +33,7 @@ func checkNamed[R named](req R) error {
 }
 
 func checkLength(name string) error {
-	return procedure.CheckSize("lock_name_bytes_max", len(name), nameBytesMax, "take a shorter name")
+	return procedure.CheckSize("lock_name_bytes_max", len(name), nameBytesMax, "use a shorter name")
 }
 
 // claiming is a request for a lock or a leadership.
@@ -47,17 +47,17 @@ type claiming interface {
 func checkClaiming[R claiming](req R) error {
 	return cmp.Or(
 		checkNamed(req),
-		procedure.Require(req.GetLease() > 0, "lease", "must be the id of a lease: grant one first, and keep it alive for as long as the lock is needed"),
+		procedure.Require(req.GetLease() > 0, "lease", "must be a lease ID: grant a lease first, and keep it alive while the lock is needed"),
 		procedure.CheckWait(req),
-		procedure.Require(!req.GetLineUp() || waitOf(req) == 0, "line_up", "is answered at once and takes no wait: leave one of the two out"),
+		procedure.Require(!req.GetLineUp() || waitOf(req) == 0, "line_up", "cannot be combined with wait, because it returns immediately"),
 	)
 }
 
 func checkAcquire(req *flotillav1.AcquireLockRequest) error {
 	return cmp.Or(
 		checkClaiming(req),
-		procedure.Require(req.GetPermits() <= holdersMax, "permits", "must be 1 to %d, or 0 for a lock that is not counted", holdersMax),
-		procedure.Require(req.GetPermits() == 0 || !req.GetShared(), "shared", "is of locks that are not counted: leave it or permits out"),
+		procedure.Require(req.GetPermits() <= holdersMax, "permits", "must be 1 to %d for a semaphore, or 0 for a plain lock", holdersMax),
+		procedure.Require(req.GetPermits() == 0 || !req.GetShared(), "shared", "cannot be combined with permits"),
 	)
 }
 
@@ -70,7 +70,7 @@ func checkProclaim(req *flotillav1.ProclaimRequest) error {
 }
 
 func checkValue(value []byte) error {
-	return procedure.CheckSize("candidate_value_bytes_max", len(value), valueBytesMax, "put it under a key, and let the value name that")
+	return procedure.CheckSize("candidate_value_bytes_max", len(value), valueBytesMax, "store the data under a key, and put that key in the value")
 }
 
 // awaiting is a request that waits for a lock or a leader.
@@ -83,7 +83,7 @@ func checkAwait[R awaiting](req R) error { return cmp.Or(checkNamed(req), proced
 
 func checkList(req *flotillav1.ListLocksRequest) error {
 	return cmp.Or(
-		procedure.CheckSize("list_locks_max", int(req.GetLimit()), listMax, "ask for one page after the other (`after`)"),
+		procedure.CheckSize("list_locks_max", int(req.GetLimit()), listMax, "paginate with `after`"),
 		checkLength(req.GetAfter()),
 		checkLength(req.GetPrefix()),
 	)

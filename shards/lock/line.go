@@ -247,7 +247,7 @@ func lapse(tx procedure.Tx, hung []byte) {
 	name, token, _ := procedure.SplitNumbered(hung)
 	c := presentClaim(tx, name, token)
 	if c.GetHolds() {
-		procedure.Fail(fmt.Errorf("%w: the claim %d lapses, but does not wait", procedure.ErrBadRow, token))
+		procedure.Fail(fmt.Errorf("%w: claim %d timed out, but is not waiting", procedure.ErrBadRow, token))
 	}
 	tx.SetApplied(leaveID(token))
 	tx.Unhang(c.GetLease(), hung)

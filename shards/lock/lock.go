@@ -103,15 +103,15 @@ func forceRelease(tx procedure.Tx, req *flotillav1.ForceReleaseLockRequest) (*fl
 func forced(req *flotillav1.ForceReleaseLockRequest, answer proto.Message) (subject, detail string) {
 	response, known := answer.(*flotillav1.ForceReleaseLockResponse)
 	if !known {
-		return req.GetName(), "lock taken from all who held it"
+		return req.GetName(), "lock force-released for all holders"
 	}
 	if len(response.GetReleased()) == 0 {
 		return "", ""
 	}
 	if first := response.GetReleased()[0]; first.GetWaiting() {
-		return req.GetName(), fmt.Sprintf("one who waited for the lock put out of the line, under the fencing token %d", first.GetToken())
+		return req.GetName(), fmt.Sprintf("waiter with fencing token %d removed from the lock's queue", first.GetToken())
 	}
-	return req.GetName(), fmt.Sprintf("lock taken from %d who held it, the first under the fencing token %d",
+	return req.GetName(), fmt.Sprintf("lock force-released (holders: %d, first fencing token: %d)",
 		len(response.GetReleased()), response.GetReleased()[0].GetToken())
 }
 

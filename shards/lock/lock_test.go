@@ -379,7 +379,7 @@ func TestRefusalsOfTokensAreTrue(t *testing.T) {
 		require.NotContains(t, lock.CheckFence(n, &flotillav1.Fence{Lock: "a", Token: token}).Error(), "no longer")
 	}
 	_, err := n.Do(t, &flotillav1.ReleaseLockRequest{Name: "a", Token: 99})
-	require.ErrorContains(t, err, "never given out")
+	require.ErrorContains(t, err, "never issued")
 }
 
 // TestAuditTellsHoldersFromWaiters of those whom an administrator puts out.
@@ -393,8 +393,8 @@ func TestAuditTellsHoldersFromWaiters(t *testing.T) {
 		token uint64
 		want  string
 	}{
-		{waits, "one who waited for the lock put out of the line, under the fencing token 2"},
-		{holds, "lock taken from 1 who held it, the first under the fencing token 1"},
+		{waits, "waiter with fencing token 2 removed from the lock's queue"},
+		{holds, "lock force-released (holders: 1, first fencing token: 1)"},
 		{holds, ""},
 	} {
 		req := &flotillav1.ForceReleaseLockRequest{Name: "a", Token: tt.token}

@@ -12,36 +12,36 @@ var (
 	// ErrHeld refuses to take a lock that somebody has.
 	ErrHeld = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_HELD, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "the lock is held", Advice: "nothing was changed; wait longer (`wait`) or try again later; `flotilla lock get` tells who holds it",
+		What: "the lock is held", Advice: "nothing was changed; wait longer (`wait`) or try again later; `flotilla lock get` shows the holder",
 	})
 	// ErrLed refuses a leadership that somebody has.
 	ErrLed = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_HELD, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "somebody else leads", Advice: "nothing was changed; wait longer (`wait`) or try again later; `flotilla election get` tells who does",
+		What: "another candidate is the leader", Advice: "nothing was changed; wait longer (`wait`) or try again later; `flotilla election get` shows the leader",
 	})
 	// ErrDiffers refuses what goes with another kind of lock than the name stands for now.
 	ErrDiffers = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What:   "the name is that of another kind of lock as long as somebody holds it",
-		Advice: "nothing was changed; take another name, or ask for the kind and the number of permits that the error's metadata tells",
+		What:   "the name is in use by another kind of lock",
+		Advice: "nothing was changed; use another name, or the kind and number of permits in the error's metadata",
 	})
 	// ErrOfLeader refuses to give back as a lock what is a leadership, or a candidacy.
 	ErrOfLeader = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "the fencing token is one of an election, and not of a lock", Advice: "nothing was changed; a leadership is given up by resigning",
+		What: "the fencing token belongs to an election, not a lock", Advice: "nothing was changed; resign instead",
 		Facts: refusal.Facts{"kind": "election"},
 	})
 	// ErrOfLock refuses to resign from what is a lock.
 	ErrOfLock = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "the fencing token is one of a lock, and not of an election", Advice: "nothing was changed; a lock is given back by releasing it",
+		What: "the fencing token belongs to a lock, not an election", Advice: "nothing was changed; release the lock instead",
 		Facts: refusal.Facts{"kind": "lock"},
 	})
 	// ErrNoClaim says that a fencing token neither holds a lock nor waits for it.
 	ErrNoClaim = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_FENCING_TOKEN_STALE, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What:   "the fencing token neither holds the lock nor waits for it: its lease has ended, it was released, or it was never given out for this name",
-		Advice: "stop acting as the holder, and take the lock anew if it is still needed",
+		What:   "the fencing token neither holds the lock nor waits for it: its lease has ended, it was released, or it was never issued for this name",
+		Advice: "stop acting as the holder, and acquire the lock again if it is still needed",
 	})
 )
 

@@ -46,7 +46,7 @@ type backlog struct {
 func (l *backlog) load(rows Rows, nowMS uint64) error {
 	err := eachRow(rows, TablePurges, shardRows, nil, nil, func(key, _ []byte) error {
 		if len(key) != 8 {
-			return errors.New("a row of purges is malformed")
+			return errors.New("a purge row is malformed")
 		}
 		l.addPurge(tenancy.NamespaceID(binary.BigEndian.Uint64(key)), nowMS)
 		return nil
@@ -77,7 +77,7 @@ func (l *backlog) addAge(a age) {
 func (l *backlog) findOldest(rows Rows) (value []byte, err error) {
 	key, value, ok, err := firstRowFrom(rows, TableAges, l.oldest.key())
 	if err != nil {
-		return nil, fmt.Errorf("find the oldest row of ages: %w", err)
+		return nil, fmt.Errorf("find the oldest age row: %w", err)
 	}
 	if l.oldest = noAge(); ok {
 		l.oldest, err = decodeAge(key)
@@ -96,7 +96,7 @@ func noAge() age { return age{noBucket, math.MaxUint64} }
 
 func (a age) key() []byte { return AppendAgeKey(make([]byte, 0, 16), a.bucket, a.id) }
 
-var errMalformedAge = errors.New("a row of ages is malformed")
+var errMalformedAge = errors.New("an age row is malformed")
 
 func decodeAge(key []byte) (age, error) {
 	if len(key) != 16 {

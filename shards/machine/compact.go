@@ -151,7 +151,7 @@ func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Messa
 			return nil, errMalformedAge
 		}
 		if err := b.DeleteRow(TableAges, shardRows, oldest.key()); err != nil {
-			return nil, fmt.Errorf("drop a row of ages: %w", err)
+			return nil, fmt.Errorf("drop an age row: %w", err)
 		}
 		if err := m.compactTo(b, oldest.id, oldest.bucket, mvcc.Revision(revision), row); err != nil {
 			return nil, err

@@ -172,7 +172,7 @@ func (m *Machine) dropAge(b Batch, ns tenancy.NamespaceID, bucket uint64) (next 
 	next, found = max(binary.BigEndian.Uint64(first[0]), bucket+1), bytes.Equal(first[0], own)
 	if found {
 		if err := b.DeleteRow(TableAges, shardRows, own); err != nil {
-			return 0, false, fmt.Errorf("drop a row of ages: %w", err)
+			return 0, false, fmt.Errorf("drop an age row: %w", err)
 		}
 	}
 	return next, found, nil

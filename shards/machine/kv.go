@@ -101,7 +101,7 @@ func mutate[R mutation, A proto.Message](
 
 // errNotKept refuses what is to be answered only if it was applied before. Its callers are told why
 // that is.
-var errNotKept = &mvcc.InvalidError{Field: "request_id", Message: "is of no request that was applied"}
+var errNotKept = &mvcc.InvalidError{Field: "request_id", Message: "does not belong to an applied request"}
 
 // changed notes what follows from a change of a namespace's counters. historySeconds is for how
 // long its revisions stay readable from now on.

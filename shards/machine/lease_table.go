@@ -86,7 +86,7 @@ func (t *leaseTable) load(rows Rows, clock func(tenancy.NamespaceID) (ahead int6
 }
 
 // errLeasesRest has load go on with the next namespace, so that a start does not read the leases of all that sleep.
-var errLeasesRest = errors.New("the leases of a namespace rest")
+var errLeasesRest = errors.New("the namespace's leases are paused")
 
 // find returns a lease, nil if there is none. It is valid until the next add;
 // its deadline may only be moved forward.

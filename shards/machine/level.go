@@ -154,7 +154,7 @@ func LevelOf(command []byte) uint32 {
 func (m *Machine) raiseLevel(rows Rows, req *internalv1.RaiseLevel) (proto.Message, error) {
 	level := req.GetLevel()
 	if level > Level {
-		return nil, fmt.Errorf("%w: the shard comes to feature level %d, this version knows %d: a newer version wrote it", ErrBadEntry, level, Level)
+		return nil, fmt.Errorf("%w: the shard is raised to feature level %d, this version knows %d: a newer version wrote it", ErrBadEntry, level, Level)
 	}
 	if before := m.shard.GetLevel(); before > 0 && before < LevelRowHashes && level >= LevelRowHashes {
 		if err := m.findTimers(rows); err != nil { // see dropNamespaceSlice

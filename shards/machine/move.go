@@ -126,7 +126,7 @@ func (m *Machine) moveNamespace(b Batch, c *internalv1.Command, req *internalv1.
 
 // notNow refuses a step that another one has to come before.
 func notNow(why string) error {
-	return &mvcc.InvalidError{Field: "step", Message: "cannot be taken now: " + why}
+	return &mvcc.InvalidError{Field: "step", Message: "cannot run now: " + why}
 }
 
 // moveStep is one step of a move.
@@ -165,7 +165,7 @@ func (s *moveStep) leave() error {
 	case s.ns.move.GetStage() == stageLeft && s.epoch == s.ns.epoch:
 		return nil
 	case !s.ns.isFollowed():
-		return notNow("the namespace is not followed")
+		return notNow("the namespace's changes are not being tracked")
 	}
 	// The other shard may not have accounted for as long as this one.
 	if err := s.m.accountUntilNow(s.m.noting(s.b), s.ns, s.ns.state.LiveBytes); err != nil {
@@ -231,7 +231,7 @@ func (s *moveStep) open() error {
 	case s.ns.drop == nil && (s.ns.epoch != 0 || s.ns.move != nil):
 		return notNow("the shard has the namespace already")
 	case s.ns.drop != nil && !s.ns.drop.GetDone():
-		return notNow("what the shard had of the namespace is not removed yet")
+		return notNow("the shard has not yet removed its old copy of the namespace")
 	case s.ns.drop != nil && s.epoch == s.ns.epoch:
 		return &WrongEpochError{Epoch: s.ns.epoch}
 	case s.ns.drop != nil:
@@ -252,7 +252,7 @@ func (s *moveStep) arrive() error {
 		s.response.Arrived = true
 		return nil
 	case s.ns.move.GetStage() != stageComing || s.epoch != s.ns.epoch:
-		return notNow("the namespace is not coming")
+		return notNow("the namespace is not moving to this shard")
 	case !bytes.Equal(s.req.GetFrom(), s.ns.move.GetPlace()): // somebody else has brought other parts
 		s.response.To = s.ns.move.GetPlace()
 		return nil
@@ -319,7 +319,7 @@ func (s *moveStep) takeRows(table Table, most int) (keys [][]byte, err error) {
 	}
 	for _, key := range keys {
 		if err := s.b.DeleteRow(table, s.ns.id, key); err != nil {
-			return nil, fmt.Errorf("remove what a move has left: %w", err)
+			return nil, fmt.Errorf("clean up after a move: %w", err)
 		}
 	}
 	return keys, nil

@@ -37,7 +37,7 @@ var exportedTables = []Table{
 // historyTables is the first table after those with the history of keys.
 const historyTables = TableLeaseKeys
 
-var errBadChange = errors.New("a change that was noted cannot be read")
+var errBadChange = errors.New("a tracked change cannot be read")
 
 // exportedRowsMax is how many rows one export looks at, at most.
 const exportedRowsMax = 20_000
@@ -60,7 +60,7 @@ func Export(from Stored, id tenancy.NamespaceID, req *internalv1.ExportNamespace
 		response: &internalv1.ExportNamespaceResponse{Keys: state.GetKeys()},
 	}
 	if err := proto.Unmarshal(req.GetFrom(), &e.place); err != nil {
-		return nil, &mvcc.InvalidError{Field: "from", Message: "is none that an export has told"}
+		return nil, &mvcc.InvalidError{Field: "from", Message: "is not a position that an export returned"}
 	}
 	if len(req.GetFrom()) == 0 {
 		e.place.Table, e.place.Revision = uint32(exportedTables[0]), state.GetRevision()+1
@@ -84,7 +84,7 @@ func Export(from Stored, id tenancy.NamespaceID, req *internalv1.ExportNamespace
 	e.response.More, e.response.KeysDone, e.response.Copied = e.full(), e.place.GetKeys(), e.place.GetTable() == 0
 	var err error
 	if e.response.To, err = (proto.MarshalOptions{Deterministic: true}).Marshal(&e.place); err != nil {
-		return nil, fmt.Errorf("encode how far an export has come: %w", err)
+		return nil, fmt.Errorf("encode the export position: %w", err)
 	}
 	return e.response, nil
 }
@@ -349,7 +349,7 @@ func (e *export) answers() error {
 			err = proto.Unmarshal(value, &row)
 		}
 		if err != nil {
-			return errJoinClose(it, fmt.Errorf("export kept answers: %w", err))
+			return errJoinClose(it, fmt.Errorf("export stored responses: %w", err))
 		}
 		e.rows--
 		e.place.Entry = entry + 1

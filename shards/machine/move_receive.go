@@ -13,12 +13,12 @@ import (
 func checkRows(req *internalv1.MoveNamespace) error {
 	for _, row := range req.GetRows() {
 		if !isMoved(row) {
-			return &mvcc.InvalidError{Field: "rows", Message: fmt.Sprintf("has one of table %d that no shard has exported", row.GetTable())}
+			return &mvcc.InvalidError{Field: "rows", Message: fmt.Sprintf("contains an invalid row of table %d", row.GetTable())}
 		}
 	}
 	for _, answer := range req.GetAnswers() {
 		if len(answer.GetDigest()) != len(requestDigest{}) {
-			return &mvcc.InvalidError{Field: "answers", Message: "has one that no shard has exported"}
+			return &mvcc.InvalidError{Field: "answers", Message: "contains an invalid stored response"}
 		}
 	}
 	return nil
@@ -49,7 +49,7 @@ const bucketBytes = 8
 func (s *moveStep) take() error {
 	for _, row := range s.req.GetRows() {
 		if err := s.takeRow(row); err != nil {
-			return fmt.Errorf("take a row of a namespace that moves: %w", err)
+			return fmt.Errorf("import a row of a moving namespace: %w", err)
 		}
 	}
 	for _, answer := range s.req.GetAnswers() {

@@ -71,7 +71,7 @@ func Rested(made, now time.Time) uint64 {
 }
 
 func notOfBackup(field, what string) error {
-	return &mvcc.InvalidError{Field: field, Message: fmt.Sprintf("has %s that no backup has", what)}
+	return &mvcc.InvalidError{Field: field, Message: fmt.Sprintf("contains %s that is not valid in a backup", what)}
 }
 
 // RestoredState makes of the counters of a backup, which was made at a moment, those that the namespace of a number goes on
@@ -107,7 +107,7 @@ func RestoredState(id tenancy.NamespaceID, backup, base *internalv1.NamespaceSta
 func ArrivedState(left *internalv1.NamespaceState, now time.Time) (*internalv1.NamespaceState, error) {
 	if left.GetMove().GetStage() != stageLeft || left.GetRevision() == 0 || left.GetRevision() > math.MaxInt64 ||
 		left.GetPurgedRevision() > left.GetCompactRevision() || left.GetCompactRevision() > left.GetRevision() {
-		return nil, &mvcc.InvalidError{Field: "state", Message: "is not that of a namespace that has left its cluster"}
+		return nil, &mvcc.InvalidError{Field: "state", Message: "does not belong to a namespace that has left its cluster"}
 	}
 	state := proto.CloneOf(left)
 	if state.GetAsleep() { // it arrives awake, and so with whole TTLs, as from a backup

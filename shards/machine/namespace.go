@@ -29,7 +29,7 @@ type WrongEpochError struct {
 }
 
 func (e *WrongEpochError) Error() string {
-	return fmt.Sprintf("the namespace is at epoch %d here: the route is old", e.Epoch)
+	return fmt.Sprintf("the namespace is at epoch %d here: the route is stale", e.Epoch)
 }
 
 // Refusal marks the error as a refusal.

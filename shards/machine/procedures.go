@@ -56,7 +56,7 @@ func CheckCall(call *internalv1.Call, reads bool) error {
 	if err := procedures.Check(call, reads); err != nil && !errors.Is(err, procedure.ErrUnknown) {
 		return err
 	} else if err != nil {
-		return &mvcc.InvalidError{Field: "call", Message: "is none that this version knows"}
+		return &mvcc.InvalidError{Field: "call", Message: "is not supported by this server version"}
 	}
 	return nil
 }

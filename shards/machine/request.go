@@ -52,7 +52,7 @@ type AlreadyAppliedError struct {
 }
 
 func (e *AlreadyAppliedError) Error() string {
-	return fmt.Sprintf("a write with this request id was applied at revision %d", e.Revision)
+	return fmt.Sprintf("a write with this request ID was applied at revision %d", e.Revision)
 }
 
 // Refusal marks the error as a refusal: the retry changed nothing.
@@ -71,7 +71,7 @@ func (e *AlreadyAppliedError) Told() refusal.Error {
 type RequestIDReusedError struct{}
 
 func (*RequestIDReusedError) Error() string {
-	return "the request id was used before, for another request or by a caller with other permissions"
+	return "the request ID was already used for a different request, or by a caller with different permissions"
 }
 
 // Refusal marks the error as a refusal.
@@ -81,7 +81,7 @@ func (*RequestIDReusedError) Refusal() {}
 func (*RequestIDReusedError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED, Code: codes.FailedPrecondition, HTTPStatus: 422,
-		Advice: "nothing was applied; take an id of its own for each write, and send it again only with the same one",
+		Advice: "nothing was applied; use a unique ID for each write, and reuse it only for retries",
 	}
 }
 
@@ -116,7 +116,7 @@ func decodeAnswer(a *internalv1.RequestAnswer, kind requestKind) (proto.Message,
 		response = &internalv1.CallAnswer{}
 	}
 	if err := proto.Unmarshal(a.GetResponse(), response); err != nil {
-		return nil, fmt.Errorf("decode a kept answer: %w", err)
+		return nil, fmt.Errorf("decode a stored response: %w", err)
 	}
 	return response, nil
 }

@@ -228,7 +228,7 @@ func TestWhatANodeFillsInIsNotCompared(t *testing.T) {
 	}
 	s := newShard(t)
 	results := s.entry(0, late(filled("this", "0")), filled("this", "1"), filled("this", "2"), filled("that", "1"), late(filled("this", "3")))
-	require.ErrorContains(t, results[0].Err, "no request that was applied")
+	require.ErrorContains(t, results[0].Err, "does not belong to an applied request")
 	require.True(t, mvcc.IsRefusal(results[0].Err))
 	require.NoError(t, results[1].Err)
 	require.ErrorAs(t, results[3].Err, new(*machine.RequestIDReusedError))

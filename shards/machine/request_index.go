@@ -72,7 +72,7 @@ func (r *requestIndex) find(rows Rows, asked *asked) (proto.Message, error) {
 	}
 	var row internalv1.RequestAnswers
 	if err := proto.Unmarshal(value, &row); err != nil {
-		return nil, fmt.Errorf("decode a kept answer: %w", err)
+		return nil, fmt.Errorf("decode a stored response: %w", err)
 	}
 	for _, group := range groupsOf(&row) {
 		for _, a := range group.GetAnswers() {
@@ -81,7 +81,7 @@ func (r *requestIndex) find(rows Rows, asked *asked) (proto.Message, error) {
 			}
 		}
 	}
-	return nil, fmt.Errorf("the kept answers of entry %d lack one", entry)
+	return nil, fmt.Errorf("a stored response of entry %d is missing", entry)
 }
 
 // applied reports whether the answer to a request is kept.
@@ -128,7 +128,7 @@ func (r *requestIndex) endEntry(b Batch, namespaces *namespaceCache, index uint6
 	}
 	var err error
 	if r.row, err = (proto.MarshalOptions{Deterministic: true}).MarshalAppend(r.row[:0], row); err != nil {
-		return fmt.Errorf("encode kept answers: %w", err)
+		return fmt.Errorf("encode stored responses: %w", err)
 	}
 	if err := writeAnswers(b, index, r.row); err != nil {
 		return err

@@ -27,24 +27,24 @@ func answersKey(entry uint64) []byte {
 func readAnswers(rows Rows, entry uint64) ([]byte, error) {
 	row, ok, err := rows.Row(TableRequests, shardRows, answersKey(entry))
 	if err != nil {
-		return nil, fmt.Errorf("read kept answers: %w", err)
+		return nil, fmt.Errorf("read stored responses: %w", err)
 	}
 	if !ok {
-		return nil, fmt.Errorf("the kept answers of entry %d are gone", entry)
+		return nil, fmt.Errorf("the stored responses of entry %d are missing", entry)
 	}
 	return row, nil
 }
 
 func writeAnswers(b Batch, entry uint64, row []byte) error {
 	if err := b.SetRow(TableRequests, shardRows, answersKey(entry), row); err != nil {
-		return fmt.Errorf("keep answers: %w", err)
+		return fmt.Errorf("store responses: %w", err)
 	}
 	return nil
 }
 
 func dropAnswers(b Batch, entry uint64) error {
 	if err := b.DeleteRow(TableRequests, shardRows, answersKey(entry)); err != nil {
-		return fmt.Errorf("forget answers: %w", err)
+		return fmt.Errorf("delete stored responses: %w", err)
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func cutAnswers(dst, row []byte, firstOf func(tenancy.NamespaceID) (first uint64
 		}
 		group, n := protowire.ConsumeBytes(value)
 		if n < 0 {
-			return nil, fmt.Errorf("decode kept answers: %w", protowire.ParseError(n))
+			return nil, fmt.Errorf("decode stored responses: %w", protowire.ParseError(n))
 		}
 		if dst, err = cutGroup(dst, field, group, firstOf); err != nil {
 			return nil, err
@@ -131,11 +131,11 @@ func cutGroup(dst, field, group []byte, firstOf func(tenancy.NamespaceID) (uint6
 func nextField(message []byte) (number protowire.Number, field, value []byte, err error) {
 	number, kind, tag := protowire.ConsumeTag(message)
 	if tag < 0 {
-		return 0, nil, nil, fmt.Errorf("decode kept answers: %w", protowire.ParseError(tag))
+		return 0, nil, nil, fmt.Errorf("decode stored responses: %w", protowire.ParseError(tag))
 	}
 	n := protowire.ConsumeFieldValue(number, kind, message[tag:])
 	if n < 0 {
-		return 0, nil, nil, fmt.Errorf("decode kept answers: %w", protowire.ParseError(n))
+		return 0, nil, nil, fmt.Errorf("decode stored responses: %w", protowire.ParseError(n))
 	}
 	return number, message[:tag+n], message[tag : tag+n], nil
 }
@@ -147,7 +147,7 @@ func (r *requestIndex) load(rows Rows) error {
 		entry := binary.BigEndian.Uint64(key)
 		var row internalv1.RequestAnswers
 		if err := proto.Unmarshal(value, &row); err != nil {
-			return fmt.Errorf("decode kept answers: %w", err)
+			return fmt.Errorf("decode stored responses: %w", err)
 		}
 		for _, group := range row.GetNamespaces() {
 			if err := loadForgotten(rows, forgotten, tenancy.NamespaceID(group.GetNamespaceId())); err != nil {

@@ -27,7 +27,7 @@ const (
 // ExportSmall answers with all rows of the first of some namespaces, as Export does for a backup.
 func ExportSmall(from Stored, req *internalv1.ExportSmall) (*internalv1.ExportSmallResponse, error) {
 	if len(req.GetEpochs()) != len(req.GetNamespaceIds()) {
-		return nil, &mvcc.InvalidError{Field: "epochs", Message: "takes one for each namespace"}
+		return nil, &mvcc.InvalidError{Field: "epochs", Message: "must have one entry per namespace"}
 	}
 	s := smallExport{from: from, asked: req.GetNamespaceIds()}
 	response := &internalv1.ExportSmallResponse{}
@@ -144,7 +144,7 @@ func (s *smallExport) addAges(e *export) error {
 		key := AppendAgeKey(nil, bucket, e.id)
 		value, ok, err := s.from.Row(TableAges, shardRows, key)
 		if err != nil {
-			return fmt.Errorf("export a row of ages: %w", err)
+			return fmt.Errorf("export an age row: %w", err)
 		}
 		if e.rows--; !ok {
 			continue

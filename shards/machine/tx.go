@@ -135,7 +135,7 @@ func (s *scope) hang(h hanging) (err error) {
 		err = s.batch.SetRow(TableLeaseHeld, s.id, key, nil)
 	}
 	if err != nil {
-		return fmt.Errorf("store what hangs on a lease: %w", err)
+		return fmt.Errorf("store a lease attachment: %w", err)
 	}
 	if held == nil { // it is being ended
 		return nil

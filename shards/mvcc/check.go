@@ -60,7 +60,7 @@ func CheckDelete(req *flotillav1.DeleteRequest, lim Limits) error {
 		return checkPreconditionForm(req.GetPrecondition())
 	case *flotillav1.DeleteRequest_Range:
 		if req.GetPrecondition() != nil {
-			return &InvalidError{Field: "precondition", Message: "is only for the deletion of one key"}
+			return &InvalidError{Field: "precondition", Message: "applies only when deleting a single key"}
 		}
 		return InField("range", checkKeyRange(target.Range, lim))
 	}
@@ -106,14 +106,14 @@ func checkPreconditionForm(p *flotillav1.Precondition) error {
 	absent := p.GetMustNotExist() || p != nil && p.ModRevision != nil && p.GetModRevision() == 0
 	present := p.GetMustExist() || p.GetModRevision() > 0
 	if absent && present {
-		return &InvalidError{Field: "precondition", Message: "asks that the key exists and that it does not"}
+		return &InvalidError{Field: "precondition", Message: "cannot require both that the key exists and that it does not"}
 	}
 	return nil
 }
 
 func checkEnum(field string, names map[int32]string, value int32) error {
 	if _, ok := names[value]; !ok {
-		return &InvalidError{Field: field, Message: fmt.Sprintf("has no meaning for %d", value)}
+		return &InvalidError{Field: field, Message: fmt.Sprintf("has the unknown value %d", value)}
 	}
 	return nil
 }

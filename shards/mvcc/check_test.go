@@ -38,7 +38,7 @@ func TestChecks(t *testing.T) {
 		"range, backwards":   {req: &flotillav1.RangeRequest{Keys: &flotillav1.KeyRange{Start: b("b"), End: b("a")}}, want: invalid("keys.end", "must not be less than start")},
 		"range, unknown order": {
 			req:  &flotillav1.RangeRequest{SortTarget: 99},
-			want: invalid("sort_target", "has no meaning for 99"),
+			want: invalid("sort_target", "has the unknown value 99"),
 		},
 
 		"put":                    {req: &flotillav1.PutRequest{Key: b("k"), Value: b("abc"), RequestId: longID[1:]}},
@@ -48,7 +48,7 @@ func TestChecks(t *testing.T) {
 		"put, lease to ignore":   {req: &flotillav1.PutRequest{Key: b("k"), Lease: 7, IgnoreLease: true}, want: invalid("lease", "must be 0 with ignore_lease")},
 		"put, no key":            {req: &flotillav1.PutRequest{}, want: invalid("key", "must not be empty")},
 		"put, can be held to":    {req: &flotillav1.PutRequest{Key: b("k"), Precondition: &flotillav1.Precondition{MustNotExist: true, ModRevision: proto.Uint64(0)}}},
-		"put, cannot be held to": {req: &flotillav1.PutRequest{Key: b("k"), Precondition: &flotillav1.Precondition{MustExist: true, ModRevision: proto.Uint64(0)}}, want: invalid("precondition", "asks that the key exists and that it does not")},
+		"put, cannot be held to": {req: &flotillav1.PutRequest{Key: b("k"), Precondition: &flotillav1.Precondition{MustExist: true, ModRevision: proto.Uint64(0)}}, want: invalid("precondition", "cannot require both that the key exists and that it does not")},
 
 		"delete":                 {req: deleteKey("k")},
 		"delete, range":          {req: deleteRange(&flotillav1.KeyRange{})},
@@ -56,8 +56,8 @@ func TestChecks(t *testing.T) {
 		"delete, no key":         {req: deleteKey(""), want: invalid("key", "must not be empty")},
 		"delete, long id":        {req: &flotillav1.DeleteRequest{RequestId: longID}, want: tooLarge("request_id_bytes_max", 65, 64)},
 		"delete, backwards":      {req: deleteRange(&flotillav1.KeyRange{Start: b("b"), End: b("a")}), want: invalid("range.end", "must not be less than start")},
-		"delete, conditional":    {req: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Range{}, Precondition: &flotillav1.Precondition{}}, want: invalid("precondition", "is only for the deletion of one key")},
-		"delete, cannot be held": {req: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: b("k")}, Precondition: &flotillav1.Precondition{MustExist: true, MustNotExist: true}}, want: invalid("precondition", "asks that the key exists and that it does not")},
+		"delete, conditional":    {req: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Range{}, Precondition: &flotillav1.Precondition{}}, want: invalid("precondition", "applies only when deleting a single key")},
+		"delete, cannot be held": {req: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: b("k")}, Precondition: &flotillav1.Precondition{MustExist: true, MustNotExist: true}}, want: invalid("precondition", "cannot require both that the key exists and that it does not")},
 
 		"compact":              {req: &flotillav1.CompactRequest{Revision: 1}},
 		"compact, no revision": {req: &flotillav1.CompactRequest{}, want: invalid("revision", "must be set")},
@@ -79,7 +79,7 @@ func TestChecks(t *testing.T) {
 			want: tooLarge("txn_operations_max", 3, 2),
 		},
 		"txn, bad get":        {req: &flotillav1.TxnRequest{Success: operations(&flotillav1.GetRequest{})}, want: invalid("success[0].get.key", "must not be empty")},
-		"txn, bad range":      {req: &flotillav1.TxnRequest{Failure: operations(putOf("a"), &flotillav1.RangeRequest{SortTarget: 9})}, want: invalid("failure[1].range.sort_target", "has no meaning for 9")},
+		"txn, bad range":      {req: &flotillav1.TxnRequest{Failure: operations(putOf("a"), &flotillav1.RangeRequest{SortTarget: 9})}, want: invalid("failure[1].range.sort_target", "has the unknown value 9")},
 		"txn, bad put":        {req: &flotillav1.TxnRequest{Success: operations(&flotillav1.TxnRequest{Success: operations(putOf(""))})}, want: invalid("success[0].txn.success[0].put.key", "must not be empty")},
 		"txn, bad delete":     {req: &flotillav1.TxnRequest{Success: operations(&flotillav1.DeleteRequest{})}, want: invalid("success[0].delete.target", "one of key and range must be set")},
 		"txn, nothing":        {req: &flotillav1.TxnRequest{Success: []*flotillav1.TxnOperation{nil}}, want: invalid("success[0].operation", "one must be set")},
@@ -97,7 +97,7 @@ func TestChecks(t *testing.T) {
 		}},
 		"txn, puts over them": {req: &flotillav1.TxnRequest{Failure: operations(putOf("key-5"))}, want: tooLarge("key_bytes_max", 5, 4)},
 		"compare, backwards":  {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Range{Range: &flotillav1.KeyRange{Start: b("b"), End: b("a")}}}}}, want: invalid("compare[0].range.end", "must not be less than start")},
-		"compare, unknown":    {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Range{}, Target: &flotillav1.Compare_Lease{}, Relation: 9}}}, want: invalid("compare[0].relation", "has no meaning for 9")},
+		"compare, unknown":    {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Range{}, Target: &flotillav1.Compare_Lease{}, Relation: 9}}}, want: invalid("compare[0].relation", "has the unknown value 9")},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -13,7 +13,7 @@ func CheckWatch(req *flotillav1.WatchCreate, lim Limits) error {
 			return InField("range", err)
 		}
 		if _, _, empty := Bounds(target.Range); empty {
-			return &InvalidError{Field: "range", Message: "holds no key: it ends before it starts"}
+			return &InvalidError{Field: "range", Message: "is empty: it ends before it starts"}
 		}
 		return nil
 	}

@@ -30,17 +30,17 @@ var (
 	// ErrKeyNotFound says that a key that had to exist does not.
 	ErrKeyNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_KEY_NOT_FOUND, Code: codes.NotFound,
-		What: "the key does not exist", Advice: "check the key, and that the namespace is the right one",
+		What: "the key does not exist", Advice: "check the key and the namespace",
 	})
 	// ErrKeyExists says that a key that had not to exist does.
 	ErrKeyExists = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_KEY_EXISTS, Code: codes.AlreadyExists, HTTPStatus: 412,
-		What: "the key exists", Advice: "read the key and decide anew",
+		What: "the key exists", Advice: "read the key before you retry",
 	})
 	// ErrNotANumber says that nothing can be added to what a key has.
 	ErrNotANumber = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_A_NUMBER, Code: codes.FailedPrecondition,
-		What: "the key's value is not a decimal number of 64 bits", Advice: "check the key, or write a number to it first",
+		What: "the key's value is not a 64-bit decimal integer", Advice: "check the key, or write a number to it first",
 	})
 	// ErrNumberOverflow says that a sum does not fit into 64 bits.
 	ErrNumberOverflow = refusal.ByState(refusal.Error{
@@ -55,13 +55,13 @@ var (
 	// ErrLeaseExists says that a lease had to be new and is not.
 	ErrLeaseExists = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LEASE_EXISTS, Code: codes.AlreadyExists,
-		What: "a lease of this id exists", Advice: "take another id, or let the server choose one",
+		What: "a lease with this ID already exists", Advice: "use another ID, or let the server choose one",
 	})
 	// ErrFencingTokenStale says that the lock or leadership is not held under the
 	// fencing token: not any more, not yet, or never.
 	ErrFencingTokenStale = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_FENCING_TOKEN_STALE, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What: "nobody holds the lock under the fencing token", Advice: "stop acting as the holder",
+		What: "the fencing token does not hold the lock", Advice: "stop acting as the holder",
 	})
 )
 
@@ -85,7 +85,7 @@ func (*RevisionMismatchError) Refusal() {}
 func (e *RevisionMismatchError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
-		Advice: "read the key again and decide anew", Facts: refusal.Facts{"mod_revision": e.Actual},
+		Advice: "read the key again before you retry", Facts: refusal.Facts{"mod_revision": e.Actual},
 	}
 }
 
@@ -127,7 +127,7 @@ func (*FutureRevisionError) Refusal() {}
 func (e *FutureRevisionError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_IN_FUTURE, Code: codes.OutOfRange,
-		Advice: "take revisions from the answers of this namespace", Facts: refusal.Facts{"revision": e.Revision},
+		Advice: "use a revision that this namespace returned", Facts: refusal.Facts{"revision": e.Revision},
 	}
 }
 

@@ -18,7 +18,7 @@ func ReadTxn(r Reader, st *State, interrupted func() error, req *flotillav1.TxnR
 // readOnly is a Reader in the place of a Writer that nobody writes to.
 type readOnly struct{ Reader }
 
-var errReadOnly = errors.New("a transaction that only reads has written")
+var errReadOnly = errors.New("a read-only transaction attempted a write")
 
 // Head implements Writer.
 func (r readOnly) Head(key []byte) (Head, error) {

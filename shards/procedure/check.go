@@ -47,7 +47,7 @@ type paged interface {
 // CheckPage refuses to list too much at once, and by names that none can have.
 func CheckPage(req paged, most uint32, nameBytesMax int) error {
 	if req.GetLimit() > most {
-		return mvcc.Invalid("limit", "must be 1 to %d, or 0 for that", most)
+		return mvcc.Invalid("limit", "must be 1 to %d, or 0 for the maximum", most)
 	}
 	return CheckPrefix(req, nameBytesMax)
 }
@@ -57,7 +57,7 @@ func CheckPrefix(req paged, nameBytesMax int) error {
 	if max(len(req.GetPrefix()), len(req.GetAfter())) <= nameBytesMax {
 		return nil
 	}
-	return mvcc.Invalid("prefix", "and after must have %d bytes at most", nameBytesMax)
+	return mvcc.Invalid("prefix", "prefix and after must be at most %d bytes", nameBytesMax)
 }
 
 // waitMax is the longest that a caller may wait with one request.
@@ -68,7 +68,7 @@ func CheckWait(req interface{ GetWait() *durationpb.Duration }) error {
 	if Within(req.GetWait(), 0, waitMax) {
 		return nil
 	}
-	return mvcc.Invalid("wait", "must be 0 s to %.0f s: ask again to wait longer", waitMax.Seconds())
+	return mvcc.Invalid("wait", "must be 0 s to %.0f s: repeat the request to wait longer", waitMax.Seconds())
 }
 
 // CheckDuration refuses a time that is not within its bounds.

@@ -538,7 +538,7 @@ func encode(answer proto.Message, err error) (*internalv1.CallAnswer, error) {
 	}
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(answer)
 	if err != nil {
-		return nil, fmt.Errorf("encode an answer: %w", err)
+		return nil, fmt.Errorf("encode a response: %w", err)
 	}
 	return &internalv1.CallAnswer{Answer: encoded}, nil
 }

@@ -46,11 +46,11 @@ func checkName(field, name string) error {
 }
 
 func checkNameLength(name string) error {
-	return procedure.CheckSize("queue_name_bytes_max", len(name), nameBytesMax, "take a shorter name")
+	return procedure.CheckSize("queue_name_bytes_max", len(name), nameBytesMax, "use a shorter name")
 }
 
 func checkCount(field string, count int) error {
-	return cmp.Or(procedure.Require(count > 0, field, "must have at least one"), checkBatch(count))
+	return cmp.Or(procedure.Require(count > 0, field, "must not be empty"), checkBatch(count))
 }
 
 func checkBatch(count int) error {
@@ -134,7 +134,7 @@ func checkUnique(m *flotillav1.NewMessage) error {
 func checkReceive(req *flotillav1.ReceiveMessagesRequest) error {
 	return cmp.Or(
 		checkNamed(req),
-		procedure.CheckSize("receive_messages_max", int(req.GetLimit()), receiveMax, "ask again for more"),
+		procedure.CheckSize("receive_messages_max", int(req.GetLimit()), receiveMax, "repeat the request to receive more"),
 		procedure.CheckDuration("wait", req.GetWait(), 0, receiveWaitMax),
 		procedure.CheckDuration("visibility", req.GetVisibility(), 0, visibilityMax),
 		procedure.Require(req.GetLease() >= 0, "lease", "must be the id of a lease, or 0 for none"),
@@ -163,8 +163,8 @@ func checkNack(req *flotillav1.NackMessagesRequest) error {
 func checkReasons(req *flotillav1.NackMessagesRequest) error {
 	dies := req.GetDeadLetter()
 	return cmp.Or(
-		procedure.CheckSize("message_reason_bytes_max", len(req.GetReason()), reasonBytesMax, "say it shorter"),
-		procedure.Require(!dies || !req.GetUntried(), "dead_letter", "and untried do not go together: leave one out"),
+		procedure.CheckSize("message_reason_bytes_max", len(req.GetReason()), reasonBytesMax, "use a shorter reason"),
+		procedure.Require(!dies || !req.GetUntried(), "dead_letter", "cannot be combined with untried"),
 		procedure.Require(!dies || ms(req.GetDelay()) == 0, "dead_letter", "and a delay do not go together: leave one out"),
 	)
 }
@@ -180,8 +180,8 @@ func checkNotes(notes map[string]string) error {
 		bytes += len(name) + len(value)
 	}
 	return cmp.Or(
-		procedure.CheckSize("queue_notes_max", len(notes), notesMax, "keep the others under keys"),
-		procedure.CheckSize("queue_notes_bytes_max", bytes, notesBytesMax, "keep the long ones under keys"),
+		procedure.CheckSize("queue_notes_max", len(notes), notesMax, "store the other notes under keys"),
+		procedure.CheckSize("queue_notes_bytes_max", bytes, notesBytesMax, "store long notes under keys"),
 	)
 }
 
@@ -195,7 +195,7 @@ func checkPeek(req *flotillav1.PeekMessagesRequest) error {
 
 func checkList(req *flotillav1.ListQueuesRequest) error {
 	return cmp.Or(
-		procedure.CheckSize("list_queues_max", int(req.GetLimit()), listMax, "ask for one page after the other (`after`)"),
+		procedure.CheckSize("list_queues_max", int(req.GetLimit()), listMax, "paginate with `after`"),
 		checkNameLength(req.GetAfter()),
 		procedure.CheckSize("queue_name_bytes_max", len(req.GetPrefix()), nameBytesMax, "take a shorter one"),
 	)
@@ -214,7 +214,7 @@ func checkNumbered[R interface {
 	named
 	GetId() uint64
 }](req R) error {
-	return cmp.Or(checkNamed(req), procedure.Require(req.GetId() != 0, "id", "must be the number of a message"))
+	return cmp.Or(checkNamed(req), procedure.Require(req.GetId() != 0, "id", "must be a message ID"))
 }
 
 func checkReschedule(req *flotillav1.RescheduleMessageRequest) error {

@@ -66,7 +66,7 @@ func resume(tx procedure.Tx, req *flotillav1.ResumeGroupRequest) (*flotillav1.Re
 		return &flotillav1.ResumeGroupResponse{}, nil
 	}
 	if req.GetSkip() && q.GetSettings().GetDeadLetterQueue() == "" {
-		return nil, &mvcc.InvalidError{Field: "skip", Message: "takes a dead_letter_queue in the settings of the queue: the message goes there"}
+		return nil, &mvcc.InvalidError{Field: "skip", Message: "requires the queue to have a dead_letter_queue, which receives the skipped message"}
 	}
 	l.Stopped = false
 	q.Stopped--
@@ -126,7 +126,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 		bytes += proto.Size(m)
 	}
 	if response.GetMoved() == 0 && left > 0 {
-		return nil, &mvcc.InvalidError{Field: "to", Message: "must be set: there are messages that come from no other queue"}
+		return nil, &mvcc.InvalidError{Field: "to", Message: "must be set, because some messages have no source queue"}
 	}
 	response.More = len(dead.GetRings()) > 0
 	s.save()

@@ -182,13 +182,13 @@ func TestLimitsWaitForTheirLevel(t *testing.T) {
 func TestWrongLimitsAreRefused(t *testing.T) {
 	t.Parallel()
 	for want, settings := range map[string]*flotillav1.QueueSettings{
-		"in_flight_max: must be 1 to 1000000":                {InFlightMax: math.MaxUint32},
-		"deliveries_per_second: must be from one a day":      {DeliveriesPerSecond: -1},
-		"group_deliveries_per_second: must be from one":      {GroupDeliveriesPerSecond: math.NaN()},
-		"to 100000, or 0 for any number":                     {DeliveriesPerSecond: math.Inf(1)},
-		"group_in_flight_max: is not for a queue":            {GroupInFlightMax: 2, Fifo: true},
-		"group_in_flight_max: must not be above":             {GroupInFlightMax: 2, InFlightMax: 1},
-		"group_deliveries_per_second: must not be above del": {GroupDeliveriesPerSecond: 2, DeliveriesPerSecond: 1},
+		"in_flight_max: must be 1 to 1000000":                         {InFlightMax: math.MaxUint32},
+		"deliveries_per_second: must be from 0.0000116 (one per day)": {DeliveriesPerSecond: -1},
+		"group_deliveries_per_second: must be from 0.0000116":         {GroupDeliveriesPerSecond: math.NaN()},
+		"to 100000, or 0 for no limit":                                {DeliveriesPerSecond: math.Inf(1)},
+		"group_in_flight_max: does not apply to FIFO":                 {GroupInFlightMax: 2, Fifo: true},
+		"group_in_flight_max: must not exceed":                        {GroupInFlightMax: 2, InFlightMax: 1},
+		"group_deliveries_per_second: must not exceed del":            {GroupDeliveriesPerSecond: 2, DeliveriesPerSecond: 1},
 	} {
 		n := newNamespace(t, nil)
 		_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Settings: settings})

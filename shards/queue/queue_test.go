@@ -468,13 +468,13 @@ func TestSettingsThatCannotBe(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
 	for message, settings := range map[string]*flotillav1.QueueSettings{
-		"must be another queue":         {DeliveriesMax: 1, DeadLetterQueue: "q"},
-		"must be set with":              {DeliveriesMax: 1},
-		"must be 1 to 1000":             {DeliveriesMax: 1001, DeadLetterQueue: "d"},
-		"must be 0 s to 12 h":           {Visibility: durationpb.New(13 * time.Hour)},
-		"must be 1 min to 365 d":        {Retention: durationpb.New(time.Second)},
-		"first in, first out: set fifo": {Stops: true},
-		"takes deliveries_max":          {Stops: true, Fifo: true},
+		"must be another queue":     {DeliveriesMax: 1, DeadLetterQueue: "q"},
+		"must be set with":          {DeliveriesMax: 1},
+		"must be 1 to 1000":         {DeliveriesMax: 1001, DeadLetterQueue: "d"},
+		"must be 0 s to 12 h":       {Visibility: durationpb.New(13 * time.Hour)},
+		"must be 1 min to 365 d":    {Retention: durationpb.New(time.Second)},
+		"FIFO queue: also set fifo": {Stops: true},
+		"requires deliveries_max":   {Stops: true, Fifo: true},
 	} {
 		_, err := n.Do(t, &flotillav1.SetQueueRequest{Queue: "q", Settings: settings})
 		requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)

@@ -74,9 +74,9 @@ func TestWrongReasonsAreRefused(t *testing.T) {
 	n.send(text("a")...)
 	got := receipts(n.receive("q", 1)...)
 	for want, req := range map[string]*flotillav1.NackMessagesRequest{
-		"message_reason_bytes_max":        {Reason: strings.Repeat("x", 1025)},
-		"dead_letter: and untried do not": {DeadLetter: true, Untried: true},
-		"dead_letter: and a delay do not": {DeadLetter: true, Delay: durationpb.New(time.Second)},
+		"message_reason_bytes_max":                     {Reason: strings.Repeat("x", 1025)},
+		"dead_letter: cannot be combined with untried": {DeadLetter: true, Untried: true},
+		"dead_letter: and a delay do not":              {DeadLetter: true, Delay: durationpb.New(time.Second)},
 	} {
 		req.Queue, req.Receipts = "q", got
 		_, err := n.Do(t, req)
@@ -90,5 +90,5 @@ func TestWrongReasonsAreRefused(t *testing.T) {
 	require.Equal(t, "0 ready, 1 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
 	_, err := n.Do(t, &flotillav1.NackMessagesRequest{Queue: strings.Repeat("q", 252), Receipts: got, DeadLetter: true})
 	requireReason(t, err, flotillav1.Reason_REASON_INVALID_FIELD)
-	require.ErrorContains(t, err, "its name would be too long")
+	require.ErrorContains(t, err, "its name is too long")
 }

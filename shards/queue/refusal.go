@@ -23,44 +23,44 @@ var (
 		Advice: "what was done for the message may be done again by whoever has it now; take longer to deal with messages (visibility), or extend them",
 	})
 	errNoReceipt = &mvcc.InvalidError{Field: "receipt", Message: "is none that comes with a message when it is received"}
-	errNoLetters = &mvcc.InvalidError{Field: "dead_letter", Message: "takes a dead_letter_queue in the settings of this queue: with /dead behind, its name would be too long"}
+	errNoLetters = &mvcc.InvalidError{Field: "dead_letter", Message: "requires the queue to have a dead_letter_queue, because its name is too long for the suffix /dead"}
 	// ErrMessageNotFound refuses the number of a message that is not there.
 	ErrMessageNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound,
-		What: "the queue has no message of this number", Advice: "it was acknowledged, removed or sent to another queue, or was never here",
+		What: "the queue has no message with this ID", Advice: "it was acknowledged, deleted or moved to another queue, or never existed",
 	})
 	// ErrMessageInFlight refuses to change a message that somebody has.
 	ErrMessageInFlight = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_MESSAGE_IN_FLIGHT, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "somebody has received the message, or it waits for the end of a lease", Advice: "nothing was changed; use its receipt, or try again once it is back",
+		What: "the message is in flight, or is waiting for a lease to end", Advice: "nothing was changed; use its receipt, or try again once it returns to the queue",
 	})
 	// errMessageMoved has a request tried again whose message has moved since it was found.
 	errMessageMoved = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable, RetryAfter: 10 * time.Millisecond,
-		What: "the message has moved within its queue while it was looked for", Advice: "try again",
+		What: "the message moved within its queue during the lookup", Advice: "try again",
 	})
-	errKeepsOrder  = &mvcc.InvalidError{Field: "delay", Message: "is not for single messages of a queue that is first in, first out: they keep their order"}
-	errFromNowhere = &mvcc.InvalidError{Field: "to", Message: "must be set: the message comes from no other queue"}
+	errKeepsOrder  = &mvcc.InvalidError{Field: "delay", Message: "cannot be set for individual messages in a FIFO queue"}
+	errFromNowhere = &mvcc.InvalidError{Field: "to", Message: "must be set, because the message has no source queue"}
 	// ErrVersionMismatch refuses a request that was made for other settings than the queue has.
 	ErrVersionMismatch = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What: "the queue has another version than the request names", Advice: "nothing was changed; read the queue again",
+		What: "the queue's version does not match the request", Advice: "nothing was changed; read the queue again",
 	})
 	errNoTarget = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "the queue that the next dead letter goes to is not there", Advice: "nothing was changed; set that queue, or name another one",
+		What: "the target queue of the next dead letter does not exist", Advice: "nothing was changed; create that queue, or choose another target",
 		Facts: refusal.Facts{"state": "is not there"},
 	})
 	// ErrNotEmpty refuses to change the order of messages that are there.
 	ErrNotEmpty = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What: "fifo, and the delay of a queue that is first in, first out, can be changed only while the queue is empty", Advice: "nothing was changed; take another queue, or wait until this one is empty",
+		What: "fifo, and the delay of a FIFO queue, can be changed only while the queue is empty", Advice: "nothing was changed; use another queue, or wait until this one is empty",
 		Facts: refusal.Facts{"state": "has messages"},
 	})
 )
 
-// tellMember is the answer for one member of a batch that is refused. The error is returned in its
-// place if it refuses all: in a transaction, and when it is a failure.
+// tellMember converts the error of one batch element. In a transaction or after a storage failure, it fails the
+// whole request instead. The result is stored with the response, so its text must never change (R4).
 func tellMember(tx procedure.Tx, field string, i int, err error) (*flotillav1.Error, error) {
 	said, ok := refusal.Of(err)
 	if !ok || !mvcc.IsRefusal(err) {

@@ -52,12 +52,12 @@ func checkSet(req *flotillav1.SetQueueRequest) error {
 		procedure.CheckDuration("settings.retention", settings.GetRetention(), retentionMin, retentionMax),
 		procedure.CheckDuration("settings.delay", settings.GetDelay(), 0, delayMax),
 		procedure.CheckDuration("settings.dedup_window", settings.GetDedupWindow(), time.Second, dedupWindowMax),
-		procedure.Require(most <= deliveriesMax, "settings.deliveries_max", "must be 1 to %d, or 0 for no end", deliveriesMax),
+		procedure.Require(most <= deliveriesMax, "settings.deliveries_max", "must be 1 to %d, or 0 for no limit", deliveriesMax),
 		procedure.Require(most == 0 || letters != "",
-			"settings.dead_letter_queue", "must be set with deliveries_max: it gets the messages that nobody could deal with"),
-		procedure.Require(letters != req.GetQueue(), "settings.dead_letter_queue", "must be another queue: a dead letter would be delivered again for ever"),
-		procedure.Require(!settings.GetStops() || settings.GetFifo(), "settings.stops", "is for queues that are first in, first out: set fifo too"),
-		procedure.Require(!settings.GetStops() || most > 0, "settings.stops", "takes deliveries_max: a group stops at a message that has had them all"),
+			"settings.dead_letter_queue", "must be set with deliveries_max: it receives the messages that reach the limit"),
+		procedure.Require(letters != req.GetQueue(), "settings.dead_letter_queue", "must be another queue, or dead letters would be redelivered forever"),
+		procedure.Require(!settings.GetStops() || settings.GetFifo(), "settings.stops", "requires a FIFO queue: also set fifo"),
+		procedure.Require(!settings.GetStops() || most > 0, "settings.stops", "requires deliveries_max: a group stops when a message reaches that limit"),
 		checkNameLength(letters),
 	)
 }
@@ -65,11 +65,11 @@ func checkSet(req *flotillav1.SetQueueRequest) error {
 // checkLimits validates the settings that were added in levelLimits.
 func checkLimits(s *flotillav1.QueueSettings) error {
 	within := func(field string, most uint32) error {
-		return procedure.Require(most <= inFlightMax, field, "must be 1 to %d, or 0 for any number", inFlightMax)
+		return procedure.Require(most <= inFlightMax, field, "must be 1 to %d, or 0 for no limit", inFlightMax)
 	}
 	rate := func(field string, perSecond float64) error {
 		return procedure.Require(perSecond == 0 || perSecond >= rateMin && perSecond <= rateMax, field,
-			"must be from one a day (0.0000116) to %d, or 0 for any number", rateMax)
+			"must be from 0.0000116 (one per day) to %d, or 0 for no limit", rateMax)
 	}
 	all, each := s.GetInFlightMax(), s.GetGroupInFlightMax()
 	rateOfAll, rateOfEach := s.GetDeliveriesPerSecond(), s.GetGroupDeliveriesPerSecond()
@@ -79,10 +79,10 @@ func checkLimits(s *flotillav1.QueueSettings) error {
 		rate("settings.deliveries_per_second", rateOfAll),
 		rate("settings.group_deliveries_per_second", rateOfEach),
 		procedure.Require(each == 0 || !s.GetFifo(), "settings.group_in_flight_max",
-			"is not for a queue that is first in, first out: each group has one message under way there"),
-		procedure.Require(all == 0 || each <= all, "settings.group_in_flight_max", "must not be above in_flight_max, which holds for all groups together: lower it, or leave it out"),
+			"does not apply to FIFO queues, which have one message in flight per group"),
+		procedure.Require(all == 0 || each <= all, "settings.group_in_flight_max", "must not exceed in_flight_max, the limit for all groups together: lower or omit it"),
 		procedure.Require(rateOfAll == 0 || rateOfEach <= rateOfAll, "settings.group_deliveries_per_second",
-			"must not be above deliveries_per_second, which holds for all groups together: lower it, or leave it out"),
+			"must not exceed deliveries_per_second, the limit for all groups together: lower or omit it"),
 	)
 }
 

@@ -103,7 +103,7 @@ func (s *store) openSegments(names []string) (found []*segment, err error) {
 			continue
 		}
 		if other := s.segments[g.number]; other != nil {
-			return nil, &DamagedError{File: s.dir.path(name), Reason: "it has the number of " + other.name()}
+			return nil, &DamagedError{File: s.dir.path(name), Reason: "it has the same segment number as " + other.name()}
 		}
 		if err := g.open(s.dir); err != nil {
 			return nil, err

@@ -237,7 +237,7 @@ func (s *store) entries(entries []raftpb.Entry, size uint64, id replicaID, low, 
 		}
 		var entry raftpb.Entry // Unmarshal copies its command
 		if !isWhole(stored) || entry.Unmarshal(stored[checksumBytes:]) != nil || entry.Index != at {
-			return entries, size, &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("entry %d of shard %d is not as it was written", at, id.shard)}
+			return entries, size, &DamagedError{File: s.dir.path(g.name()), Reason: fmt.Sprintf("entry %d of shard %d is corrupt", at, id.shard)}
 		}
 		entries = append(entries, entry)
 		if size += uint64(entry.SizeUpperLimit()); size > sizeMax {

@@ -223,7 +223,7 @@ func TestDamageIsToldFromACrash(t *testing.T) {
 		"the checkpoint":                {func(d *memory, n []string) { flip(d.names[n[3]], 20) }, "at byte 0 is corrupt"},
 		"a sealed segment is missing":   {func(d *memory, n []string) { delete(d.names, n[1]) }, "0000000002-*.log: it is missing or cut off"},
 		"a sealed segment is cut off":   {func(d *memory, n []string) { d.names[n[0]].present = d.names[n[0]].present[:9000] }, ".log: it is missing or cut off, and had entry 1"},
-		"two have one number":           {func(d *memory, n []string) { d.names["0000000002-0000000000000000.log"] = d.names[n[0]] }, "it has the number of"},
+		"two have one number":           {func(d *memory, n []string) { d.names["0000000002-0000000000000000.log"] = d.names[n[0]] }, "it has the same segment number as"},
 		"the active segment is missing": {func(d *memory, n []string) { delete(d.names, n[3]) }, "the segment that follows it is missing"},
 		"it is empty":                   {func(d *memory, n []string) { d.names[n[3]].present = nil }, "the segment that follows it is missing"},
 		"the next one is there without it": {
@@ -258,7 +258,7 @@ func TestDamagedEntryIsNotHandedOut(t *testing.T) {
 		names, _ := dir.list()
 		dir.names[names[0]].present[blockBytes+1000] ^= 1
 		_, _, err := l.IterateEntries(nil, 0, 1, 1, 1, 3, math.MaxUint64)
-		require.ErrorContains(t, err, "entry 1 of shard 1 is not as it was written")
+		require.ErrorContains(t, err, "entry 1 of shard 1 is corrupt")
 		require.Len(t, read(t, l, 1, 2), 11)
 		require.NoError(t, l.Close())
 	})

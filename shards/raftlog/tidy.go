@@ -59,7 +59,7 @@ func (s *store) tidy() {
 		}
 		wake, later = s.wake, nil
 		if err := s.tidyOnce(); err != nil {
-			s.log.Warn("cannot tidy the files of the Raft log; will retry", "err", err)
+			s.log.Warn("failed to clean up Raft log files; will retry", "err", err)
 			wake, later = nil, time.After(retryAfter)
 		} else if len(s.spares) > 0 {
 			later = time.After(spareLife - time.Since(s.prepared))

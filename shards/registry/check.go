@@ -35,13 +35,13 @@ var (
 	ErrNoInstance = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_INSTANCE_NOT_FOUND, Code: codes.NotFound,
 		What:   "the service has no such instance: its lease has ended, it was deregistered, or another process has registered under its id",
-		Advice: "register it again if it should be there",
+		Advice: "register it again if it is still running",
 	})
 	// ErrTaken refuses to register again under an id that another process has now.
 	ErrTaken = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAME_TAKEN, Code: codes.AlreadyExists,
-		What:   "another process has registered under the id of the instance",
-		Advice: "nothing was changed; give each process an id of its own",
+		What:   "another process has registered with the same instance ID",
+		Advice: "nothing was changed; give each process a unique ID",
 	})
 )
 
@@ -53,7 +53,7 @@ func checkName(name string) error {
 	}
 	for label := range strings.SplitSeq(name, ".") {
 		if label == "" || len(label) > labelBytesMax || strings.HasPrefix(label, "-") || strings.HasSuffix(label, "-") {
-			return mvcc.Invalid("service", "%s, with 1 to %d bytes between two dots, and no hyphen at their ends", shape, labelBytesMax)
+			return mvcc.Invalid("service", "%s, with labels of 1 to %d bytes that do not start or end with a hyphen", shape, labelBytesMax)
 		}
 		for _, r := range label {
 			if (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '_' {
@@ -72,17 +72,17 @@ func checkAddress(address string) error {
 	ip, err := netip.ParseAddr(address)
 	switch {
 	case err == nil && ip.Zone() != "":
-		return mvcc.Invalid("address", "must have no zone: %%%s is an interface of one machine, and others reach nothing by it", ip.Zone())
+		return mvcc.Invalid("address", "must have no zone: %%%s is a local interface that other machines cannot use", ip.Zone())
 	case err == nil:
 		return nil
 	case address == "":
-		return mvcc.Invalid("address", "must be set: the IP address or the host name that others reach the instance at")
+		return mvcc.Invalid("address", "must be set to the instance's IP address or host name")
 	case strings.ContainsAny(address, "/ \t\r\n"):
-		return mvcc.Invalid("address", "must be an IP address or a host name alone, without http:// and the like")
+		return mvcc.Invalid("address", "must be an IP address or a host name, without a scheme such as http://")
 	case strings.Count(address, ":") == 1 || strings.HasPrefix(address, "["):
-		return mvcc.Invalid("address", "must have no port and no brackets: the port has a field of its own")
+		return mvcc.Invalid("address", "must have no port and no brackets: use the port field")
 	case strings.Contains(address, ":"):
-		return mvcc.Invalid("address", "is no IP address, though it has colons")
+		return mvcc.Invalid("address", "contains colons, but is not a valid IP address")
 	}
 	return checkHost(address)
 }
@@ -96,7 +96,7 @@ func checkHost(host string) error {
 	last := ""
 	for label := range strings.SplitSeq(host, ".") {
 		if label == "" || len(label) > labelBytesMax || strings.HasPrefix(label, "-") || strings.HasSuffix(label, "-") {
-			return mvcc.Invalid("address", "must be a host name with 1 to %d bytes between two dots, and no hyphen at their ends", labelBytesMax)
+			return mvcc.Invalid("address", "must be a host name with labels of 1 to %d bytes that do not start or end with a hyphen", labelBytesMax)
 		}
 		for _, r := range label {
 			if (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_' {
@@ -106,7 +106,7 @@ func checkHost(host string) error {
 		last = label
 	}
 	if last != host && strings.Trim(last, "0123456789") == "" {
-		return mvcc.Invalid("address", "looks like an IP address, and is none")
+		return mvcc.Invalid("address", "is not a valid IP address")
 	}
 	return nil
 }
@@ -115,8 +115,8 @@ func checkRegister(req *flotillav1.RegisterInstanceRequest) error {
 	return cmp.Or(
 		procedure.Require(req.GetInstance() != nil, "instance", "must be set"),
 		mvcc.InField("instance", checkInstance(req.GetInstance())),
-		procedure.Require(req.GetLease() > 0, "lease", "must be the id of a lease: grant one first, and keep it alive for as long as the instance runs"),
-		procedure.Require(req.GetToken() == 0 || req.GetFormerToken() == 0, "former_token", "is of a registration that has ended: leave it or token out"),
+		procedure.Require(req.GetLease() > 0, "lease", "must be a lease ID: grant a lease first, and keep it alive while the instance runs"),
+		procedure.Require(req.GetToken() == 0 || req.GetFormerToken() == 0, "former_token", "cannot be combined with token"),
 	)
 }
 
@@ -134,17 +134,17 @@ func checkInstance(i *flotillav1.Instance) error {
 	}
 	said := proto.CloneOf(i)
 	said.Health, said.HealthNote = 0, "" // SetHealth changes them, and what was taken then is taken with all else later
-	return procedure.CheckSize("instance_bytes_max", proto.Size(said), instanceBytesMax, "put what is large under a key, and let the metadata name that")
+	return procedure.CheckSize("instance_bytes_max", proto.Size(said), instanceBytesMax, "store large data under a key, and put that key in the metadata")
 }
 
 func checkMetadata(metadata map[string]string) error {
-	return procedure.Require(len(metadata) <= metadataMax, "metadata", "must have %d entries at most", metadataMax)
+	return procedure.Require(len(metadata) <= metadataMax, "metadata", "must have at most %d entries", metadataMax)
 }
 
 func checkHealth(health flotillav1.Health, note, field string) error {
 	return cmp.Or(
-		procedure.Require(flotillav1.Health_name[int32(health)] != "", "health", "has no meaning for %d", health),
-		procedure.Require(len(note) <= noteBytesMax, field, "must have %d bytes at most", noteBytesMax),
+		procedure.Require(flotillav1.Health_name[int32(health)] != "", "health", "has the unknown value %d", health),
+		procedure.Require(len(note) <= noteBytesMax, field, "must be at most %d bytes", noteBytesMax),
 	)
 }
 
@@ -161,7 +161,7 @@ func checkOne[R interface {
 }
 
 func checkAwait(req *flotillav1.AwaitInstanceRequest) error {
-	return cmp.Or(procedure.Require(req.GetToken() != 0, "token", "must be that of the registration"), procedure.CheckWait(req), checkOne(req))
+	return cmp.Or(procedure.Require(req.GetToken() != 0, "token", "must be the registration's token"), procedure.CheckWait(req), checkOne(req))
 }
 
 func checkResolve(req *flotillav1.ResolveServiceRequest) error {

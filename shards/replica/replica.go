@@ -261,7 +261,7 @@ func (r *Replica) PrepareSnapshot() (any, error) { return r.shard.Snapshot(), ni
 func (r *Replica) SaveSnapshot(prepared any, w io.Writer, stop <-chan struct{}) error {
 	snapshot, ok := prepared.(*store.Snapshot)
 	if !ok {
-		return fmt.Errorf("save a snapshot: %T is not one", prepared)
+		return fmt.Errorf("save a snapshot: unexpected type %T", prepared)
 	}
 	err := errors.Join(snapshot.WriteTo(w, stop), snapshot.Close())
 	switch {

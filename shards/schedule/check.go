@@ -30,7 +30,7 @@ const (
 // ErrNotFound says that there is no schedule of this name.
 var ErrNotFound = refusal.ByState(refusal.Error{
 	Reason: flotillav1.Reason_REASON_SCHEDULE_NOT_FOUND, Code: codes.NotFound,
-	What: "there is no schedule of this name", Advice: "`flotilla schedule list` lists those that there are",
+	What: "there is no schedule with this name", Advice: "see `flotilla schedule list`",
 })
 
 // ErrQueueDenied refuses to show a schedule, or to have it send, to who may not send to its queue.
@@ -55,18 +55,18 @@ func checkPut(req *flotillav1.PutScheduleRequest) error {
 	s := req.GetSchedule()
 	err := cmp.Or(
 		mvcc.InField("schedule", checkNamed(s)),
-		procedure.Require(s.GetWhen() != nil, "schedule", "must say when it is due: by cron, every or at"),
-		procedure.Require(len(s.GetCron()) <= cronBytesMax, "schedule.cron", "must have %d bytes at most", cronBytesMax),
+		procedure.Require(s.GetWhen() != nil, "schedule", "must set cron, every or at"),
+		procedure.Require(len(s.GetCron()) <= cronBytesMax, "schedule.cron", "must be at most %d bytes", cronBytesMax),
 		procedure.CheckDuration("schedule.every", s.GetEvery(), everyMin, everyMax),
 		procedure.Require(s.GetAt() == nil || s.GetAt().CheckValid() == nil, "schedule.at", "must be a moment"),
 		procedure.Require(s.GetEndsAt() == nil || s.GetEndsAt().CheckValid() == nil, "schedule.ends_at", "must be a moment"),
-		procedure.Require(s.GetZone() == "" || s.GetCron() != "", "schedule.zone", "is for cron lines: leave it out"),
-		procedure.Require((s.GetZone() == "" || len(s.GetOffsets()) > 0) && len(s.GetOffsets()) <= offsetsMax, "schedule.zone", "is not known here"),
+		procedure.Require(s.GetZone() == "" || s.GetCron() != "", "schedule.zone", "applies only to cron schedules"),
+		procedure.Require((s.GetZone() == "" || len(s.GetOffsets()) > 0) && len(s.GetOffsets()) <= offsetsMax, "schedule.zone", "is not a known time zone"),
 		procedure.Require(s.GetCatchUp() <= catchUpMax, "schedule.catch_up", "must be 0 to %d", catchUpMax),
 		procedure.Require(s.GetCatchUp() <= 1 || s.GetOverlap() == flotillav1.Overlap_OVERLAP_ALLOW,
-			"schedule.catch_up", "of more than one has them run at the same time: that takes the overlap to be allowed"),
+			"schedule.catch_up", "above 1 starts concurrent runs, so overlap must be allowed"),
 		procedure.CheckDuration("schedule.jitter", s.GetJitter(), 0, jitterMax),
-		procedure.Require(flotillav1.Overlap_name[int32(s.GetOverlap())] != "", "schedule.overlap", "has no meaning for %d", s.GetOverlap()),
+		procedure.Require(flotillav1.Overlap_name[int32(s.GetOverlap())] != "", "schedule.overlap", "has the unknown value %d", s.GetOverlap()),
 	)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func fill(req *flotillav1.PutScheduleRequest, with procedure.Filling) error {
 	}
 	zone, err := time.LoadLocation(s.GetZone())
 	if err != nil || s.GetZone() == "Local" {
-		return mvcc.Invalid("schedule.zone", "must be the name of a time zone, such as Europe/Berlin or UTC, in this spelling")
+		return mvcc.Invalid("schedule.zone", "must be a case-sensitive time zone name, such as Europe/Berlin or UTC")
 	}
 	for at := now; ; {
 		from, until := at.In(zone).ZoneBounds()

@@ -36,7 +36,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	}
 	s.NextMs = s.times.after(max(tx.TimeMS(), s.GetCoveredMs()))
 	if s.GetNextMs() == 0 && (!again || tx.Level() < levelPutAgain) {
-		return nil, &mvcc.InvalidError{Field: "schedule", Message: "is never due: its moment has passed, or no day is like that"}
+		return nil, &mvcc.InvalidError{Field: "schedule", Message: "is never due: its time has passed, or no date matches"}
 	}
 	if err := s.checkJitter(); err != nil {
 		return nil, err

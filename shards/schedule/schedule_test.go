@@ -435,7 +435,7 @@ func TestSchedulesThatAreOverCanBePutAgain(t *testing.T) {
 		require.Equal(t, "01:00:00", n.ledger())
 		require.Equal(t, "another", string(do[*flotillav1.GetScheduleResponse](n, &flotillav1.GetScheduleRequest{Name: "s"}).GetSchedule().GetBody()))
 		_, err = n.put(once("2026-01-01T02:00:00Z"))
-		require.ErrorContains(t, err, "its moment has passed", "that is another one")
+		require.ErrorContains(t, err, "its time has passed", "that is another one")
 	}
 }
 
@@ -464,24 +464,24 @@ func TestSchedulesThatCannotBe(t *testing.T) {
 	attributes := every(time.Minute)
 	attributes.Attributes = map[string]string{"x": strings.Repeat("x", 16<<10)}
 	for message, s := range map[string]*flotillav1.Schedule{
-		"is never due":                    cron("0 0 30 2 *", ""),
-		"its moment has passed":           {When: &flotillav1.Schedule_At{At: timestamppb.New(moment(t, "2025-01-01T00:00:00Z"))}},
-		"must be the name of a time zone": cron("0 0 * * *", "Europe/Nowhere"),
-		"in this spelling":                cron("0 0 * * *", "Local"),
-		"has a time zone":                 cron("CRON_TZ=UTC 0 0 * * *", ""),
-		"cannot be read":                  cron("0 0 * *", ""),
-		"end of range":                    cron("0 24 * * *", ""),
-		"give it in `every`":              cron("@every 5m", ""),
-		"must be 1 s to 365 d":            every(time.Millisecond),
-		"by cron, every or at":            {},
-		"is for cron lines":               {When: every(time.Minute).GetWhen(), Zone: "UTC"},
-		"message_body_bytes_max":          large,
-		"message_attributes_bytes_max":    attributes,
-		"must be 0 to 100":                {When: every(time.Minute).GetWhen(), CatchUp: proto.Uint32(101)},
-		"overlap to be allowed":           {When: every(time.Minute).GetWhen(), CatchUp: proto.Uint32(2)},
-		"time between two runs":           {When: every(time.Minute).GetWhen(), Jitter: durationpb.New(time.Minute)},
-		"must be 0 s to 1 h":              {When: every(time.Minute).GetWhen(), Jitter: durationpb.New(2 * time.Hour)},
-		"has no meaning for 9":            {When: every(time.Minute).GetWhen(), Overlap: 9},
+		"is never due":                 cron("0 0 30 2 *", ""),
+		"its time has passed":          {When: &flotillav1.Schedule_At{At: timestamppb.New(moment(t, "2025-01-01T00:00:00Z"))}},
+		"time zone name, such as":      cron("0 0 * * *", "Europe/Nowhere"),
+		"must be a case-sensitive":     cron("0 0 * * *", "Local"),
+		"must not contain a time zone": cron("CRON_TZ=UTC 0 0 * * *", ""),
+		"is invalid: expected minute":  cron("0 0 * *", ""),
+		"end of range":                 cron("0 24 * * *", ""),
+		"use `every`":                  cron("@every 5m", ""),
+		"must be 1 s to 365 d":         every(time.Millisecond),
+		"must set cron, every or at":   {},
+		"applies only to cron":         {When: every(time.Minute).GetWhen(), Zone: "UTC"},
+		"message_body_bytes_max":       large,
+		"message_attributes_bytes_max": attributes,
+		"must be 0 to 100":             {When: every(time.Minute).GetWhen(), CatchUp: proto.Uint32(101)},
+		"overlap must be allowed":      {When: every(time.Minute).GetWhen(), CatchUp: proto.Uint32(2)},
+		"time between two runs":        {When: every(time.Minute).GetWhen(), Jitter: durationpb.New(time.Minute)},
+		"must be 0 s to 1 h":           {When: every(time.Minute).GetWhen(), Jitter: durationpb.New(2 * time.Hour)},
+		"has the unknown value 9":      {When: every(time.Minute).GetWhen(), Overlap: 9},
 	} {
 		_, err := n.put(s)
 		require.ErrorContains(t, err, message)

@@ -64,17 +64,17 @@ func timesOf(state *internalv1.ScheduleState) (*times, error) {
 func parseCron(line string) (*cron.SpecSchedule, error) {
 	line = strings.Join(strings.Fields(strings.TrimPrefix(line, "\ufeff")), " ")
 	if strings.Contains(line, "TZ=") {
-		return nil, &mvcc.InvalidError{Field: "schedule.cron", Message: "has a time zone: name it in `zone`"}
+		return nil, &mvcc.InvalidError{Field: "schedule.cron", Message: "must not contain a time zone: use `zone`"}
 	}
 	line = sundays(line)
 	parser := cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor)
 	parsed, err := parser.Parse(line)
 	if err != nil {
-		return nil, &mvcc.InvalidError{Field: "schedule.cron", Message: "cannot be read, as minute, hour, day of month, month and day of week (0 is Sunday, 6 Saturday): " + err.Error()}
+		return nil, &mvcc.InvalidError{Field: "schedule.cron", Message: "is invalid: expected minute, hour, day of month, month and day of week (0 is Sunday, 6 Saturday): " + err.Error()}
 	}
 	spec, ok := parsed.(*cron.SpecSchedule)
 	if !ok {
-		return nil, &mvcc.InvalidError{Field: "schedule.cron", Message: "is an interval: give it in `every`"}
+		return nil, &mvcc.InvalidError{Field: "schedule.cron", Message: "is an interval: use `every`"}
 	}
 	return spec, nil
 }

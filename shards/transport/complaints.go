@@ -50,7 +50,7 @@ func (c *complaints) due(about complaint, now time.Time) bool {
 // reached ends the complaints about a node, and says so if there were any.
 func (c *complaints) reached(node, address string) {
 	if c.forget(node) {
-		c.log.Info("node is reached again", "node_id", node, "address", address)
+		c.log.Info("node is reachable again", "node_id", node, "address", address)
 	}
 }
 

@@ -40,7 +40,7 @@ func (t *Transport) GetSnapshotConnection(ctx context.Context, target string) (r
 func (t *Transport) connect(ctx context.Context, target string, k kind) (*sender, error) {
 	address, ok := t.cfg.Resolve(target)
 	if !ok {
-		return nil, t.unreached(target, "", reasonAddress, errors.New("no address of it is known"))
+		return nil, t.unreached(target, "", reasonAddress, errors.New("its address is unknown"))
 	}
 	raw, err := t.dial(ctx, address)
 	if err != nil {
@@ -101,7 +101,7 @@ func (t *Transport) introduce(ctx context.Context, raw net.Conn, address string,
 	}
 	reply, err := readAnswer(conn)
 	if err != nil {
-		return nil, fmt.Errorf("read the answer: %w", err)
+		return nil, fmt.Errorf("read the response: %w", err)
 	}
 	if reply.verdict != welcome {
 		return nil, &refusal{verdict: reply.verdict, words: reply.words}

@@ -85,8 +85,8 @@ type answer struct {
 
 var (
 	errNoMagic  = errors.New("it does not speak the protocol of the Raft port")
-	errChecksum = errors.New("a checksum is wrong")
-	errIDLength = errors.New("the length of an id is wrong")
+	errChecksum = errors.New("checksum mismatch")
+	errIDLength = errors.New("invalid ID length")
 )
 
 // versionError is a hello or an answer of another version.

@@ -93,7 +93,7 @@ func TestUnknownHellosAreAnswered(t *testing.T) {
 	send(t, conn, good)
 	reply, err := readAnswer(conn)
 	require.NoError(t, err)
-	require.Equal(t, answer{unknownKind, "it does not know connections of kind 7"}, reply)
+	require.Equal(t, answer{unknownKind, "it does not support connections of kind 7"}, reply)
 	requireEnded(t, conn)
 
 	newer := bytes.Clone(good)
@@ -133,7 +133,7 @@ func TestAnswerOfAnotherVersion(t *testing.T) {
 		_, _ = conn.Write(newer)
 	}()
 	failed := a.refused("b")
-	require.ErrorContains(t, failed, "it speaks version 9 of the Raft port's protocol, and this node version 1: bring the older")
+	require.ErrorContains(t, failed, "it speaks version 9 of the Raft port's protocol, and this node version 1: upgrade the older")
 	require.Equal(t, reasonVersion, failed.reason)
 }
 

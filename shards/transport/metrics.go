@@ -22,15 +22,15 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "flotilla_transport_connections",
-			Help: "Connections of the Raft port with other nodes, by direction (in, out) and kind (messages, snapshot).",
+			Help: "Raft connections with other nodes, by direction (in, out) and kind (messages, snapshot).",
 		}, []string{"direction", "kind"}),
-		refusedHandshakes: counter("flotilla_transport_refused_handshakes_total", "Connections that the Raft port refused, by reason.", "reason"),
-		failedConnects:    counter("flotilla_transport_failed_connects_total", "Connections to other nodes that did not come about, by reason.", "reason"),
+		refusedHandshakes: counter("flotilla_transport_refused_handshakes_total", "Connections that the Raft port rejected, by reason.", "reason"),
+		failedConnects:    counter("flotilla_transport_failed_connects_total", "Failed connection attempts to other nodes, by reason.", "reason"),
 		sentBytes:         counter("flotilla_transport_sent_bytes_total", "Bytes sent to other nodes, by kind (messages, snapshot).", "kind"),
 		receivedBytes:     counter("flotilla_transport_received_bytes_total", "Bytes received from other nodes, by kind (messages, snapshot).", "kind"),
 		badFrames: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "flotilla_transport_bad_frames_total",
-			Help: "Frames of other nodes that were damaged or malformed; each ended its connection.",
+			Help: "Corrupt or malformed frames from other nodes. Each one closes its connection.",
 		}),
 	}
 	reg.MustRegister(m.connections, m.refusedHandshakes, m.failedConnects, m.sentBytes, m.receivedBytes, m.badFrames)

@@ -34,23 +34,23 @@ const (
 func (r reason) advice() string {
 	switch r {
 	case reasonTimeout:
-		return "see whether the node there is stopped, or has too much to do"
+		return "check whether that node is frozen or overloaded"
 	case reasonTLS:
-		return "nodes need certificates of one authority, good for the hosts that they are reached under, for servers and for clients: see 'flotilla cert node --help'"
+		return "node certificates must come from the same CA, cover the advertised hosts, and allow both server and client use: see 'flotilla cert node --help'"
 	case reasonMalformed:
-		return "see that the address is that of a node's Raft port, and that both nodes use TLS or neither does"
+		return "check that the address is a node's Raft port, and that both nodes use TLS or neither does"
 	case reasonClosed, reasonFull:
-		return "see the log of the node there, and that both nodes use TLS or neither does"
+		return "check that node's log, and that both nodes use TLS or neither does"
 	case reasonVersion, reasonKind:
-		return "bring the older of the two nodes up to date"
+		return "upgrade the older of the two nodes"
 	case reasonCluster:
-		return "correct the address that the node advertises, or take the other cluster's node away from it"
+		return "correct the address that the node advertises, or move the other cluster's node to another address"
 	case reasonNode:
 		return "correct the address that the node advertises"
 	case reasonAddress:
-		return "start the node, so that it tells its address"
+		return "start the node, so that it registers its address"
 	case reasonDial:
-		return "see that the node runs, and that its Raft port can be reached from here"
+		return "check that the node is running, and that its Raft port is reachable from here"
 	default:
 		return ""
 	}

@@ -46,7 +46,7 @@ func TestRefusals(t *testing.T) {
 		"client's certificate here":  {a: with(ca, uses(x509.ExtKeyUsageClientAuth)), b: node, says: "bad certificate", why: reasonTLS, counted: reasonTLS},
 		"client's certificate there": {a: node, b: with(ca, uses(x509.ExtKeyUsageClientAuth)), says: "incompatible key usage", why: reasonTLS, counted: reasonTLS},
 		"server's certificate here":  {a: with(ca, uses(x509.ExtKeyUsageServerAuth)), b: node, says: "bad certificate", why: reasonTLS, counted: reasonTLS},
-		"server's certificate there": {a: node, b: with(ca, uses(x509.ExtKeyUsageServerAuth)), says: "good for servers and for clients", why: reasonTLS, counted: reasonTLS},
+		"server's certificate there": {a: node, b: with(ca, uses(x509.ExtKeyUsageServerAuth)), says: "allow both server and client use", why: reasonTLS, counted: reasonTLS},
 		"certificate for elsewhere": {
 			a: node, b: with(ca, func(c *x509.Certificate) { c.IPAddresses, c.DNSNames = nil, []string{"elsewhere.example"} }),
 			says: "cannot validate certificate for 127.0.0.1", why: reasonTLS, counted: reasonTLS,
@@ -55,7 +55,7 @@ func TestRefusals(t *testing.T) {
 		"no TLS there": {a: node, says: "both nodes use TLS or neither does", why: reasonClosed, counted: reasonMalformed},
 		"no address": {
 			a:    func(cfg *Config) { cfg.Resolve = func(string) (string, bool) { return "", false } },
-			says: "no address of it is known: start the node", why: reasonAddress, uncounts: true,
+			says: "its address is unknown: start the node", why: reasonAddress, uncounts: true,
 		},
 		"address without a port": {
 			a:    func(cfg *Config) { cfg.Resolve = func(string) (string, bool) { return "127.0.0.1", true } },

@@ -23,7 +23,7 @@ const (
 	snapshotRateMin = 64 << 10
 )
 
-var errChunkRefused = errors.New("a chunk of a snapshot was refused")
+var errChunkRefused = errors.New("a snapshot chunk was rejected")
 
 // sender writes the frames of a connection. It is not for concurrent use, nor
 // are those made of it: the library uses each from one goroutine.

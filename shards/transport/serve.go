@@ -97,7 +97,7 @@ func (t *Transport) judge(h hello) error {
 	case h.to != t.cfg.NodeID:
 		return &refusal{otherNode, fmt.Sprintf("you reached node %q, not %q", t.cfg.NodeID, h.to)}
 	case h.kind != kindMessages && h.kind != kindSnapshot:
-		return &refusal{unknownKind, fmt.Sprintf("it does not know connections of %s", h.kind)}
+		return &refusal{unknownKind, fmt.Sprintf("it does not support connections of %s", h.kind)}
 	}
 	return nil
 }

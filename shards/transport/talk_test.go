@@ -94,7 +94,7 @@ func TestNodeMayComeBackElsewhere(t *testing.T) {
 	require.NotEqual(t, first.address, second.address)
 	require.NoError(t, a.to("b").SendMessageBatch(batch(2, nil)))
 	require.Equal(t, uint64(2), receive(t, second.batches).Requests[0].Term)
-	require.Contains(t, a.log.String(), `msg="node is reached again" node_id=b`)
+	require.Contains(t, a.log.String(), `msg="node is reachable again" node_id=b`)
 }
 
 func TestConnectionsLeaveFromTheSource(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 const alpn = "flotilla-raft/1"
 
 var (
-	errNoCertificate = errors.New("the other side showed no certificate")
-	errNotNode       = errors.New("the certificate is not a node's: it must be good for servers and for clients")
+	errNoCertificate = errors.New("the peer presented no certificate")
+	errNotNode       = errors.New("the certificate is not a node certificate: it must allow both server and client use")
 )
 
 // VerifyNode accepts only those whose certificate is good for servers as well as

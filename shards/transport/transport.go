@@ -50,7 +50,7 @@ func (t *Transport) Name() string { return "flotilla" }
 // Start begins to take connections.
 func (t *Transport) Start() error {
 	if (t.serverTLS == nil) != (t.clientTLS == nil) {
-		return errors.New("the Raft port needs both sides of TLS, or neither")
+		return errors.New("the Raft port needs both server and client TLS configurations, or neither")
 	}
 	for _, id := range []string{t.cfg.ClusterID, t.cfg.NodeID} {
 		if id == "" || len(id) > idBytesMax {
@@ -99,7 +99,7 @@ func (t *Transport) accept(ctx context.Context) {
 			return
 		}
 		// The process has too many files open, or the like.
-		t.cfg.Log.Warn("the raft port cannot take a connection", "err", err)
+		t.cfg.Log.Warn("failed to accept a connection on the Raft port", "err", err)
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():

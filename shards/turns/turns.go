@@ -88,7 +88,7 @@ const (
 )
 
 // ErrLong says that a read turned out to be long, and found no turn.
-var ErrLong = errors.New("the read needs a turn")
+var ErrLong = errors.New("the read needs a slot")
 
 // ShortOnly returns the interrupted function for a read that cannot wait for a slot. It returns ErrLong once the read is long.
 func ShortOnly() func() error {
@@ -231,7 +231,7 @@ func (t *Turns) Take(ctx context.Context, tenant tenancy.TenantID, shard shards.
 		return nil
 	case <-ctx.Done():
 		t.leave(line, read)
-		return fmt.Errorf("wait for a long read's turn: %w", context.Cause(ctx))
+		return fmt.Errorf("wait for a long read slot: %w", context.Cause(ctx))
 	}
 }
 

@@ -84,22 +84,22 @@ var (
 	// ErrWatchNotFound says that the stream has no watch of this id.
 	ErrWatchNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_WATCH_NOT_FOUND, Code: codes.NotFound,
-		What:   "the stream has no watch of this id",
-		Advice: "it may have ended by itself; its last answer says why",
+		What:   "the stream has no watch with this ID",
+		Advice: "it may already have ended; its last response gives the reason",
 	}
 	// ErrStalled says that a stream was ended because its caller took nothing.
 	// Its watches can be created again, from where they were.
 	ErrStalled = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_STREAM_STALLED, Code: codes.Unavailable,
-		What:       "the caller took no answers",
+		What:       "the client read no responses",
 		Advice:     "create the watches again from the revision after the last one seen, and read faster",
 		RetryAfter: 100 * time.Millisecond,
 	}
 	// ErrWatchIDInUse says that the stream has a watch of this id already.
 	ErrWatchIDInUse = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
-		What:   "the stream has a watch of this id already",
-		Advice: "take another id, or let the server choose one",
+		What:   "the stream already has a watch with this ID",
+		Advice: "use another ID, or let the server choose one",
 	}
 )
 

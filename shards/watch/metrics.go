@@ -40,20 +40,20 @@ func NewMetrics(reg prometheus.Registerer, accounts *Accounts) *Metrics {
 	}
 	gauge("flotilla_watch_watches", "Watches that are open on this node.",
 		func() float64 { return float64(accounts.Watches()) })
-	gauge("flotilla_watch_waiting_bytes", "Events that wait for their watches' callers.",
+	gauge("flotilla_watch_waiting_bytes", "Size of the events that are buffered for watch clients.",
 		func() float64 { return float64(accounts.WaitingBytes()) })
-	gauge("flotilla_watch_sending_bytes", "Answers with events that callers are about to take, with the copies made of them.",
+	gauge("flotilla_watch_sending_bytes", "Size of the watch responses that are being sent, including copies.",
 		func() float64 { return float64(accounts.SendingBytes()) })
 	delay := prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "flotilla_watch_delay_seconds", Help: "Time from when a change was applied until it was handed to a watch's caller.",
+		Name: "flotilla_watch_delay_seconds", Help: "Time from applying a change to passing it to a watch client.",
 		Buckets: prometheus.ExponentialBuckets(0.000_25, 4, 10), // 0.25 ms to 66 s
 	})
 	reg.MustRegister(delay)
 	return &Metrics{
 		delay: delay, started: time.Now(),
-		gaps:      counter("flotilla_watch_gaps_total", "Times that the watches of a namespace were turned to the history, because events were too many or not recorded."),
-		overflows: counter("flotilla_watch_overflows_total", "Times that one watch was turned to the history, because too much waited for it."),
+		gaps:      counter("flotilla_watch_gaps_total", "Times that a namespace's watches fell back to reading history, because events overflowed or were not recorded."),
+		overflows: counter("flotilla_watch_overflows_total", "Times that a watch fell back to reading history, because its buffer was full."),
 		pages:     counter("flotilla_watch_history_pages_total", "Pages of history that were read for watches."),
-		events:    counter("flotilla_watch_events_total", "Events handed to watches' callers."),
+		events:    counter("flotilla_watch_events_total", "Events passed to watch clients."),
 	}
 }

@@ -131,7 +131,7 @@ func (r *Relay) Ready(ctx context.Context) error {
 		select {
 		case <-time.After(fullPause):
 		case <-ctx.Done():
-			return fmt.Errorf("wait for answers to be sent: %w", context.Cause(ctx))
+			return fmt.Errorf("wait for responses to be sent: %w", context.Cause(ctx))
 		}
 	}
 }
@@ -181,7 +181,7 @@ func (r *Relay) Taken(ctx context.Context) error {
 	case <-r.taken:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("wait for answers to be taken: %w", context.Cause(ctx))
+		return fmt.Errorf("wait for responses to be read: %w", context.Cause(ctx))
 	}
 }
 

@@ -24,7 +24,7 @@ func (s *Stream) Room(ctx context.Context) error {
 		select {
 		case <-s.room:
 		case <-ctx.Done():
-			return fmt.Errorf("wait for answers to be taken: %w", context.Cause(ctx))
+			return fmt.Errorf("wait for responses to be read: %w", context.Cause(ctx))
 		}
 	}
 }

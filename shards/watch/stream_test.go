@@ -166,10 +166,10 @@ func TestIDs(t *testing.T) {
 		c.Progress(77)
 		require.Equal(t, []string{
 			"2: created @1", "1: created @1", "3: created @1", "2: canceled resume=2 @1",
-			`2: canceled "the stream has no watch of this id" @0`,
+			`2: canceled "the stream has no watch with this ID" @0`,
 			`5: created canceled "the credential does not allow this" @0`,
 			"2: created @1",
-			`77: canceled "the stream has no watch of this id" @0`,
+			`77: canceled "the stream has no watch with this ID" @0`,
 		}, c.next())
 		require.Equal(t, 3, s.accounts.Watches())
 

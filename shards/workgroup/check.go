@@ -26,24 +26,24 @@ var (
 	// ErrNotFound says that there is no group of this name.
 	ErrNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WORK_GROUP_NOT_FOUND, Code: codes.NotFound,
-		What: "there is no work group of this name", Advice: "say how many `partitions` it is to have, and it is created",
+		What: "there is no work group with this name", Advice: "set `partitions` to create it",
 	})
 	// ErrDiffers refuses to join a group that has another number of partitions.
 	ErrDiffers = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WORK_GROUP_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
-		What:   "the work group has another number of partitions",
-		Advice: "nothing was changed; ask for as many as the error's metadata says, or change the group with `flotilla workgroup set`",
+		What:   "the work group has a different number of partitions",
+		Advice: "nothing was changed; use the number in the error's metadata, or change the group with `flotilla workgroup set`",
 	})
 	// ErrTaken refuses to join again under a name that another process has now.
 	ErrTaken = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAME_TAKEN, Code: codes.AlreadyExists,
 		What:   "another process has joined the work group under the worker's name",
-		Advice: "nothing was changed; give each worker a name of its own",
+		Advice: "nothing was changed; give each worker a unique name",
 	})
 	// ErrNoWorker says that a token is none of a worker.
 	ErrNoWorker = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_FENCING_TOKEN_STALE, Code: codes.FailedPrecondition, HTTPStatus: 412,
-		What:   "the token is not that of a worker: its lease has ended, it has left or reported no progress, or another process has joined under its name",
+		What:   "the token does not belong to a worker: its lease has ended, it has left or reported no progress, or another process has joined under its name",
 		Advice: "stop all work on its partitions, and join again",
 	})
 )
@@ -65,8 +65,8 @@ func checkSet(req *flotillav1.SetWorkGroupRequest) error {
 func checkJoin(req *flotillav1.JoinWorkGroupRequest) error {
 	return cmp.Or(
 		procedure.CheckName("worker", req.GetWorker(), nameBytesMax),
-		procedure.Require(req.GetLease() > 0, "lease", "must be the id of a lease: grant one first, and keep it alive for as long as the worker runs"),
-		procedure.Require(req.GetPartitions() <= partitionsMax, "partitions", "must be 1 to %d, or 0 for what the group has", partitionsMax),
+		procedure.Require(req.GetLease() > 0, "lease", "must be a lease ID: grant a lease first, and keep it alive while the worker runs"),
+		procedure.Require(req.GetPartitions() <= partitionsMax, "partitions", "must be 1 to %d, or 0 for the group's current number", partitionsMax),
 		checkNamed(req),
 	)
 }
@@ -77,7 +77,7 @@ func checkRelease(req *flotillav1.ReleasePartitionsRequest) error {
 }
 
 func checkReport(req *flotillav1.ReportProgressRequest) error {
-	return cmp.Or(procedure.Require(procedure.Within(req.GetProgressWithin(), 0, progressMax), "progress_within", "must be 24 h at most"), checkNamed(req))
+	return cmp.Or(procedure.Require(procedure.Within(req.GetProgressWithin(), 0, progressMax), "progress_within", "must be at most 24 h"), checkNamed(req))
 }
 
 func checkAwait(req *flotillav1.AwaitAssignmentRequest) error {

@@ -292,7 +292,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		"name: must have":                            &flotillav1.SetWorkGroupRequest{Name: long, Settings: partitions(1)},
 		workgroup.ErrNotFound.Error():                &flotillav1.JoinWorkGroupRequest{Name: "g", Worker: "a", Lease: 1},
 		"worker: must have":                          &flotillav1.JoinWorkGroupRequest{Name: "g", Lease: 1, Partitions: 1},
-		"lease: must be the id":                      &flotillav1.JoinWorkGroupRequest{Name: "g", Worker: "a", Partitions: 1},
+		"lease: must be a lease ID":                  &flotillav1.JoinWorkGroupRequest{Name: "g", Worker: "a", Partitions: 1},
 		"partitions: must be":                        &flotillav1.JoinWorkGroupRequest{Name: "g", Worker: "a", Lease: 1, Partitions: 4097},
 		mvcc.ErrLeaseNotFound.Error():                &flotillav1.JoinWorkGroupRequest{Name: "g", Worker: "a", Lease: 11, Partitions: 1},
 		workgroup.ErrNoWorker.Error():                &flotillav1.ReportProgressRequest{Name: "g", Token: 1},

@@ -101,7 +101,7 @@ func ParseIssuerKeys(text []byte) (*IssuerKeys, error) {
 		return nil, fmt.Errorf("read a JSON Web Key Set: %w", err)
 	}
 	if len(set.Keys) > issuerKeysMax {
-		return nil, fmt.Errorf("read a JSON Web Key Set: it has %d keys, and %d are the most", len(set.Keys), issuerKeysMax)
+		return nil, fmt.Errorf("read a JSON Web Key Set: it has %d keys, but the limit is %d", len(set.Keys), issuerKeysMax)
 	}
 	keys := &IssuerKeys{}
 	for _, raw := range set.Keys {
@@ -114,7 +114,7 @@ func ParseIssuerKeys(text []byte) (*IssuerKeys, error) {
 		}
 	}
 	if len(keys.set.Keys) == 0 {
-		return nil, errors.New("read a JSON Web Key Set: it has no public key for signatures by RSA of 2048 to 8192 bits, ECDSA or Ed25519")
+		return nil, errors.New("read a JSON Web Key Set: it has no public signing key of type RSA (2048 to 8192 bits), ECDSA or Ed25519")
 	}
 	return keys, nil
 }
@@ -281,20 +281,20 @@ func CheckIssuer(tenant tenancy.TenantID, issuer *flotillav1.Issuer) error {
 	}
 	at, err := url.Parse(issuer.GetIssuer())
 	if err != nil || at.Scheme != "https" || at.Host == "" || at.User != nil || at.RawQuery != "" || at.Fragment != "" || len(issuer.GetIssuer()) > issuerURLBytesMax {
-		return &InvalidIssuerError{"issuer", "takes a URL with https, without user, query and fragment, of up to 512 bytes"}
+		return &InvalidIssuerError{"issuer", "must be an https URL of at most 512 bytes, without user, query or fragment"}
 	}
 	own := AudiencePrefix + string(tenant)
 	if issuer.GetAudience() == "" {
 		issuer.Audience = own
 	}
 	if issuer.GetAudience() != own && !strings.HasPrefix(issuer.GetAudience(), own+":") || len(issuer.GetAudience()) > issuerURLBytesMax {
-		return &InvalidIssuerError{"audience", fmt.Sprintf("takes %q, or that with a colon and more behind it", own)}
+		return &InvalidIssuerError{"audience", fmt.Sprintf("must be %q, optionally followed by a colon and a suffix", own)}
 	}
 	if len(issuer.GetJwks()) > issuerJWKSBytesMax {
-		return &InvalidIssuerError{"jwks", "takes up to 64 KiB"}
+		return &InvalidIssuerError{"jwks", "must be at most 64 KiB"}
 	}
 	if proto.Size(issuer) > issuerBytesMax {
-		return &InvalidIssuerError{"issuer", "takes up to 128 KiB with its keys and rules"}
+		return &InvalidIssuerError{"issuer", "must be at most 128 KiB, including its keys and rules"}
 	}
 	if issuer.GetJwks() != "" {
 		if _, err := ParseIssuerKeys([]byte(issuer.GetJwks())); err != nil {
@@ -302,7 +302,7 @@ func CheckIssuer(tenant tenancy.TenantID, issuer *flotillav1.Issuer) error {
 		}
 	}
 	if n := len(issuer.GetRules()); n == 0 || n > issuerRulesMax {
-		return &InvalidIssuerError{"rules", "takes 1 to 16 rules"}
+		return &InvalidIssuerError{"rules", "must contain 1 to 16 rules"}
 	}
 	for _, rule := range issuer.GetRules() {
 		if err := checkRule(rule); err != nil {
@@ -314,15 +314,15 @@ func CheckIssuer(tenant tenancy.TenantID, issuer *flotillav1.Issuer) error {
 
 func checkRule(rule *flotillav1.IssuerRule) error {
 	if n := len(rule.GetClaims()); n == 0 || n > issuerClaimsMax {
-		return &InvalidIssuerError{"rules", "takes 1 to 16 claims in each: one without would let everybody in whom the issuer knows"}
+		return &InvalidIssuerError{"rules", "must each have 1 to 16 claims: a rule without claims would accept every user of the issuer"}
 	}
 	for name, pattern := range rule.GetClaims() {
 		if name == "" || pattern == "" || len(name)+len(pattern) > issuerClaimBytes {
-			return &InvalidIssuerError{"rules", "takes claims with a name and a value, of up to 512 bytes together"}
+			return &InvalidIssuerError{"rules", "must have claims with a name and a value, of at most 512 bytes together"}
 		}
 	}
 	if len(rule.GetPermissions()) == 0 {
-		return &InvalidIssuerError{"rules", "takes 1 or more permissions in each"}
+		return &InvalidIssuerError{"rules", "must each have at least one permission"}
 	}
 	_, err := tenancy.ParseNewPermissions(rule.GetPermissions())
 	return err

@@ -29,5 +29,5 @@ func TestIssuersAreOfABoundedSize(t *testing.T) {
 	for _, r := range issuer.GetRules() {
 		r.Permissions = append(r.Permissions, rule(4096).GetPermissions()...)
 	}
-	require.EqualError(t, auth.CheckIssuer("acme", issuer), "issuer takes up to 128 KiB with its keys and rules")
+	require.EqualError(t, auth.CheckIssuer("acme", issuer), "issuer must be at most 128 KiB, including its keys and rules")
 }

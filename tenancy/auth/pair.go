@@ -26,7 +26,7 @@ type PairKey struct{ key []byte }
 // NewPairKey makes a key of PairKeyBytes random bytes.
 func NewPairKey(random []byte) (PairKey, error) {
 	if len(random) != PairKeyBytes {
-		return PairKey{}, fmt.Errorf("the key of pairs has %d bytes, and not %d", len(random), PairKeyBytes)
+		return PairKey{}, fmt.Errorf("the derivation key for AWS access keys has %d bytes, expected %d", len(random), PairKeyBytes)
 	}
 	return PairKey{random}, nil
 }

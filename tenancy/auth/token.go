@@ -45,7 +45,7 @@ type TokenKey struct {
 func GenerateTokenKey(random io.Reader) (id string, seed []byte, err error) {
 	var bits [idBytes + ed25519.SeedSize]byte
 	if _, err := io.ReadFull(random, bits[:]); err != nil {
-		return "", nil, fmt.Errorf("read randomness for a key of tokens: %w", err)
+		return "", nil, fmt.Errorf("read randomness for a token signing key: %w", err)
 	}
 	return keyEncoding.EncodeToString(bits[:idBytes]), bits[idBytes:], nil
 }
@@ -53,7 +53,7 @@ func GenerateTokenKey(random io.Reader) (id string, seed []byte, err error) {
 // NewTokenKey is the key of a seed.
 func NewTokenKey(id string, seed []byte) (TokenKey, error) {
 	if len(seed) != ed25519.SeedSize {
-		return TokenKey{}, fmt.Errorf("the seed of a key of tokens has %d bytes, and not %d", len(seed), ed25519.SeedSize)
+		return TokenKey{}, fmt.Errorf("the seed of a token signing key has %d bytes, expected %d", len(seed), ed25519.SeedSize)
 	}
 	return TokenKey{ID: id, Private: ed25519.NewKeyFromSeed(seed)}, nil
 }
@@ -110,7 +110,7 @@ func SignToken(key TokenKey, issuer string, c Claims) (string, error) {
 		return "", err
 	}
 	if len(text) > tokenBytesMax {
-		return "", &tenancy.InvalidPermissionError{Message: fmt.Sprintf("with them the token has more than %d bytes", tokenBytesMax)}
+		return "", &tenancy.InvalidPermissionError{Message: fmt.Sprintf("they make the token larger than %d bytes", tokenBytesMax)}
 	}
 	return text, nil
 }

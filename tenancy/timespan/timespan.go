@@ -24,7 +24,7 @@ func parse(text string) (time.Duration, error) {
 	if parts == nil {
 		d, err := time.ParseDuration(text)
 		if err != nil {
-			return 0, fmt.Errorf("%q is no time such as 30s, 15m, 12h or 7d", text)
+			return 0, fmt.Errorf("invalid duration %q: expected a value such as 30s, 15m, 12h or 7d", text)
 		}
 		return d, nil
 	}

@@ -96,7 +96,7 @@ func TestConfigCommands(t *testing.T) {
 		require.Contains(t, run(2, "publish", "limits", file("empty.yaml", "# nothing yet\n")).Stderr, "is empty")
 
 		require.Equal(t, "3\n", run(0, "publish", "limits", file("more.toml", "max = 20"), "--percent", "10").Stdout)
-		require.Contains(t, run(1, "publish", "limits", first).Stderr, "is being rolled out")
+		require.Contains(t, run(1, "publish", "limits", first).Stderr, "the document's current rollout")
 		require.Contains(t, run(0, "rollout", "limits").Stdout, "version 3 to 10 %")
 		run(0, "rollout", "limits", "--percent", "50")
 		require.Contains(t, run(0, "list").Stdout, "version 3 to 50 %")
@@ -148,7 +148,7 @@ func TestConfigCommands(t *testing.T) {
 		require.Equal(t, 2, strings.Count(history, "rollout aborted."))
 		require.Contains(t, history, "to begin with")
 		run(2, "rollback", "limits", "first")
-		require.Contains(t, run(1, "rollback", "limits", "1", "--expect", "2").Stderr, "was published meanwhile")
+		require.Contains(t, run(1, "rollback", "limits", "1", "--expect", "2").Stderr, "was published concurrently")
 		run(0, "delete", "limits")
 		run(3, "delete", "limits")
 		run(3, "get", "limits")

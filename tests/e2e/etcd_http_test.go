@@ -92,7 +92,7 @@ func TestEtcdHTTPS(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())
 	require.Equal(t, http.StatusBadRequest, response.StatusCode)
-	require.Contains(t, string(text), "this port speaks TLS")
+	require.Contains(t, string(text), "this port requires TLS")
 }
 
 // TestEtcdFigures asks as Prometheus does, and as `etcdctl check datascale`, which wants to know

@@ -200,7 +200,7 @@ func plainConditions(t *testing.T, c curl) {
 	c.delete(t, "/v1/kv/c", "If-Match", first+", "+second).refused(t, http.StatusPreconditionFailed, mismatch)
 	weak := c.put(t, "/v1/kv/c", "4", "If-Match", "W/"+third.header.Get("ETag"))
 	weak.refused(t, http.StatusPreconditionFailed, flotillav1.Reason_REASON_INVALID_FIELD)
-	require.Contains(t, weak.body, "between its quotes")
+	require.Contains(t, weak.body, "remove the W/ prefix")
 	c.put(t, "/v1/kv/c", "4", "If-None-Match", first).ok(t)
 	c.delete(t, "/v1/kv/none", "If-Match", `"1", "2"`).refused(t, http.StatusPreconditionFailed, mismatch)
 

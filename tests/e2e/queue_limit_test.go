@@ -23,7 +23,7 @@ func TestQueueLimitsHoldForAllWorkers(t *testing.T) {
 		require.Equal(t, done, set.Code, set.Stderr)
 		wrong := dev.Home.Run(t, "queue", "set", "jobs", "--in-flight-max", "-1")
 		require.Equal(t, usage, wrong.Code)
-		require.Contains(t, wrong.Stderr, "in_flight_max: must be 1 to 1000000, or 0 for any number")
+		require.Contains(t, wrong.Stderr, "in_flight_max: must be 1 to 1000000, or 0 for no limit")
 
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

@@ -201,7 +201,7 @@ func TestOneMessage(t *testing.T) {
 		run(done, "reschedule", "mails", number)
 		receipt := strings.Fields(run(done, "receive", "mails"))[6]
 		require.Contains(t, run(done, "get", "mails", number, "-o", "json"), `"state":"in flight"`)
-		require.Contains(t, run(failed, "cancel", "mails", number), "flotilla: "+number+": somebody has received the message")
+		require.Contains(t, run(failed, "cancel", "mails", number), "flotilla: "+number+": the message is in flight")
 		run(done, "nack", "mails", receipt, "--dead-letter")
 		run(done, "redrive", "mails/dead", "--message", number)
 		run(done, "cancel", "mails", number)

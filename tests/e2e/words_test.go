@@ -22,7 +22,7 @@ func TestWhatPeopleType(t *testing.T) {
 		"get k": "did you mean 'flotilla kv get'", "put k v": "did you mean 'flotilla kv put'", "kv ragne": "did you mean 'flotilla kv range'",
 		"nonsense": "run 'flotilla --help' for a list of commands", "kv range g": "flotilla kv range --prefix g\n", "kv put k -5": "'flotilla kv put -- KEY [VALUE]'",
 		"kv get k --api-url " + strings.Replace(node.Info.APIURL, "http:", "https:", 1) + " --api-key " + node.Info.APIKey: "write http:// in the URL",
-		"lease grant 5x": `"5x" is no time such as 30s`, "dev --log-level loud": "expected debug, info, warn or error",
+		"lease grant 5x": `invalid duration "5x": expected a value such as 30s`, "dev --log-level loud": "expected debug, info, warn or error",
 	} {
 		got := home.Run(t, strings.Fields(line)...)
 		require.NotZero(t, got.Code, line)
@@ -44,7 +44,7 @@ func TestWhatPeopleType(t *testing.T) {
 	require.Zero(t, home.Run(t, "kv", "put", "wild\x1b[31m", "v").Code)
 	wild := home.Run(t, "kv", "range", "--prefix", "wild", "--limit", "1")
 	require.Contains(t, wild.Stderr, `continue with --after $'wild\x1b[31m'`)
-	require.Contains(t, home.Run(t, "tenant", "create", "flotilla-shop").Stderr, `names that begin with "flotilla-" are the platform's`)
+	require.Contains(t, home.Run(t, "tenant", "create", "flotilla-shop").Stderr, `names that begin with "flotilla-" are reserved`)
 
 	misspelt := home.With("FLOTILLA_API_ULR=x", "FLOTILLA_SERVICE_HOST=10.0.0.1", "FLOTILLA_PORT_7700_TCP=x", "FLOTILLA_NAMESPACE=default")
 	require.Equal(t, "flotilla: ignoring unknown setting FLOTILLA_API_ULR\n", misspelt.Run(t, "kv", "ls").Stderr)

@@ -53,7 +53,7 @@ func TestRolesHoldForWhatTheyMake(t *testing.T) {
 			_, err = own.DeleteNamespaces(t.Context(), &flotillav1.DeleteNamespacesRequest{Names: []string{"to-delete"}})
 			require.Equal(t, want, answer{err: err}.verdict(), "%s: %v", name, err)
 			if want == denied {
-				require.ErrorContains(t, err, "ask an owner among the operators")
+				require.ErrorContains(t, err, "ask an operator with the owner role")
 				_, err := admin(shared.owner).DeleteNamespaces(t.Context(), &adminv1.DeleteNamespacesRequest{Tenant: a.name, Names: []string{"to-delete"}})
 				require.NoError(t, err)
 			}

@@ -131,7 +131,7 @@ func tellPlain(err error) {
 	}
 	switch string(plain.RecordHeader[:]) {
 	case "GET /", "HEAD ", "POST ", "PUT /", "OPTIO":
-		_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nthis port speaks TLS: ask https://\n") // it is closed in any case
+		_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nthis port requires TLS: use https://\n") // it is closed in any case
 	}
 }
 
@@ -147,7 +147,7 @@ func (s *Splitter) handOver(a *accepted, c net.Conn) error {
 
 // ClientHandshake implements credentials.TransportCredentials.
 func (*Splitter) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("a splitter is for servers")
+	return nil, nil, errors.New("a splitter does not support client handshakes")
 }
 
 // Info implements credentials.TransportCredentials.

@@ -41,7 +41,7 @@ func (h *authHandler) ExchangeToken(ctx context.Context, req *flotillav1.Exchang
 		ttl = req.GetTtl().AsDuration()
 	}
 	if ttl < time.Second || ttl > auth.TokenTTLMax {
-		return nil, &mvcc.InvalidError{Field: "ttl", Message: "takes 1 s to 15 min"}
+		return nil, &mvcc.InvalidError{Field: "ttl", Message: "must be 1 s to 15 min"}
 	}
 	now := time.Now().Truncate(time.Second) // the precision of a token
 	claims := auth.Claims{Tenant: principal.Tenant, KeyID: principal.KeyID, Events: req.GetEventStream(), Issued: now, Expire: now.Add(ttl)}

@@ -43,7 +43,7 @@ func limitBodyTime(next http.Handler, timeout time.Duration, log *slog.Logger) h
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if bounded[r.URL.Path] != nil {
 			if err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeout)); err != nil {
-				log.Debug("no read deadline", "path", r.URL.Path, "err", err)
+				log.Debug("failed to set the read deadline", "path", r.URL.Path, "err", err)
 			}
 		}
 		next.ServeHTTP(w, r)

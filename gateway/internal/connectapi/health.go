@@ -33,7 +33,7 @@ type checker struct {
 // Check implements grpchealth.Checker.
 func (c *checker) Check(_ context.Context, req *grpchealth.CheckRequest) (*grpchealth.CheckResponse, error) {
 	if req.Service != "" && !slices.Contains(c.services, req.Service) {
-		return nil, connect.NewError(connect.CodeNotFound, errors.New("there is no such service"))
+		return nil, connect.NewError(connect.CodeNotFound, errors.New("unknown service"))
 	}
 	status := grpchealth.StatusServing
 	if c.ready() != nil {

@@ -46,15 +46,15 @@ func newJWKS(records *catalog.Catalog, now func() time.Time, log *slog.Logger) *
 // ServeHTTP implements http.Handler.
 func (j *jwks) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		http.Error(w, "takes GET", http.StatusMethodNotAllowed)
+		http.Error(w, "method not allowed: use GET", http.StatusMethodNotAllowed)
 		return
 	}
 	text, err := j.current(r.Context())
 	if err != nil {
 		if !errors.Is(err, context.Canceled) {
-			j.log.Warn("the keys of tokens cannot be told", "err", err)
+			j.log.Warn("failed to read the token signing keys", "err", err)
 		}
-		http.Error(w, "the keys cannot be read now: try again", http.StatusServiceUnavailable)
+		http.Error(w, "the keys are temporarily unavailable: try again", http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "application/jwk-set+json")

@@ -47,7 +47,7 @@ func tellRefusals(next http.Handler, log *slog.Logger) http.Handler {
 		})
 		w.Header().Set(intercept.RequestIDHeader, id)
 		if err := writer.Write(w, r, apierr.ToConnect(refusal, id)); err != nil {
-			log.DebugContext(ctx, "no answer", "path", r.URL.Path, "request_id", id, "err", err)
+			log.DebugContext(ctx, "failed to write the response", "path", r.URL.Path, "request_id", id, "err", err)
 		}
 	})
 }

@@ -58,7 +58,7 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 	}()
 	pipeline := h.Exec.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
 		if !answers.add(h.resultOf(ctx, op, response, err), operationBytes(op)) {
-			cancel(fmt.Errorf("%w: its answers are not taken", shards.ErrOutcomeUnknown))
+			cancel(fmt.Errorf("%w: the client is not reading its responses", shards.ErrOutcomeUnknown))
 		}
 	}, answers.room)
 	pipeline.TraceEach()
@@ -164,7 +164,7 @@ func (q *answerQueue) room(ctx context.Context) error {
 		return nil
 	}
 	if err := q.Wait(ctx, func(l unread.Load) bool { return l.UnsentBytes < pipelineAnswerBytesMax }); err != nil {
-		return fmt.Errorf("wait for the caller to take the answers: %w", ctx.Err())
+		return fmt.Errorf("wait for the client to read responses: %w", ctx.Err())
 	}
 	return nil
 }

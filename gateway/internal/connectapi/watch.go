@@ -32,7 +32,7 @@ const watchesManyMax = 1000
 // WatchMany implements WatchService.
 func (h *watchHandler) WatchMany(ctx context.Context, req *flotillav1.WatchManyRequest, stream *connect.ServerStream[flotillav1.WatchManyResponse]) error {
 	if n := len(req.GetWatches()); n == 0 || n > watchesManyMax {
-		return &mvcc.InvalidError{Field: "watches", Message: fmt.Sprintf("there must be 1 to %d", watchesManyMax)}
+		return &mvcc.InvalidError{Field: "watches", Message: fmt.Sprintf("must contain 1 to %d watches", watchesManyMax)}
 	}
 	h.tellStream(stream.ResponseHeader())
 	left := req.GetWatches()

@@ -13,16 +13,16 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 )
 
-const introduction = "Flotilla's API port serves two surfaces, and both take an API key or a token as `Authorization: Bearer`.\n\n" +
-	"**Plain HTTP**, below `/v1/`, has keys, queues and locks, with values and messages as raw bodies. Every GET also takes HEAD. Errors are an `Error`.\n\n" +
+const introduction = "The Flotilla API port serves two APIs. Both accept an API key or a token as `Authorization: Bearer`.\n\n" +
+	"**Plain HTTP**, under `/v1/`, covers keys, queues and locks, with values and messages as raw bodies. Every GET also supports HEAD. Errors are an `Error`.\n\n" +
 	"**RPCs**, at `/flotilla.v1.{Service}/{Method}`, are the whole API in the Connect protocol: a POST with a JSON body, which is at least `{}`. " +
-	"Errors are a `ConnectError`. The same paths speak gRPC and gRPC-Web.\n\n" +
-	"The JSON of RPCs is protobuf's. Numbers of 64 bits are strings, bytes are base64, enums are their names, and durations are seconds with an `s`. " +
-	"Answers leave out fields that are zero, false or empty. Names are in lowerCamelCase; the texts here use the names of the proto files, " +
-	"such as `request_id`, which requests may use too. A request with an unknown field is refused. " +
-	"Later versions add fields and enum values to answers, so clients must accept those.\n\n" +
-	"**Streams** are beyond OpenAPI 3.1, and clients that are generated from this document cannot read them. Streaming RPCs name their messages in " +
-	"`x-flotilla-stream`: use gRPC or Connect stubs for them. Watches of plain HTTP are server-sent events, described in `x-flotilla-watch`."
+	"Errors are a `ConnectError`. The same paths serve gRPC and gRPC-Web.\n\n" +
+	"RPCs use the protobuf JSON mapping: 64-bit integers are strings, bytes are base64, enums are names, and durations are seconds with the suffix `s`. " +
+	"Responses omit fields that are zero, false or empty. Field names are in lowerCamelCase. The descriptions use the names from the proto files, " +
+	"such as `request_id`, which requests may also use. Requests with unknown fields are rejected. " +
+	"Later versions may add fields and enum values to responses, so clients must tolerate them.\n\n" +
+	"**Streams** cannot be described in OpenAPI 3.1, so clients generated from this document cannot read them. Streaming RPCs list their messages in " +
+	"`x-flotilla-stream`: use gRPC or Connect stubs for them. Plain HTTP watches use server-sent events, described in `x-flotilla-watch`."
 
 // An object is one of JSON. Its members are written in the order of their names.
 type object = map[string]any
@@ -70,13 +70,13 @@ func describe(protoDir string) ([]byte, error) {
 			"schemas":         d.schemas,
 			"securitySchemes": object{"bearer": object{"type": "http", "scheme": "bearer", "description": "An API key or a token."}},
 			"headers": object{
-				intercept.RequestIDHeader: header("Names the call, for reports of faults."),
-				meter.ReadUnitsHeader:     header("The read units that the call has cost."),
-				meter.WriteUnitsHeader:    header("The write units that the call has cost."),
+				intercept.RequestIDHeader: header("Identifies the call in logs and error reports."),
+				meter.ReadUnitsHeader:     header("The read units that the call used."),
+				meter.WriteUnitsHeader:    header("The write units that the call used."),
 			},
 			"responses": object{
-				"PlainError":   failure("Error", "The request was refused or has failed. Programs should test `info.reason`."),
-				"ConnectError": failure("ConnectError", "The call was refused or has failed."),
+				"PlainError":   failure("Error", "The request was rejected or failed. Applications should check `info.reason`."),
+				"ConnectError": failure("ConnectError", "The call was rejected or failed."),
 			},
 		},
 	})
@@ -139,7 +139,7 @@ func commonHeaders() object {
 
 func failure(schema, doc string) object {
 	headers := commonHeaders()
-	headers["Retry-After"] = header("After how many seconds to try again, if that can help.")
+	headers["Retry-After"] = header("The number of seconds to wait before a retry, if a retry can succeed.")
 	return object{"description": doc, "headers": headers, "content": content("application/json", ref("schemas", schema))}
 }
 

@@ -16,7 +16,7 @@ const plainTag = "Plain"
 
 // addPlain adds each endpoint twice: for the default namespace, and for a named one.
 func (d *document) addPlain() {
-	d.tags = append(d.tags, object{"name": plainTag, "description": "Keys, queues, locks, services and metrics by plain HTTP. Unknown parameters are refused."})
+	d.tags = append(d.tags, object{"name": plainTag, "description": "Keys, queues, locks, services and metrics over plain HTTP. Unknown parameters are rejected."})
 	namespace := rest.Param{Name: "namespace", Doc: "The namespace."}
 	for _, e := range rest.Endpoints() {
 		for _, op := range e.Operations {
@@ -99,7 +99,7 @@ func parameter(p rest.Param) object {
 	case rest.Integer:
 		schema = object{"type": "integer", "format": "int64"}
 	case rest.Span:
-		p.Doc += " A time such as 30s, 5m or 7d."
+		p.Doc += " A duration such as 30s, 5m or 7d."
 	}
 	if p.Values != nil {
 		schema["enum"] = p.Values

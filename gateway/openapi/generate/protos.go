@@ -78,7 +78,7 @@ func (d *document) stream(method protoreflect.MethodDescriptor) object {
 	}
 	frames := content("application/connect+json", binarySchema())
 	return object{
-		"description": d.commentOf(method) + fmt.Sprintf("\n\nThis is a stream: call it through gRPC or Connect stubs. "+requests+", and the answer a stream of %s.",
+		"description": d.commentOf(method) + fmt.Sprintf("\n\nThis is a stream: call it through gRPC or Connect stubs. "+requests+", and the response is a stream of %s.",
 			schemaName(method.Input()), schemaName(method.Output())),
 		"x-flotilla-stream": object{"kind": kind, "request": refTo(method.Input()), "response": refTo(method.Output())},
 		"requestBody": object{
@@ -87,7 +87,7 @@ func (d *document) stream(method protoreflect.MethodDescriptor) object {
 		},
 		"responses": object{"200": object{
 			"headers": commonHeaders(), "content": frames,
-			"description": "Frames as in the request. The last one begins with the byte 2, and has a ConnectError as `error` if the call has failed; the status is 200 even then.",
+			"description": "Framed like the request. The last frame starts with the byte 2, and has a ConnectError in `error` if the call failed. The status is 200 even then.",
 		}},
 	}
 }
@@ -203,19 +203,19 @@ func (d *document) addConnectError() {
 		"type": "object", "description": "The error of an RPC.", "required": []string{"code"},
 		"properties": object{
 			"code":    object{"type": "string", "enum": codes, "description": "The status code, as in gRPC."},
-			"message": object{"type": "string", "description": "What went wrong and what to try, for people."},
+			"message": object{"type": "string", "description": "A human-readable description of the error and how to fix it."},
 			"details": object{
 				"type": "array", "items": ref("schemas", "ConnectErrorDetail"),
-				"description": "First an ErrorInfo, whose `reason` programs should test. Then a google.rpc.RetryInfo, if trying again can help.",
+				"description": "An ErrorInfo, whose `reason` applications should check, followed by a google.rpc.RetryInfo if a retry can succeed.",
 			},
 		},
 	})
 	d.addSchema("ConnectErrorDetail", object{
-		"type": "object", "description": "A message that comes with an error.", "required": []string{"type", "value"},
+		"type": "object", "description": "An error detail.", "required": []string{"type", "value"},
 		"properties": object{
-			"type":  object{"type": "string", "description": "Its name, such as flotilla.v1.ErrorInfo."},
-			"value": object{"type": "string", "description": "Its protobuf encoding, in base64 without padding."},
-			"debug": object{"type": "object", "additionalProperties": true, "description": "Its JSON."},
+			"type":  object{"type": "string", "description": "The message type, such as flotilla.v1.ErrorInfo."},
+			"value": object{"type": "string", "description": "The protobuf encoding, in base64 without padding."},
+			"debug": object{"type": "object", "additionalProperties": true, "description": "The JSON encoding."},
 		},
 	})
 }

@@ -16,7 +16,7 @@ const meaningBytesMax = 2 << 20
 // others. That many take about a second, and come of 20,000 names in one table.
 const comparedMax = 400_000_000
 
-var errManyNames = errors.New("has too many names in one table, which take long to read: publish it as JSON, or have several tables")
+var errManyNames = errors.New("has too many keys in one table to parse quickly: publish it as JSON, or split the table")
 
 // writtenOut is how large what stands behind each anchor is with all aliases written out.
 type writtenOut map[*yaml.Node]extent
@@ -37,7 +37,7 @@ func (w writtenOut) check(document *yaml.Node) error {
 	case whole.compared > comparedMax:
 		return errManyNames
 	case whole.bytes > meaningBytesMax:
-		return fmt.Errorf("has aliases that stand for more than %d MiB: repeat less", meaningBytesMax>>20)
+		return fmt.Errorf("has aliases that expand to more than %d MiB: use fewer aliases", meaningBytesMax>>20)
 	default:
 		return nil
 	}

@@ -30,7 +30,7 @@ const (
 )
 
 // errTooComplex ends a check that costs too much.
-var errTooComplex = errors.New("the schema is too complex to be applied to this document: have it refer to each part once, and list and match less")
+var errTooComplex = errors.New("the schema is too complex to validate this document: use fewer references, alternatives and patterns")
 
 // budget is what is left for a check.
 type budget struct{ left int }

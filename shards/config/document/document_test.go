@@ -63,15 +63,15 @@ func TestParse(t *testing.T) {
 		{kind: "text/plain", text: "\xff"},
 		{kind: document.JSON, text: "", err: "is empty"},
 		{kind: document.JSON, text: "{\n\"a\": 1,\n}", err: "is not JSON: line 3"},
-		{kind: document.JSON, text: "{}\n{}", err: "line 2: there is more behind the value"},
+		{kind: document.JSON, text: "{}\n{}", err: "line 2: unexpected data after the value"},
 		{kind: document.JSON, text: "{\"a\": \"\xe4\"}", err: "is not UTF-8"},
 		{kind: document.JSON, text: "\xff\xfea", err: "odd number of bytes"},
 		{kind: document.YAML, text: "a: [", err: "is not YAML: yaml: line 1"},
 		{kind: document.YAML, text: "a: 1\na: 2", err: "already defined at line 1"},
 		{kind: document.YAML, text: "a: 1\n---\nb: 1", err: "more than one YAML document"},
-		{kind: document.YAML, text: "a:\n- .nan", err: "has NaN, which is no number in JSON, at /a/0"},
+		{kind: document.YAML, text: "a:\n- .nan", err: "has NaN, which is not a valid JSON number, at /a/0"},
 		{kind: document.TOML, text: "a = 1\nb", err: "is not TOML: line 2"},
-		{kind: document.TOML, text: "a = inf", err: "has +Inf, which is no number in JSON, at /a"},
+		{kind: document.TOML, text: "a = inf", err: "has +Inf, which is not a valid JSON number, at /a"},
 	} {
 		got, err := document.Parse(tt.kind, []byte(tt.text))
 		if tt.err != "" {
@@ -97,7 +97,7 @@ func TestTypeOf(t *testing.T) {
 		require.Equal(t, want, got)
 	}
 	_, err := document.TypeOf("jason")
-	require.ErrorContains(t, err, `"jason" is no content type such as application/json`)
+	require.ErrorContains(t, err, `invalid content type "jason": expected a type such as application/json`)
 }
 
 func TestSchemas(t *testing.T) {
@@ -126,13 +126,13 @@ func TestSchemas(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"":                                     "is empty",
-		`{"type": "objekt"}`:                   "is no JSON Schema",
-		`[]`:                                   "is no JSON Schema",
-		`{"$ref": "file:///etc/passwd"}`:       "may refer to parts of itself alone",
-		`{"$ref": "http://127.0.0.1/a.json"}`:  "may refer to parts of itself alone",
-		`{"$ref": "#/nowhere"}`:                "is no JSON Schema",
-		`{"pattern": "("}`:                     "is no JSON Schema",
-		`{"$schema": "http://example.com/my"}`: "is no JSON Schema",
+		`{"type": "objekt"}`:                   "is not a valid JSON Schema",
+		`[]`:                                   "is not a valid JSON Schema",
+		`{"$ref": "file:///etc/passwd"}`:       "external references are not allowed",
+		`{"$ref": "http://127.0.0.1/a.json"}`:  "external references are not allowed",
+		`{"$ref": "#/nowhere"}`:                "is not a valid JSON Schema",
+		`{"pattern": "("}`:                     "is not a valid JSON Schema",
+		`{"$schema": "http://example.com/my"}`: "is not a valid JSON Schema",
 	} {
 		_, err := document.ParseSchema([]byte(text))
 		require.ErrorContains(t, err, want, text)
@@ -158,10 +158,10 @@ func TestDocumentsThatExplode(t *testing.T) {
 	}
 	lists := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
 	for name, c := range map[string]struct{ kind, text, err string }{
-		"aliases": {document.YAML, anchors(30, "a%[1]d: &a%[1]d [*a%[2]d, *a%[2]d]"), "stand for more than 2 MiB"}, "long text": {document.YAML, "a: &a " + strings.Repeat("x", 1<<19) + "\nb: [" + strings.Repeat("*a,", 1000) + "]", "stand for more than 2 MiB"},
+		"aliases": {document.YAML, anchors(30, "a%[1]d: &a%[1]d [*a%[2]d, *a%[2]d]"), "expand to more than 2 MiB"}, "long text": {document.YAML, "a: &a " + strings.Repeat("x", 1<<19) + "\nb: [" + strings.Repeat("*a,", 1000) + "]", "expand to more than 2 MiB"},
 		"a name again and again": {document.YAML, strings.Repeat("a:\n", 100_000), `line 2: "a" is already defined at line 1`},
-		"many names":             {document.YAML, names("k%d: 1\n"), "too many names"}, "many names in TOML": {document.TOML, names("k%d = 1\n"), "too many names"},
-		"many tables in TOML": {document.TOML, names("[k%d]\n"), "too many names"},
+		"many names":             {document.YAML, names("k%d: 1\n"), "too many keys"}, "many names in TOML": {document.TOML, names("k%d = 1\n"), "too many keys"},
+		"many tables in TOML": {document.TOML, names("[k%d]\n"), "too many keys"},
 		"alias of itself":     {document.YAML, "a: &a [*a]", "contains itself"}, "chain": {document.YAML, anchors(30_000, "a%[1]d: &a%[1]d [*a%[2]d]"), "more than 200 deep"},
 		"deep JSON": {document.JSON, lists(201), "more than 200 deep"}, "very deep JSON": {document.JSON, lists(100_000), "is not JSON"},
 		"deep YAML": {document.YAML, lists(201), "more than 200 deep"}, "very deep YAML": {document.YAML, lists(100_000), "is not YAML"},
@@ -213,7 +213,7 @@ func TestSchemasThatExplode(t *testing.T) {
 	}
 	for schema, want := range map[string]string{
 		`{"allOf": [` + many(4000, `{"pattern": "(a{30}){30}"}`) + `]}`: "too complex",
-		`{"prefixItems": [` + many(20_000, "{}") + `]}`:                 "may have 10000",
+		`{"prefixItems": [` + many(20_000, "{}") + `]}`:                 "the limit is 10000",
 		`{"minimum": 1e999999}`:                                         "the number 1e999999… is too large",
 	} {
 		_, err := document.ParseSchema([]byte(schema))

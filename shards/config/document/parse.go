@@ -40,7 +40,7 @@ func TypeOf(said string) (string, error) {
 	}
 	kind, params, err := mime.ParseMediaType(said)
 	if err != nil || !strings.Contains(kind, "/") {
-		return "", fmt.Errorf("%q is no content type such as %s, %s, %s or text/plain", said, JSON, YAML, TOML)
+		return "", fmt.Errorf("invalid content type %q: expected a type such as %s, %s, %s or text/plain", said, JSON, YAML, TOML)
 	}
 	if structured(kind) != "" {
 		delete(params, "charset") // the text says it itself
@@ -91,7 +91,7 @@ func Parse(contentType string, body []byte) (meaning []byte, err error) {
 	encoder := json.NewEncoder(&out)
 	encoder.SetEscapeHTML(false)
 	if err := encoder.Encode(value); err != nil {
-		return nil, fmt.Errorf("has no meaning as JSON: %w", err)
+		return nil, fmt.Errorf("cannot be converted to JSON: %w", err)
 	}
 	meaning = bytes.TrimSuffix(out.Bytes(), []byte("\n"))
 	return meaning, checkDepth(meaning)
@@ -101,7 +101,7 @@ func Parse(contentType string, body []byte) (meaning []byte, err error) {
 func plain(body []byte) ([]byte, error) {
 	if bytes.HasPrefix(body, []byte{0xff, 0xfe}) || bytes.HasPrefix(body, []byte{0xfe, 0xff}) {
 		if len(body)%2 != 0 {
-			return nil, errors.New("begins as UTF-16, and has an odd number of bytes")
+			return nil, errors.New("has a UTF-16 byte order mark, but an odd number of bytes")
 		}
 		return unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(body)
 	}
@@ -120,10 +120,10 @@ func checkJSON(text []byte) error {
 		if _, err = decoder.Token(); errors.Is(err, io.EOF) {
 			return nil
 		}
-		return fmt.Errorf("is not JSON: line %d: there is more behind the value", lineAt(text, decoder.InputOffset()))
+		return fmt.Errorf("is not JSON: line %d: unexpected data after the value", lineAt(text, decoder.InputOffset()))
 	}
 	if errors.Is(err, io.EOF) {
-		return errors.New("is empty, which is not JSON: name its content_type if it is something else")
+		return errors.New("is empty, which is not JSON: set content_type if it has another format")
 	}
 	at := int64(len(text))
 	if wrong, ok := errors.AsType[*json.SyntaxError](err); ok {
@@ -162,7 +162,7 @@ func decode(kind string, text []byte) (value any, err error) {
 		return nil, fmt.Errorf("is not YAML: %w", err)
 	}
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, errors.New("has more than one YAML document: publish each by itself")
+		return nil, errors.New("has more than one YAML document: publish each separately")
 	}
 	if err := (writtenOut{}).check(&document); err != nil {
 		return nil, err
@@ -177,7 +177,7 @@ func decode(kind string, text []byte) (value any, err error) {
 }
 
 // ErrEmpty refuses what an upload that failed leaves, or a template without its values. Programs would take it for settings that are all zero.
-var ErrEmpty = errors.New("is empty: publish {} as JSON if there are to be no settings")
+var ErrEmpty = errors.New("is empty: publish {} as JSON for a document without settings")
 
 // isEmpty reports whether a YAML document has comments and marks alone, and not even a null that somebody has typed.
 func isEmpty(document *yaml.Node) bool {
@@ -215,9 +215,9 @@ func checkValue(node *yaml.Node) error {
 		if near, _ := new(big.Float).SetInt(whole).Float64(); new(big.Float).SetFloat64(near).Cmp(new(big.Float).SetInt(whole)) == 0 && !math.IsInf(near, 0) {
 			return nil
 		}
-		return fmt.Errorf("line %d: %.50s has more than 64 bits, and would come to programs as another number: put it in quotes", node.Line, node.Value)
+		return fmt.Errorf("line %d: %.50s has more than 64 bits, and would lose precision: put it in quotes", node.Line, node.Value)
 	default: // such as !!binary, or the tags of other programs
-		return fmt.Errorf("line %d: has the tag %.50s, which JSON has nothing for: write the value as text", node.Line, tag)
+		return fmt.Errorf("line %d: has the tag %.50s, which has no JSON equivalent: write the value as a string", node.Line, tag)
 	}
 }
 
@@ -225,7 +225,7 @@ func checkValue(node *yaml.Node) error {
 // bound, too, and few people see it coming.
 const depthMax = 200
 
-var errTooDeep = fmt.Errorf("has lists or tables that lie in each other more than %d deep", depthMax)
+var errTooDeep = fmt.Errorf("has lists or tables nested more than %d deep", depthMax)
 
 // checkDepth refuses JSON that is too deep.
 func checkDepth(text []byte) error {
@@ -263,7 +263,7 @@ func finite(value any, depth int) (path string, err error) {
 	switch v := value.(type) {
 	case float64:
 		if math.IsNaN(v) || math.IsInf(v, 0) {
-			return "", fmt.Errorf("has %v, which is no number in JSON,", v)
+			return "", fmt.Errorf("has %v, which is not a valid JSON number,", v)
 		}
 	case map[string]any:
 		for name, part := range v { //tidy:order any of the wrong ones is told

@@ -35,7 +35,7 @@ func ParseSchema(text []byte) (schema *Schema, err error) {
 		return nil, err
 	}
 	if parts := count(parsed); parts > schemaPartsMax {
-		return nil, fmt.Errorf("has %d parts, and may have %d", parts, schemaPartsMax)
+		return nil, fmt.Errorf("has %d parts, but the limit is %d", parts, schemaPartsMax)
 	}
 	work := &budget{left: budgetMax}
 	defer work.end(&err)
@@ -51,7 +51,7 @@ func ParseSchema(text []byte) (schema *Schema, err error) {
 	}
 	compiled, err := compiler.Compile(schemaURL)
 	if err != nil {
-		return nil, errors.New("is no JSON Schema: " + reasonOf(err))
+		return nil, errors.New("is not a valid JSON Schema: " + reasonOf(err))
 	}
 	return &Schema{compiled, work}, nil
 }
@@ -61,7 +61,7 @@ type nothingOutside struct{}
 
 // Load implements jsonschema.URLLoader.
 func (nothingOutside) Load(url string) (any, error) {
-	return nil, fmt.Errorf("it refers to %s, and may refer to parts of itself alone", url)
+	return nil, fmt.Errorf("it refers to %s, but external references are not allowed", url)
 }
 
 // Check returns nil if the meaning of a document satisfies the schema, and else which part of it does
