@@ -79,15 +79,15 @@ func (e *NotLeaderError) Error() string {
 
 // Told is what callers are told of it.
 func (e *NotLeaderError) Told() refusal.Error {
-	told := refusal.Error{
+	described := refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
 		What: "the namespace's shard has no leader here", Advice: "nothing was applied, try again",
 		RetryAfter: 50 * time.Millisecond,
 	}
 	if e.Leader != 0 {
-		told.Facts = refusal.Facts{"leader": e.Leader}
+		described.Facts = refusal.Facts{"leader": e.Leader}
 	}
-	return told
+	return described
 }
 
 // BusyError says that a queue is full, and that nothing was applied.

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// tellEvery is how often a stream that is in use is told of, at most: some last for weeks.
-	tellEvery = time.Minute
+	// logInterval is how often a stream that is in use is told of, at most: some last for weeks.
+	logInterval = time.Minute
 	// namespacesMax bounds the namespaces that a line names.
 	namespacesMax = 8
 )
@@ -71,7 +71,7 @@ type Call struct {
 	began              time.Time
 	in, out            atomic.Int64
 	operations, failed atomic.Int64
-	told               atomic.Int64 // when the last line was written, in nanoseconds since began
+	loggedAt           atomic.Int64 // when the last line was written, in nanoseconds since began
 
 	mu         sync.Mutex // guards what follows
 	line       Line
@@ -145,8 +145,8 @@ func (c *Call) Answered(failed bool) {
 // moved counts bytes, and writes a line of a call that has lasted for long.
 func (c *Call) moved(bytes *atomic.Int64, n int) {
 	bytes.Add(int64(n))
-	now, last := int64(time.Since(c.began)), c.told.Load()
-	if now-last >= int64(tellEvery) && c.told.CompareAndSwap(last, now) {
+	now, last := int64(time.Since(c.began)), c.loggedAt.Load()
+	if now-last >= int64(logInterval) && c.loggedAt.CompareAndSwap(last, now) {
 		c.write(true)
 	}
 }

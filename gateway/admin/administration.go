@@ -140,7 +140,7 @@ func (a *administration) createAPIKey(ctx context.Context, tenant tenancy.Tenant
 		return nil, err
 	}
 	key.Description, key.Expire, key.Permissions = req.GetDescription(), expire, permissions
-	pair, err := a.pairOf(ctx, key, req.GetAws())
+	awsKey, err := a.awsKeyOf(ctx, key, req.GetAws())
 	if err != nil {
 		return nil, err
 	}
@@ -148,11 +148,11 @@ func (a *administration) createAPIKey(ctx context.Context, tenant tenancy.Tenant
 	if err != nil {
 		return nil, err
 	}
-	return &flotillav1.CreateAPIKeyResponse{ApiKey: apiKeyOf(&created, time.Time{}), Secret: secret, Aws: pair}, nil
+	return &flotillav1.CreateAPIKeyResponse{ApiKey: apiKeyOf(&created, time.Time{}), Secret: secret, Aws: awsKey}, nil
 }
 
-// pairOf returns the AWS access key for a new API key, or nil if none was requested.
-func (a *administration) pairOf(ctx context.Context, key *catalog.APIKey, wanted bool) (*flotillav1.AWSPair, error) {
+// awsKeyOf returns the AWS access key for a new API key, or nil if none was requested.
+func (a *administration) awsKeyOf(ctx context.Context, key *catalog.APIKey, wanted bool) (*flotillav1.AWSPair, error) {
 	if !wanted {
 		return nil, nil //nolint:nilnil // none
 	}
@@ -247,7 +247,7 @@ func (a *administration) rotateAPIKey(ctx context.Context, tenant tenancy.Tenant
 		return nil, err
 	}
 	next.Expire = expire
-	pair, err := a.pairOf(ctx, next, req.GetAws())
+	awsKey, err := a.awsKeyOf(ctx, next, req.GetAws())
 	if err != nil {
 		return nil, err
 	}
@@ -255,7 +255,7 @@ func (a *administration) rotateAPIKey(ctx context.Context, tenant tenancy.Tenant
 	if err != nil {
 		return nil, err
 	}
-	return &flotillav1.RotateAPIKeyResponse{ApiKey: apiKeyOf(&made, time.Time{}), Secret: secret, Aws: pair, Replaced: apiKeyOf(&replaced, time.Time{})}, nil
+	return &flotillav1.RotateAPIKeyResponse{ApiKey: apiKeyOf(&made, time.Time{}), Secret: secret, Aws: awsKey, Replaced: apiKeyOf(&replaced, time.Time{})}, nil
 }
 
 func (a *administration) revokeAPIKey(ctx context.Context, tenant tenancy.TenantID, id string) error {

@@ -108,7 +108,7 @@ func (h *operatorHandler) restored(ctx context.Context, name string, encoded []b
 }
 
 func backupState(field string, encoded []byte) (*internalv1.BackupState, error) {
-	return decodeAnswered(field, encoded, &internalv1.BackupState{})
+	return decodeOpaque(field, encoded, &internalv1.BackupState{})
 }
 
 // restoredParts reads what is said of a restore whose parts are there.

@@ -34,9 +34,9 @@ type replicaOn struct {
 	node  string
 }
 
-func newLoadTeller(said map[string]*internalv1.LoadResponse) *loadTeller {
-	t := &loadTeller{nodes: said, replicas: make(map[replicaOn]*internalv1.ReplicaLoad), farthest: make(map[uint64]uint64)}
-	for id, node := range said {
+func newLoadTeller(given map[string]*internalv1.LoadResponse) *loadTeller {
+	t := &loadTeller{nodes: given, replicas: make(map[replicaOn]*internalv1.ReplicaLoad), farthest: make(map[uint64]uint64)}
+	for id, node := range given {
 		for _, r := range node.GetReplicas() {
 			t.replicas[replicaOn{r.GetShard(), id}] = r
 			t.farthest[r.GetShard()] = max(t.farthest[r.GetShard()], r.GetAppliedIndex())
@@ -46,16 +46,16 @@ func newLoadTeller(said map[string]*internalv1.LoadResponse) *loadTeller {
 }
 
 func (t *loadTeller) node(n plan.Node) *adminv1.NodeLoad {
-	said := t.nodes[n.ID]
-	if said == nil || n.Load == nil {
+	given := t.nodes[n.ID]
+	if given == nil || n.Load == nil {
 		return nil
 	}
 	load := &adminv1.NodeLoad{
 		Processor: n.Load.Processor, Memory: n.Load.Memory, Disk: n.Load.Disk,
-		MemoryBytes: said.GetMemoryBytes(), MemoryLimitBytes: said.GetMemoryLimitBytes(),
-		DataBytes: said.GetDataBytes(), DiskFreeBytes: said.GetDiskFreeBytes(), Damage: said.GetDamage(),
+		MemoryBytes: given.GetMemoryBytes(), MemoryLimitBytes: given.GetMemoryLimitBytes(),
+		DataBytes: given.GetDataBytes(), DiskFreeBytes: given.GetDiskFreeBytes(), Damage: given.GetDamage(),
 	}
-	if ms := said.GetScrubbedMs(); ms != 0 {
+	if ms := given.GetScrubbedMs(); ms != 0 {
 		load.ScrubbedAt = timeOf(ms)
 	}
 	return load
@@ -63,27 +63,27 @@ func (t *loadTeller) node(n plan.Node) *adminv1.NodeLoad {
 
 func (t *loadTeller) shard(s plan.Shard) *adminv1.ShardLoad {
 	load := &adminv1.ShardLoad{Writes: s.Load.Writes, Reads: s.Load.Reads}
-	said := false
+	given := false
 	for _, r := range s.Record.GetReplicas() {
 		if one := t.replicas[replicaOn{s.ID, r.GetNodeId()}]; one != nil {
-			said = true
+			given = true
 			load.WrittenBytes = max(load.GetWrittenBytes(), one.GetAppliedBytes())
 		}
 	}
-	if !said {
+	if !given {
 		return nil
 	}
 	return load
 }
 
 func (t *loadTeller) replica(shard uint64, r *internalv1.ReplicaRecord) *adminv1.ReplicaLoad {
-	said := t.replicas[replicaOn{shard, r.GetNodeId()}]
-	if said == nil || said.GetReplica() != r.GetReplicaId() {
+	given := t.replicas[replicaOn{shard, r.GetNodeId()}]
+	if given == nil || given.GetReplica() != r.GetReplicaId() {
 		return nil
 	}
 	return &adminv1.ReplicaLoad{
-		AppliedIndex: said.GetAppliedIndex(), Behind: t.farthest[shard] - said.GetAppliedIndex(),
-		Reads: said.GetReads(), Applying: said.GetApplying(), DiskBytes: said.GetDiskBytes(), Leads: said.GetLeads(),
+		AppliedIndex: given.GetAppliedIndex(), Behind: t.farthest[shard] - given.GetAppliedIndex(),
+		Reads: given.GetReads(), Applying: given.GetApplying(), DiskBytes: given.GetDiskBytes(), Leads: given.GetLeads(),
 	}
 }
 
@@ -112,18 +112,18 @@ func (h *operatorHandler) SnapshotShard(ctx context.Context, req *adminv1.Snapsh
 	response := &adminv1.SnapshotShardResponse{}
 	var asking sync.WaitGroup
 	for _, r := range view.Shards[i].Record.GetReplicas() {
-		told := &adminv1.ReplicaSnapshot{NodeId: r.GetNodeId(), Node: cmp.Or(names[r.GetNodeId()], r.GetNodeId())}
-		response.Replicas = append(response.Replicas, told)
+		info := &adminv1.ReplicaSnapshot{NodeId: r.GetNodeId(), Node: cmp.Or(names[r.GetNodeId()], r.GetNodeId())}
+		response.Replicas = append(response.Replicas, info)
 		asking.Go(func() {
 			done, err := h.shortenLog(ctx, r.GetNodeId(), shards.ShardID(req.GetShard()))
 			if err != nil {
-				told.Error = status.Convert(err).Message()
+				info.Error = status.Convert(err).Message()
 				if status.Code(err) == codes.Unimplemented {
-					told.Error = "the node runs an older version, which only takes snapshots automatically"
+					info.Error = "the node runs an older version, which only takes snapshots automatically"
 				}
 				return
 			}
-			told.DurableIndex, told.Dropped = done.GetDurableIndex(), done.GetDropped()
+			info.DurableIndex, info.Dropped = done.GetDurableIndex(), done.GetDropped()
 		})
 	}
 	asking.Wait()

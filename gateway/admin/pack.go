@@ -23,8 +23,8 @@ const (
 	packedNameBytesMax = 256
 )
 
-// decodeAnswered reads what an earlier call has answered.
-func decodeAnswered[M proto.Message](field string, encoded []byte, into M) (M, error) {
+// decodeOpaque reads what an earlier call has answered.
+func decodeOpaque[M proto.Message](field string, encoded []byte, into M) (M, error) {
 	if proto.Unmarshal(encoded, into) != nil {
 		return into, &mvcc.InvalidError{Field: field, Message: "is not a value that this cluster returned"}
 	}
@@ -33,7 +33,7 @@ func decodeAnswered[M proto.Message](field string, encoded []byte, into M) (M, e
 
 // MarkCluster implements AdminService.
 func (h *operatorHandler) MarkCluster(ctx context.Context, req *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error) {
-	since, err := decodeAnswered("since", req.GetSince(), &internalv1.ClusterMark{})
+	since, err := decodeOpaque("since", req.GetSince(), &internalv1.ClusterMark{})
 	if err != nil {
 		return nil, err
 	}
@@ -55,9 +55,9 @@ func (h *operatorHandler) MarkCluster(ctx context.Context, req *adminv1.MarkClus
 
 // ListChanged implements AdminService.
 func (h *operatorHandler) ListChanged(ctx context.Context, req *adminv1.ListChangedRequest) (*adminv1.ListChangedResponse, error) {
-	since, badSince := decodeAnswered("since", req.GetSince(), &internalv1.ClusterMark{})
-	mark, badMark := decodeAnswered("mark", req.GetMark(), &internalv1.ClusterMark{})
-	from, badFrom := decodeAnswered("page_token", req.GetPageToken(), &internalv1.ChangedPlace{})
+	since, badSince := decodeOpaque("since", req.GetSince(), &internalv1.ClusterMark{})
+	mark, badMark := decodeOpaque("mark", req.GetMark(), &internalv1.ClusterMark{})
+	from, badFrom := decodeOpaque("page_token", req.GetPageToken(), &internalv1.ChangedPlace{})
 	if err := cmp.Or(badSince, badMark, badFrom); err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (h *operatorHandler) ListChanged(ctx context.Context, req *adminv1.ListChan
 
 // ReadPacked implements AdminService.
 func (h *operatorHandler) ReadPacked(ctx context.Context, req *adminv1.ReadPackedRequest) (*adminv1.ReadPackedResponse, error) {
-	mark, err := decodeAnswered("mark", req.GetMark(), &internalv1.ClusterMark{})
+	mark, err := decodeOpaque("mark", req.GetMark(), &internalv1.ClusterMark{})
 	if err != nil {
 		return nil, err
 	}

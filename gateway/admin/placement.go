@@ -38,12 +38,12 @@ func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlac
 	if err != nil {
 		return nil, err
 	}
-	said := h.loads.Fresh(ctx)
+	given := h.loads.Fresh(ctx)
 	view, pause, err := h.steering.View(ctx)
 	if err != nil {
 		return nil, err
 	}
-	response := newPlacementTeller(view, h.leader, said).answer(only)
+	response := newPlacementTeller(view, h.leader, given).answer(only)
 	response.NamespaceShards = byName
 	silent := h.loads.Silent()
 	for _, n := range response.GetNodes() {
@@ -183,18 +183,18 @@ type placementTeller struct {
 	warnings []string
 }
 
-func newPlacementTeller(view plan.View, leader func(shards.ShardID) string, said map[string]*internalv1.LoadResponse) *placementTeller {
-	return &placementTeller{view: view, leader: leader, load: newLoadTeller(said), nodes: make(map[string]*adminv1.PlacementNode)}
+func newPlacementTeller(view plan.View, leader func(shards.ShardID) string, given map[string]*internalv1.LoadResponse) *placementTeller {
+	return &placementTeller{view: view, leader: leader, load: newLoadTeller(given), nodes: make(map[string]*adminv1.PlacementNode)}
 }
 
 // answer tells of all nodes, and of some shards.
 func (t *placementTeller) answer(only shardSet) *adminv1.GetPlacementResponse {
 	response := &adminv1.GetPlacementResponse{}
 	for _, n := range t.view.Nodes {
-		told := t.node(n)
-		t.nodes[n.ID] = told
+		info := t.node(n)
+		t.nodes[n.ID] = info
 		if n.Record.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
-			response.Nodes = append(response.Nodes, told)
+			response.Nodes = append(response.Nodes, info)
 		}
 	}
 	slices.SortFunc(response.Nodes, func(a, b *adminv1.PlacementNode) int { return cmp.Compare(a.GetName(), b.GetName()) })
@@ -221,30 +221,30 @@ func (t *placementTeller) warn(format string, args ...any) {
 
 func (t *placementTeller) node(n plan.Node) *adminv1.PlacementNode {
 	record := n.Record
-	told := &adminv1.PlacementNode{
+	info := &adminv1.PlacementNode{
 		Id: n.ID, Name: cmp.Or(record.GetName(), n.ID), Zone: record.GetZone(), Hosts: record.GetHosts(),
 		State: strings.ToLower(strings.TrimPrefix(record.GetState().String(), "NODE_STATE_")),
 		Load:  t.load.node(n),
 	}
-	if damage := told.GetLoad().GetDamage(); damage != "" {
+	if damage := info.GetLoad().GetDamage(); damage != "" {
 		t.warn("%s: %s", record.GetName(), damage)
 	}
 	if lacks := plan.Lacks(n); lacks != "" && record.GetHosts() {
 		t.warn("%s: it accepts no new replicas, and its replicas move to other nodes", lacks)
 	}
 	if ms := record.GetDeadSinceMs(); ms != 0 {
-		told.State, told.DeadSince = "dead", timeOf(ms)
+		info.State, info.DeadSince = "dead", timeOf(ms)
 	}
 	if drain := record.GetDrain(); drain != nil {
-		told.Drain = &adminv1.NodeDrain{Since: timeOf(drain.GetSinceMs()), By: drain.GetBy(), Replicas: drain.GetReplicas()}
+		info.Drain = &adminv1.NodeDrain{Since: timeOf(drain.GetSinceMs()), By: drain.GetBy(), Replicas: drain.GetReplicas()}
 	}
-	return told
+	return info
 }
 
 func (t *placementTeller) shard(s plan.Shard) *adminv1.PlacementShard {
-	told := &adminv1.PlacementShard{Id: s.ID, Wanted: uint32(plan.Wanted(t.view, s)), LeaderNodeId: s.Record.GetLeaderNodeId(), Load: t.load.shard(s)}
+	info := &adminv1.PlacementShard{Id: s.ID, Wanted: uint32(plan.Wanted(t.view, s)), LeaderNodeId: s.Record.GetLeaderNodeId(), Load: t.load.shard(s)}
 	if t.leader != nil {
-		told.LeaderNodeId = cmp.Or(t.leader(shards.ShardID(s.ID)), told.GetLeaderNodeId())
+		info.LeaderNodeId = cmp.Or(t.leader(shards.ShardID(s.ID)), info.GetLeaderNodeId())
 	}
 	voters, living := 0, 0
 	for _, r := range s.Record.GetReplicas() {
@@ -252,7 +252,7 @@ func (t *placementTeller) shard(s plan.Shard) *adminv1.PlacementShard {
 			Id: r.GetReplicaId(), NodeId: r.GetNodeId(), State: strings.ToLower(strings.TrimPrefix(r.GetState().String(), "REPLICA_STATE_")),
 			Load: t.load.replica(s.ID, r),
 		}
-		told.Replicas = append(told.Replicas, replica)
+		info.Replicas = append(info.Replicas, replica)
 		n := t.nodes[r.GetNodeId()]
 		if behind := replica.GetLoad().GetBehind(); behind > farBehind && r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER {
 			t.warn("the replica of shard %d on %s is %d log entries behind", s.ID, n.GetName(), behind)
@@ -267,21 +267,21 @@ func (t *placementTeller) shard(s plan.Shard) *adminv1.PlacementShard {
 			}
 		}
 	}
-	if len(told.GetReplicas()) == 1 {
-		told.LeaderNodeId = told.GetReplicas()[0].GetNodeId()
+	if len(info.GetReplicas()) == 1 {
+		info.LeaderNodeId = info.GetReplicas()[0].GetNodeId()
 	}
-	if n := t.nodes[told.GetLeaderNodeId()]; n != nil {
+	if n := t.nodes[info.GetLeaderNodeId()]; n != nil {
 		n.Leads++
 	}
 	if voters > 0 && living <= voters/2 {
 		t.warn("shard %d has no quorum: %d of its %d voters are alive", s.ID, living, voters)
 	}
 	if move := s.Record.GetMove(); move != nil {
-		told.Move = &adminv1.ReplicaMove{
+		info.Move = &adminv1.ReplicaMove{
 			FromNodeId: move.GetFromNodeId(), ToNodeId: move.GetToNodeId(), Since: timeOf(move.GetSinceMs()), Until: timeOf(move.GetUntilMs()), By: move.GetBy(),
 		}
 	}
-	return told
+	return info
 }
 
 func timeOf(ms uint64) *timestamppb.Timestamp { return timestamppb.New(time.UnixMilli(int64(ms))) }

@@ -180,12 +180,12 @@ func removedTenantOf(t *catalog.RemovedTenant) *adminv1.RemovedTenant {
 
 // GetTenant implements AdminService.
 func (h *operatorHandler) GetTenant(ctx context.Context, req *adminv1.GetTenantRequest) (*adminv1.GetTenantResponse, error) {
-	tenant, err := answerTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.Tenant(ctx, id) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.Tenant(ctx, id) })
 	return &adminv1.GetTenantResponse{Tenant: tenant}, err
 }
 
-// answerTenant does something to a tenant, and tells how it is then.
-func answerTenant(name string, do func(tenancy.TenantID) (*catalog.Tenant, error)) (*adminv1.Tenant, error) {
+// changeTenant does something to a tenant, and tells how it is then.
+func changeTenant(name string, do func(tenancy.TenantID) (*catalog.Tenant, error)) (*adminv1.Tenant, error) {
 	id, err := tenantID(name)
 	if err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func (h *operatorHandler) SetTenantLimits(ctx context.Context, req *adminv1.SetT
 	if err := checkLimits(req.GetLimits()); err != nil {
 		return nil, err
 	}
-	tenant, err := answerTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) {
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) {
 		return h.catalog.SetTenantLimits(ctx, id, catalog.TenantLimits{Plan: req.Plan, Own: req.GetLimits(), Only: req.GetLimitNames(), Weight: req.Weight})
 	})
 	return &adminv1.SetTenantLimitsResponse{Tenant: tenant}, err
@@ -213,13 +213,13 @@ func (h *operatorHandler) SetTenantLimits(ctx context.Context, req *adminv1.SetT
 
 // SuspendTenant implements AdminService.
 func (h *operatorHandler) SuspendTenant(ctx context.Context, req *adminv1.SuspendTenantRequest) (*adminv1.SuspendTenantResponse, error) {
-	tenant, err := answerTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.SuspendTenant(ctx, id) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.SuspendTenant(ctx, id) })
 	return &adminv1.SuspendTenantResponse{Tenant: tenant}, err
 }
 
 // ResumeTenant implements AdminService.
 func (h *operatorHandler) ResumeTenant(ctx context.Context, req *adminv1.ResumeTenantRequest) (*adminv1.ResumeTenantResponse, error) {
-	tenant, err := answerTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.ResumeTenant(ctx, id) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.ResumeTenant(ctx, id) })
 	return &adminv1.ResumeTenantResponse{Tenant: tenant}, err
 }
 
@@ -232,7 +232,7 @@ func (h *operatorHandler) DeleteTenant(ctx context.Context, req *adminv1.DeleteT
 	if grace < 0 || grace > catalog.GraceMax {
 		return nil, &mvcc.InvalidError{Field: "grace", Message: fmt.Sprintf("must be 0 to %d days", catalog.GraceMax/(24*time.Hour))}
 	}
-	tenant, err := answerTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.DeleteTenant(ctx, id, grace) })
+	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.DeleteTenant(ctx, id, grace) })
 	return &adminv1.DeleteTenantResponse{Tenant: tenant}, err
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// answer is an error as the API tells it.
-type answer struct {
+// response is an error as the API tells it.
+type response struct {
 	code    connect.Code
 	status  int
 	message string
@@ -25,23 +25,23 @@ type answer struct {
 
 // find returns what the API tells of err. requestID is told only with faults of the
 // platform.
-func find(err error, requestID string) answer {
-	if t, ok := errors.AsType[*told](err); ok {
+func find(err error, requestID string) response {
+	if t, ok := errors.AsType[*publicError](err); ok {
 		err = t.cause // it was told already: the same again
 	}
-	said, ok := explain(err)
+	described, ok := explain(err)
 	if !ok {
-		said = refusal.Error{
+		described = refusal.Error{
 			Reason: flotillav1.Reason_REASON_INTERNAL, Code: codes.Internal,
 			What: "internal server error",
 		}
 		if requestID != "" {
-			said.What += ". When you report it, include request ID " + requestID
+			described.What += ". When you report it, include request ID " + requestID
 		}
 	}
-	told := said.Proto()
-	return answer{
-		code: connect.Code(said.Code), status: cmp.Or(said.HTTPStatus, httpStatus(said.Code)), message: told.GetMessage(), info: told.GetInfo(),
+	converted := described.Proto()
+	return response{
+		code: connect.Code(described.Code), status: cmp.Or(described.HTTPStatus, httpStatus(described.Code)), message: converted.GetMessage(), info: converted.GetInfo(),
 	}
 }
 
@@ -50,8 +50,8 @@ func find(err error, requestID string) answer {
 func explain(err error) (refusal.Error, bool) {
 	// An outcome that is unknown stays so, whatever refusal it came of.
 	if !errors.Is(err, shards.ErrOutcomeUnknown) {
-		if said, ok := refusal.Of(err); ok {
-			return said, true
+		if described, ok := refusal.Of(err); ok {
+			return described, true
 		}
 	}
 	for i := range table {
@@ -73,7 +73,7 @@ func explain(err error) (refusal.Error, bool) {
 // unwraps to err, for logs.
 func ToConnect(err error, requestID string) *connect.Error {
 	a := find(err, requestID)
-	e := connect.NewError(a.code, &told{message: a.message, cause: err})
+	e := connect.NewError(a.code, &publicError{message: a.message, cause: err})
 	addDetail(e, a.info)
 	if after := a.info.GetRetryAfter(); after != nil {
 		addDetail(e, &errdetails.RetryInfo{RetryDelay: after})
@@ -89,14 +89,14 @@ func addDetail(e *connect.Error, message proto.Message) {
 	}
 }
 
-// told shows a caller the message and a log the cause.
-type told struct {
+// publicError shows a caller the message and a log the cause.
+type publicError struct {
 	message string
 	cause   error
 }
 
-func (t *told) Error() string { return t.message }
-func (t *told) Unwrap() error { return t.cause }
+func (t *publicError) Error() string { return t.message }
+func (t *publicError) Unwrap() error { return t.cause }
 
 // ToProto returns err as one operation of a batch or pipeline tells it: what
 // ToConnect tells, without its cost.
@@ -121,14 +121,14 @@ func FromProto(p *flotillav1.Error) error {
 
 // CodeOf returns the code with which the API tells err. It costs less than telling it.
 func CodeOf(err error) connect.Code {
-	if t, ok := errors.AsType[*told](err); ok {
+	if t, ok := errors.AsType[*publicError](err); ok {
 		err = t.cause
 	}
-	said, ok := explain(err)
+	described, ok := explain(err)
 	if !ok {
 		return connect.CodeInternal
 	}
-	return connect.Code(said.Code)
+	return connect.Code(described.Code)
 }
 
 // ReasonOf returns why err is an error. REASON_INTERNAL is a fault of the

@@ -22,7 +22,7 @@ type authServer struct {
 // as for a wrong secret, and says the same.
 func (s *authServer) Authenticate(ctx context.Context, req *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	text := req.GetPassword()
-	operator, err := s.door.operatorByKey(ctx, text)
+	operator, err := s.resolver.operatorByKey(ctx, text)
 	switch {
 	case err != nil:
 		return nil, authFailed(err)
@@ -34,7 +34,7 @@ func (s *authServer) Authenticate(ctx context.Context, req *pb.AuthenticateReque
 	u, err := intercept.ParseUser(req.GetName())
 	if err != nil {
 		u.Namespace = tenancy.DefaultNamespace
-		if text, err = s.door.auth.EtcdPassword(ctx, req.GetName(), text, s.door.address(ctx), s.door.user); err != nil {
+		if text, err = s.resolver.auth.EtcdPassword(ctx, req.GetName(), text, s.resolver.address(ctx), s.resolver.user); err != nil {
 			return nil, authFailed(err)
 		}
 	}
@@ -42,7 +42,7 @@ func (s *authServer) Authenticate(ctx context.Context, req *pb.AuthenticateReque
 	if key := "flk_" + u.KeyID + "_" + text; u.KeyID != "" && isAPIKey(key) {
 		text = key
 	}
-	principal, err := s.door.auth.Credential(ctx, text, s.door.address(ctx))
+	principal, err := s.resolver.auth.Credential(ctx, text, s.resolver.address(ctx))
 	if errors.Is(err, tenancy.ErrUnauthenticated) || err == nil &&
 		(u.Tenant != "" && u.Tenant != principal.Tenant || u.KeyID != "" && u.KeyID != principal.KeyID) {
 		return nil, rpctypes.ErrGRPCAuthFailed
@@ -50,7 +50,7 @@ func (s *authServer) Authenticate(ctx context.Context, req *pb.AuthenticateReque
 	if err != nil {
 		return nil, err
 	}
-	place, err := s.door.placeOf(tenancy.NewContext(ctx, principal), principal, s.door.namespaces.of(ctx, u.Namespace))
+	place, err := s.resolver.placeOf(tenancy.NewContext(ctx, principal), principal, s.resolver.namespaces.of(ctx, u.Namespace))
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ type hold struct {
 }
 
 // tooLarge reports whether the response exceeds the limit. bytes excludes the completed parts.
-func (h *hold) tooLarge(bytes int) bool { return h.weigh(h.whole+bytes) > answerBytesMax }
+func (h *hold) tooLarge(bytes int) bool { return h.weigh(h.whole+bytes) > responseBytesMax }
 
 func (h *hold) weigh(bytes int) int {
 	if h.asJSON {
@@ -51,7 +51,7 @@ func (h *hold) resize(bytes int) error {
 
 // reserve counts a complete response. If it does not fit, the error says whether the request may have been applied.
 func (h *hold) reserve(request, response any) error {
-	err := h.resize(answerBytes(response))
+	err := h.resize(responseBytes(response))
 	if err == nil {
 		return nil
 	}
@@ -108,8 +108,8 @@ func (m heldMessage) encode() (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(buffer, m.buffer)}, nil
 }
 
-// answerBytes estimates the size of a response that may be large.
-func answerBytes(answer any) int {
+// responseBytes estimates the size of a response that may be large.
+func responseBytes(answer any) int {
 	switch a := answer.(type) {
 	case *pb.RangeResponse:
 		return keyValuesBytes(a.GetKvs())
@@ -136,13 +136,13 @@ func answerBytes(answer any) int {
 func operationBytes(op *pb.ResponseOp) int {
 	switch o := op.GetResponse().(type) {
 	case *pb.ResponseOp_ResponseRange:
-		return answerBytes(o.ResponseRange)
+		return responseBytes(o.ResponseRange)
 	case *pb.ResponseOp_ResponsePut:
-		return answerBytes(o.ResponsePut)
+		return responseBytes(o.ResponsePut)
 	case *pb.ResponseOp_ResponseDeleteRange:
-		return answerBytes(o.ResponseDeleteRange)
+		return responseBytes(o.ResponseDeleteRange)
 	case *pb.ResponseOp_ResponseTxn:
-		return answerBytes(o.ResponseTxn)
+		return responseBytes(o.ResponseTxn)
 	}
 	return 0
 }

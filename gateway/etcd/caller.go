@@ -47,8 +47,8 @@ type Anonymous struct {
 	Permissions tenancy.Permissions
 }
 
-// door identifies callers and their namespaces.
-type door struct {
+// resolver identifies callers and their namespaces.
+type resolver struct {
 	auth      *intercept.Authenticator
 	exec      *route.Executor
 	proxies   intercept.Proxies
@@ -60,8 +60,8 @@ type door struct {
 	namespaces Namespaces
 }
 
-// arrive resolves the namespace of an authenticated caller, and returns a context that carries the caller.
-func (d *door) arrive(ctx context.Context, c *caller) (_ context.Context, err error) {
+// resolveNamespace resolves the namespace of an authenticated caller, and returns a context that carries the caller.
+func (d *resolver) resolveNamespace(ctx context.Context, c *caller) (_ context.Context, err error) {
 	c.namespace = d.namespaces.of(ctx, c.namespace)
 	if c.place, err = d.placeOf(ctx, c.principal, c.namespace); err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func connectionOf(ctx context.Context) *meter.Connection {
 
 // placeOf returns the route of the caller's namespace. Some procedures describe a namespace without checking a
 // permission, so callers with no access to it are rejected here, whether or not it exists.
-func (d *door) placeOf(ctx context.Context, principal *tenancy.Principal, namespace string) (catalog.Route, error) {
+func (d *resolver) placeOf(ctx context.Context, principal *tenancy.Principal, namespace string) (catalog.Route, error) {
 	if !principal.Permissions.Reach(namespace) {
 		return catalog.Route{}, tenancy.ErrPermissionDenied
 	}
@@ -92,12 +92,12 @@ func (d *door) placeOf(ctx context.Context, principal *tenancy.Principal, namesp
 }
 
 // newHold returns an empty hold for the principal's tenant.
-func (d *door) newHold(principal *tenancy.Principal) hold {
+func (d *resolver) newHold(principal *tenancy.Principal) hold {
 	return hold{Hold: d.answers.Hold(principal.Tenant)}
 }
 
 // identify uses the token, or else the client certificate, or else anonymous local access if that is enabled.
-func (d *door) identify(ctx context.Context, address string) (*tenancy.Principal, string, error) {
+func (d *resolver) identify(ctx context.Context, address string) (*tenancy.Principal, string, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return nil, "", rpctypes.ErrGRPCUserEmpty
@@ -115,7 +115,7 @@ func (d *door) identify(ctx context.Context, address string) (*tenancy.Principal
 		return nil, "", rpctypes.ErrGRPCUserEmpty
 	}
 	if name := commonName(p); name != "" {
-		principal, namespace, err := d.vouched(ctx, name)
+		principal, namespace, err := d.byCertificate(ctx, name)
 		return principal, namespace, authFailed(err)
 	}
 	if d.anonymous != nil && isLoopback(address) && (request == nil || namesThisMachine(request)) {
@@ -129,8 +129,8 @@ func (d *door) identify(ctx context.Context, address string) (*tenancy.Principal
 	return nil, "", rpctypes.ErrGRPCUserEmpty
 }
 
-// vouched returns the principal of a certificate whose common name identifies an API key or a user.
-func (d *door) vouched(ctx context.Context, name string) (*tenancy.Principal, string, error) {
+// byCertificate returns the principal of a certificate whose common name identifies an API key or a user.
+func (d *resolver) byCertificate(ctx context.Context, name string) (*tenancy.Principal, string, error) {
 	if user, err := intercept.ParseUser(name); err == nil {
 		principal, err := d.auth.Vouched(ctx, user)
 		return principal, user.Namespace, err
@@ -144,7 +144,7 @@ func (d *door) vouched(ctx context.Context, name string) (*tenancy.Principal, st
 }
 
 // user finds the tenant of a user that an operator has added, or returns catalog.ErrEtcdUserNotFound.
-func (d *door) user(ctx context.Context, name string) (*catalog.Tenant, error) {
+func (d *resolver) user(ctx context.Context, name string) (*catalog.Tenant, error) {
 	if d.catalog == nil || name == "" || len(name) > catalog.EtcdNameBytesMax {
 		return nil, catalog.ErrEtcdUserNotFound
 	}
@@ -176,7 +176,7 @@ func commonName(p *peer.Peer) string {
 }
 
 // address returns the client's address, or "" if it is unknown.
-func (d *door) address(ctx context.Context) string {
+func (d *resolver) address(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return ""

@@ -54,13 +54,13 @@ func (c *calls) RegisterService(service *grpc.ServiceDesc, server any) {
 }
 
 // incoming is the context of a call as its handler sees it.
-func incoming(ctx context.Context, method string) (context.Context, *told) {
+func incoming(ctx context.Context, method string) (context.Context, *responseMetadata) {
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	if r, ok := ctx.Value(requestKey{}).(*http.Request); ok { // the JSON gateway adds itself to them
 		sent.Set(intercept.ForwardedFor, r.Header.Values(intercept.ForwardedFor)...)
 		sent.Set(traces.ParentKey, r.Header.Values(traces.ParentKey)...)
 	}
-	t := &told{method: method}
+	t := &responseMetadata{method: method}
 	ctx = metadata.NewOutgoingContext(metadata.NewIncomingContext(ctx, sent), nil)
 	return grpc.NewContextWithServerTransportStream(ctx, t), t
 }
@@ -72,12 +72,12 @@ func (c *calls) Invoke(ctx context.Context, method string, request, response any
 	if !ok {
 		return status.Errorf(codes.Unimplemented, "unknown method %s", method)
 	}
-	ctx, told := incoming(ctx, method)
+	ctx, headers := incoming(ctx, method)
 	decode := func(into any) error { return assign(into, request) }
 	answer, err := m.desc.Handler(m.server, ctx, decode, c.server.unary)
 	for _, o := range opts {
 		if o, ok := o.(grpc.HeaderCallOption); ok { // callers of HTTP see no others
-			*o.HeaderAddr = told.all()
+			*o.HeaderAddr = headers.all()
 		}
 	}
 	if err != nil {
@@ -112,8 +112,8 @@ func (c *calls) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string
 	if !ok {
 		return nil, status.Errorf(codes.Unimplemented, "unknown method %s", method)
 	}
-	inner, told := incoming(ctx, method)
-	s := &localStream{told: told, caller: ctx, requests: make(chan any), closed: make(chan struct{}), answers: make(chan any), done: make(chan struct{})}
+	inner, headers := incoming(ctx, method)
+	s := &localStream{responseMetadata: headers, caller: ctx, requests: make(chan any), closed: make(chan struct{}), answers: make(chan any), done: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(inner)
 	info := &grpc.StreamServerInfo{FullMethod: method, IsClientStream: m.desc.ClientStreams, IsServerStream: m.desc.ServerStreams}
 	c.open.Go(func() {
@@ -126,7 +126,7 @@ func (c *calls) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string
 
 // localStream is a stream between two goroutines, none of which runs ahead of the other.
 type localStream struct {
-	*told
+	*responseMetadata
 	caller   context.Context //nolint:containedctx // what a stream is for
 	ctx      context.Context //nolint:containedctx // ends with the handler too
 	cancel   context.CancelFunc
@@ -240,19 +240,19 @@ func (s clientSide) receive(m, answer any) error {
 	return assign(m, answer)
 }
 
-// told is the metadata of an answer. It implements grpc.ServerTransportStream, and a part of
+// responseMetadata is the metadata of an answer. It implements grpc.ServerTransportStream, and a part of
 // grpc.ServerStream.
-type told struct {
+type responseMetadata struct {
 	method string
 	mu     sync.Mutex
 	md     metadata.MD
 }
 
 // Method implements grpc.ServerTransportStream.
-func (t *told) Method() string { return t.method }
+func (t *responseMetadata) Method() string { return t.method }
 
 // SetHeader implements grpc.ServerTransportStream.
-func (t *told) SetHeader(md metadata.MD) error {
+func (t *responseMetadata) SetHeader(md metadata.MD) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.md = metadata.Join(t.md, md)
@@ -260,14 +260,14 @@ func (t *told) SetHeader(md metadata.MD) error {
 }
 
 // SendHeader implements grpc.ServerTransportStream.
-func (t *told) SendHeader(md metadata.MD) error { return t.SetHeader(md) }
+func (t *responseMetadata) SendHeader(md metadata.MD) error { return t.SetHeader(md) }
 
 // SetTrailer implements grpc.ServerTransportStream. Trailers are told like headers: those of
 // HTTP/1.1 are read by nobody, and no answer begins before they are known.
-func (t *told) SetTrailer(md metadata.MD) error { return t.SetHeader(md) }
+func (t *responseMetadata) SetTrailer(md metadata.MD) error { return t.SetHeader(md) }
 
 // all is the metadata that was set.
-func (t *told) all() metadata.MD {
+func (t *responseMetadata) all() metadata.MD {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.md
@@ -276,8 +276,8 @@ func (t *told) all() metadata.MD {
 // retryAfterKey is in lower case, as metadata has it.
 const retryAfterKey = "retry-after"
 
-// tellWait tells callers of HTTP when to try again, as they are told elsewhere.
-func (t *told) tellWait(err error) {
+// setRetryAfter tells callers of HTTP when to try again, as they are told elsewhere.
+func (t *responseMetadata) setRetryAfter(err error) {
 	if refused, ok := refusal.Of(err); ok && refused.RetryAfter > 0 {
 		seconds := int(math.Ceil(refused.RetryAfter.Seconds()))
 		_ = t.SetHeader(metadata.Pairs(retryAfterKey, strconv.Itoa(seconds))) // it never fails

@@ -31,7 +31,7 @@ type Member struct {
 func (s *clusterServer) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	response := &pb.MemberListResponse{Header: s.header(callerFrom(ctx), 0)}
 	for _, m := range s.cfg.Members() {
-		if s.door.namespaces.chosen(ctx) != "" {
+		if s.resolver.namespaces.chosen(ctx) != "" {
 			if m.NodeID != s.cfg.NodeID {
 				continue
 			}

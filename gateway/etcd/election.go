@@ -40,7 +40,7 @@ func electionService() *grpc.ServiceDesc {
 				}
 				ctx, _ := meter.WithCall(stream.Context())
 				server := srv.(*electionServer) //nolint:forcetypeassert,errcheck // it was registered as such
-				return server.queues.guard(ctx, "the election", func(g *guard) error {
+				return server.queues.monitor(ctx, "the election", func(g *sendMonitor) error {
 					return withoutCode(intercept.Interruptible(ctx, func(ctx context.Context) error {
 						return server.observe(ctx, request, func(r *v3electionpb.LeaderResponse) error { return g.send(stream, r) })
 					}))

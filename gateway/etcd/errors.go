@@ -69,7 +69,7 @@ var table = []row{
 // Errors that etcd has no word for.
 var (
 	errNamespaceNotFound = status.Error(codes.NotFound, "flotilla: the namespace does not exist: create it with `flotilla namespace create`")
-	errAnswerTooLarge    = status.Error(codes.ResourceExhausted, "flotilla: the response is larger than 128 MiB, or 32 MiB as JSON: set a limit, or use RangeStream")
+	errResponseTooLarge  = status.Error(codes.ResourceExhausted, "flotilla: the response is larger than 128 MiB, or 32 MiB as JSON: set a limit, or use RangeStream")
 	errFault             = status.Error(codes.Internal, "flotilla: internal server error")
 )
 

@@ -18,7 +18,7 @@ import (
 // serveVersion tells the version of etcd that is spoken, by which installers and clients
 // choose what to ask.
 func serveVersion(w http.ResponseWriter, _ *http.Request) {
-	tellJSON(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: storageVersion, Storage: storageVersion})
+	writeJSON(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: storageVersion, Storage: storageVersion})
 }
 
 // A check is one of those that etcd has under /livez and /readyz.
@@ -96,11 +96,11 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	if health.Health != "true" {
 		code = http.StatusServiceUnavailable
 	}
-	tellJSON(w, code, health)
+	writeJSON(w, code, health)
 }
 
-// tellJSON ends without a new line, as etcd does: some probes compare the whole.
-func tellJSON(w http.ResponseWriter, code int, what any) {
+// writeJSON ends without a new line, as etcd does: some probes compare the whole.
+func writeJSON(w http.ResponseWriter, code int, what any) {
 	text, _ := json.Marshal(what) // it has nothing but strings
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)

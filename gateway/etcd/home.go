@@ -26,8 +26,8 @@ import (
 var errNoHome = status.Error(codes.Unimplemented,
 	"flotilla: an operator's request must stay within one user's prefix /NAME/: access one user's keys at a time")
 
-// answerInHome runs an operator's Range, Put or DeleteRange.
-func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+// handleInHome runs an operator's Range, Put or DeleteRange.
+func (s *Server) handleInHome(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
 	home, err := homeOf(req)
 	if err != nil {
 		return nil, err
@@ -45,14 +45,14 @@ func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHa
 	if err != nil {
 		return nil, err
 	}
-	principal, err := s.door.auth.Anonymous(ctx, tenant.ID, tenancy.Permissions{{
+	principal, err := s.resolver.auth.Anonymous(ctx, tenant.ID, tenancy.Permissions{{
 		Actions: tenancy.ActionRead | tenancy.ActionWrite, Prefix: fmt.Appendf(nil, "/%s/", home),
 	}})
 	if err != nil {
 		return nil, err
 	}
 	c := &caller{principal: principal, namespace: tenancy.DefaultNamespace}
-	if ctx, err = s.door.arrive(tenancy.NewContext(ctx, principal), c); err != nil {
+	if ctx, err = s.resolver.resolveNamespace(tenancy.NewContext(ctx, principal), c); err != nil {
 		return nil, err
 	}
 	defer c.answer.Release()
@@ -65,7 +65,7 @@ func (s *Server) answerInHome(ctx context.Context, req any, handler grpc.UnaryHa
 	if len(deletion.GetRangeEnd()) > 0 {
 		response, err = s.deleteInHome(ctx, deletion)
 	} else {
-		response, err = patiently(ctx, func() (any, error) { return handler(ctx, req) })
+		response, err = retryThrottled(ctx, func() (any, error) { return handler(ctx, req) })
 	}
 	if err == nil {
 		err = c.answer.reserve(req, response)
@@ -104,7 +104,7 @@ func (s *Server) openHome(ctx context.Context, home []byte) (*catalog.Tenant, er
 	if err := checkName("prefix", string(home)); err != nil {
 		return nil, err
 	}
-	if err := s.cfg.Catalog.OpenEtcdHome(ctx, home, s.door.namespaces.all()); err != nil {
+	if err := s.cfg.Catalog.OpenEtcdHome(ctx, home, s.resolver.namespaces.all()); err != nil {
 		return nil, err
 	}
 	return s.cfg.Catalog.EtcdHome(ctx, home)
@@ -119,7 +119,7 @@ func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (an
 	var total *pb.DeleteRangeResponse
 	part := proto.CloneOf(r)
 	for more := true; more; part.Key, part.RangeEnd = part.GetRangeEnd(), r.GetRangeEnd() {
-		page, err := patiently(ctx, func() (*flotillav1.RangeResponse, error) {
+		page, err := retryThrottled(ctx, func() (*flotillav1.RangeResponse, error) {
 			return route.Do[*flotillav1.RangeResponse](ctx, s.exec, &flotillav1.RangeRequest{
 				Namespace: c.namespace, Keys: keyRange(part.GetKey(), part.GetRangeEnd()), KeysOnly: true, Limit: deletedAtOnce,
 			})
@@ -133,7 +133,7 @@ func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (an
 		if more = page.GetMore() && !r.GetPrevKv(); more { // the values of all parts would not be bounded
 			part.RangeEnd = page.GetNextKey()
 		}
-		deleted, err := patiently(ctx, func() (*pb.DeleteRangeResponse, error) { return keys.DeleteRange(ctx, part) })
+		deleted, err := retryThrottled(ctx, func() (*pb.DeleteRangeResponse, error) { return keys.DeleteRange(ctx, part) })
 		if err != nil {
 			return nil, err
 		}
@@ -143,8 +143,8 @@ func (s *Server) deleteInHome(ctx context.Context, r *pb.DeleteRangeRequest) (an
 	return total, nil
 }
 
-// patiently waits for the tenant's rate limits, because tools that copy keys as root do not retry.
-func patiently[T any](ctx context.Context, call func() (T, error)) (T, error) {
+// retryThrottled waits for the tenant's rate limits, because tools that copy keys as root do not retry.
+func retryThrottled[T any](ctx context.Context, call func() (T, error)) (T, error) {
 	for {
 		response, err := call()
 		told, ok := refusal.Of(err)

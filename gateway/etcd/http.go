@@ -41,7 +41,7 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 	}
 	s.handleHealth(mux)
 	mux.HandleFunc("GET /version", serveVersion)
-	mux.HandleFunc("GET "+metricsPath, s.serveFigures)
+	mux.HandleFunc("GET "+metricsPath, s.serveMetrics)
 	mux.Handle("/v3/", intercept.NotStored(procedures))
 	other := s.cfg.Origins.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.bound(mux, w, r) }))
 	protocols := new(http.Protocols)

@@ -56,8 +56,8 @@ func (s *Server) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 }
 
 func (s *Server) run(ctx context.Context, c *call) (any, error) {
-	c.server, c.Peer, c.Connection = s, s.door.address(ctx), connectionOf(ctx)
-	answerPlainly(ctx)
+	c.server, c.Peer, c.Connection = s, s.resolver.address(ctx), connectionOf(ctx)
+	disableCompression(ctx)
 	ctx, traced := s.tracing.begin(ctx, c.Procedure)
 	if traced {
 		defer func(start time.Time) { s.tracing.end(ctx, start, c.err) }(time.Now())
@@ -70,20 +70,20 @@ func (c *call) Authenticate(ctx context.Context) (_ *tenancy.Principal, err erro
 	if isPublic(c.Procedure) {
 		return nil, nil
 	}
-	if c.operator, err = c.server.door.operator(ctx); err != nil || c.operator != nil {
+	if c.operator, err = c.server.resolver.operator(ctx); err != nil || c.operator != nil {
 		return nil, err
 	}
 	if err := checkVersion(ctx); err != nil {
 		return nil, err
 	}
-	c.caller.principal, c.caller.namespace, err = c.server.door.identify(ctx, c.Peer)
+	c.caller.principal, c.caller.namespace, err = c.server.resolver.identify(ctx, c.Peer)
 	return c.caller.principal, err
 }
 
 func (c *call) Handle(ctx context.Context) (err error) {
 	switch {
 	case c.operator != nil:
-		c.response, err = c.server.answerOperator(ctx, c)
+		c.response, err = c.server.handleOperator(ctx, c)
 	case c.caller.principal != nil:
 		c.response, err = c.handleTenant(ctx)
 	default:
@@ -99,7 +99,7 @@ func (c *call) Handle(ctx context.Context) (err error) {
 
 func (c *call) handleTenant(ctx context.Context) (any, error) {
 	s := c.server
-	ctx, err := s.door.arrive(ctx, &c.caller)
+	ctx, err := s.resolver.resolveNamespace(ctx, &c.caller)
 	if err != nil {
 		return nil, err
 	}
@@ -139,15 +139,15 @@ func (c *call) Fail(ctx context.Context, err error) (_ connect.Code, internal bo
 	if c.err, internal = toStatus(err); c.Stream {
 		c.err = streamEnd(ctx, c.Procedure, c.err)
 	}
-	if t, ok := grpc.ServerTransportStreamFromContext(ctx).(*told); ok {
-		t.tellWait(err)
+	if t, ok := grpc.ServerTransportStreamFromContext(ctx).(*responseMetadata); ok {
+		t.setRetryAfter(err)
 	}
 	return connect.Code(status.Code(c.err)), internal && ctx.Err() == nil
 }
 
-// answerPlainly stops grpc-go from compressing responses to compressed requests. A compressed copy would not
+// disableCompression stops grpc-go from compressing responses to compressed requests. A compressed copy would not
 // count toward the response buffer, and watches could not share encoded events.
-func answerPlainly(ctx context.Context) {
+func disableCompression(ctx context.Context) {
 	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ RecvCompress() string })
 	if ok && stream.RecvCompress() != "" {
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // all clients support it

@@ -33,7 +33,7 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingSe
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	return s.guard(stream.Context(), "the range", func(g *guard) error {
+	return s.monitor(stream.Context(), "the range", func(g *sendMonitor) error {
 		sent := false
 		err := s.streamRange(stream.Context(), callerFrom(stream.Context()), r, func(part *pb.RangeStreamResponse, hold *hold) error {
 			sent = true
@@ -114,7 +114,7 @@ func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	request := txnOf(r)
 	request.Namespace = c.namespace
 	response, err := route.Do[*flotillav1.TxnResponse](ctx, s.exec, request)
-	if answersTooMuch(err) && onlyReads(r) {
+	if readsTooMuch(err) && onlyReads(r) {
 		return s.readTxn(ctx, c, r)
 	}
 	if err != nil {

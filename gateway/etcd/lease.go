@@ -122,10 +122,10 @@ const renewalsMax = 1000
 
 // LeaseKeepAlive implements Lease. It batches pending renewals, and responds in order.
 func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]) error {
-	return s.guard(stream.Context(), "the keep-alive stream", func(g *guard) error { return s.renewAll(stream, g) })
+	return s.monitor(stream.Context(), "the keep-alive stream", func(g *sendMonitor) error { return s.renewAll(stream, g) })
 }
 
-func (s *leaseServer) renewAll(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse], g *guard) error {
+func (s *leaseServer) renewAll(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse], g *sendMonitor) error {
 	send := func(r *pb.LeaseKeepAliveResponse) error { return g.send(stream, r) }
 	ctx := stream.Context()
 	c := callerFrom(ctx)
@@ -140,7 +140,7 @@ func (s *leaseServer) renewAll(stream grpc.BidiStreamingServer[pb.LeaseKeepAlive
 				}
 				return nil
 			}
-			if err := s.door.auth.StillValid(ctx); err != nil {
+			if err := s.resolver.auth.StillValid(ctx); err != nil {
 				return err
 			}
 			if err := s.renew(ctx, c, waitingIDs(id, requests), send); err != nil {

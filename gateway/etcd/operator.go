@@ -54,7 +54,7 @@ var operatorCalls = map[string]catalog.Role{
 }
 
 // operator returns the calling operator, or nil if the caller does not claim to be one.
-func (d *door) operator(ctx context.Context) (*catalog.Operator, error) {
+func (d *resolver) operator(ctx context.Context) (*catalog.Operator, error) {
 	if len(d.operators.Names) == 0 {
 		return nil, nil //nolint:nilnil // the caller is a tenant
 	}
@@ -79,7 +79,7 @@ func (d *door) operator(ctx context.Context) (*catalog.Operator, error) {
 }
 
 // operatorByKey authenticates an operator. It returns nil if text is not a credential for one of this port's operators.
-func (d *door) operatorByKey(ctx context.Context, text string) (*catalog.Operator, error) {
+func (d *resolver) operatorByKey(ctx context.Context, text string) (*catalog.Operator, error) {
 	key, malformed := auth.ParseOperatorKey(text)
 	if malformed != nil || !slices.Contains(d.operators.Names, key.Name()) {
 		return nil, nil //nolint:nilnil,nilerr // it is looked up as a tenant's
@@ -88,8 +88,8 @@ func (d *door) operatorByKey(ctx context.Context, text string) (*catalog.Operato
 	return &operator.Operator, err
 }
 
-// answerOperator runs an operator's call if the role allows it.
-func (s *Server) answerOperator(ctx context.Context, c *call) (any, error) {
+// handleOperator runs an operator's call if the role allows it.
+func (s *Server) handleOperator(ctx context.Context, c *call) (any, error) {
 	o, actor, procedure := c.operator, "operator:"+c.operator.Name, strings.TrimPrefix(c.Procedure, "/etcdserverpb.")
 	access.From(ctx).By("", actor)
 	least, ok := operatorCalls[procedure]
@@ -104,7 +104,7 @@ func (s *Server) answerOperator(ctx context.Context, c *call) (any, error) {
 	defer cancel()
 	ctx = catalog.WithAct(ctx, catalog.Act{Actor: actor, Address: c.Peer, RequestID: c.ID(), Procedure: "etcd." + strings.ReplaceAll(procedure, "/", ".")})
 	if strings.HasPrefix(procedure, "KV/") {
-		return s.answerInHome(ctx, c.request, c.handler)
+		return s.handleInHome(ctx, c.request, c.handler)
 	}
 	return c.handler(context.WithValue(ctx, callerKey{}, &caller{operator: true}), c.request)
 }

@@ -90,7 +90,7 @@ func putOperation(put *pb.PutRequest) *pb.RequestOp {
 // read reads keys that are not sent to the caller.
 func (q queues) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	c := callerFrom(ctx)
-	hold := q.door.newHold(c.principal)
+	hold := q.resolver.newHold(c.principal)
 	defer hold.Release()
 	return q.readRange(ctx, c, r, &hold)
 }

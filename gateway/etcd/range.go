@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// answerBytesMax limits a response that is assembled from several reads.
-	answerBytesMax = 128 << 20
+	// responseBytesMax limits a response that is assembled from several reads.
+	responseBytesMax = 128 << 20
 	// restartsMax limits the attempts to read a range whose revision is compacted during the read.
 	restartsMax = 5
 )
@@ -115,7 +115,7 @@ func (g *gathering) add(page []*flotillav1.KeyValue) error {
 		g.bytes = keyValuesBytes(g.kvs)
 	}
 	if g.hold.tooLarge(g.bytes) {
-		return errAnswerTooLarge
+		return errResponseTooLarge
 	}
 	return g.hold.resize(g.bytes)
 }
@@ -246,10 +246,10 @@ func bareKeys(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 
 // streamRange sends a range in parts that reserve memory separately. The last has the header and count.
 func (s *Server) streamRange(ctx context.Context, c *caller, r *pb.RangeRequest, sendPart func(*pb.RangeStreamResponse, *hold) error) error {
-	hold := s.door.newHold(c.principal)
+	hold := s.resolver.newHold(c.principal)
 	defer hold.Release()
 	send := func(part *pb.RangeResponse) error {
-		if err := hold.resize(answerBytes(part)); err != nil {
+		if err := hold.resize(responseBytes(part)); err != nil {
 			return err
 		}
 		return sendPart(&pb.RangeStreamResponse{RangeResponse: part}, &hold)

@@ -125,7 +125,7 @@ type Server struct {
 	cfg        Config
 	exec       *route.Executor
 	node       Node
-	door       *door
+	resolver   *resolver
 	identity   identity
 	middleware *intercept.Middleware
 	tracing    tracing
@@ -152,7 +152,7 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 	life := middleware.Running()
 	s := &Server{
 		cfg: cfg, exec: kv, node: node, log: log, identity: newIdentity(cfg.ClusterID, cfg.NodeID),
-		door: &door{
+		resolver: &resolver{
 			auth: authenticator, exec: kv, proxies: cfg.Proxies,
 			anonymous: cfg.Anonymous, answers: cfg.Unread,
 			catalog: cfg.Catalog, operators: cfg.Operators, namespaces: cfg.Namespaces,

@@ -66,10 +66,10 @@ func (s *snapshots) begin(tenant tenancy.TenantID) (done func(), _ error) {
 // and the leases, and no history: an etcd that is restored from it is compacted
 // at that revision.
 func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
-	return s.guard(stream.Context(), "the snapshot", func(g *guard) error { return s.snapshot(stream, g) })
+	return s.monitor(stream.Context(), "the snapshot", func(g *sendMonitor) error { return s.snapshot(stream, g) })
 }
 
-func (s *maintenanceServer) snapshot(stream grpc.ServerStreamingServer[pb.SnapshotResponse], g *guard) error {
+func (s *maintenanceServer) snapshot(stream grpc.ServerStreamingServer[pb.SnapshotResponse], g *sendMonitor) error {
 	ctx, _ := meter.WithCall(stream.Context())
 	c := callerFrom(ctx)
 	done, err := s.snapshots.begin(c.principal.Tenant)

@@ -14,8 +14,8 @@ import (
 // A transaction's response size is limited to protect other tenants on the shard. A read-only transaction may
 // exceed the limit. Its ranges are then paginated at the revision of its comparisons, with the same result.
 
-// answersTooMuch reports whether a transaction was rejected for reading too much.
-func answersTooMuch(err error) bool {
+// readsTooMuch reports whether a transaction was rejected for reading too much.
+func readsTooMuch(err error) bool {
 	return tooLarge("txn_answer_bytes_max", "txn_keys_max", "sort_keys_max", "sort_bytes_max", "answer_bytes_max")(err)
 }
 
@@ -67,8 +67,8 @@ func (s *Server) readTxnOnce(ctx context.Context, c *caller, r *pb.TxnRequest) (
 			return nil, err
 		}
 		read.Header = headerAt(response.GetRevision())
-		if c.answer.whole += answerBytes(read); c.answer.tooLarge(0) {
-			return nil, errAnswerTooLarge
+		if c.answer.whole += responseBytes(read); c.answer.tooLarge(0) {
+			return nil, errResponseTooLarge
 		}
 		if err := c.answer.resize(0); err != nil {
 			return nil, err

@@ -64,7 +64,7 @@ func (s *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb
 		if err != nil {
 			return err
 		}
-		return c.AddEtcdUser(ctx, r.GetName(), password, s.door.namespaces.all())
+		return c.AddEtcdUser(ctx, r.GetName(), password, s.resolver.namespaces.all())
 	})
 	return &pb.AuthUserAddResponse{Header: header}, err
 }
@@ -248,7 +248,7 @@ func (s *authServer) password(ctx context.Context, text, hashed string) (catalog
 		return catalog.EtcdPassword{}, nil
 	}
 	salt := []byte(rand.Text())
-	secret, err := s.door.auth.DeriveSecret(ctx, text, salt)
+	secret, err := s.resolver.auth.DeriveSecret(ctx, text, salt)
 	return catalog.EtcdPassword{Salt: salt, SecretHash: secret.Hash()}, err
 }
 

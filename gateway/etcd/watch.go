@@ -34,20 +34,20 @@ type watchStream struct {
 	caller  *caller
 	watches *route.Watches
 	encoder encoder
-	sends   *guard
+	sends   *sendMonitor
 }
 
 // Watch implements Watch.
 func (s *watchServer) Watch(stream watchServerStream) error {
 	ctx := stream.Context()
 	c := callerFrom(ctx)
-	w := &watchStream{Server: s.Server, grpc: stream, caller: c, sends: newGuard(s.cfg.StallMax)}
+	w := &watchStream{Server: s.Server, grpc: stream, caller: c, sends: newSendMonitor(s.cfg.StallMax)}
 	w.watches = s.exec.NewWatches(ctx, watch.StreamConfig{
 		ProgressInterval: s.cfg.ProgressInterval, FromZero: true,
 		// Clients that did not request progress notifications may mistake them for events, so they get none.
 		SilenceMax: s.cfg.SilenceMax,
 		StillValid: func(ctx context.Context) error {
-			if err := s.door.auth.StillValid(ctx); err != nil {
+			if err := s.resolver.auth.StillValid(ctx); err != nil {
 				return err
 			}
 			return s.stillLed(ctx, c.place.Shard)

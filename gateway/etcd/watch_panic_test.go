@@ -24,7 +24,7 @@ func TestAPanicOfAWatchEndsOneStream(t *testing.T) {
 	newStream := func() *watchStream {
 		s := &Server{cfg: Config{StallMax: time.Minute}}
 		w := &watchStream{
-			Server: s, grpc: panicking{}, caller: &caller{}, sends: newGuard(time.Minute),
+			Server: s, grpc: panicking{}, caller: &caller{}, sends: newSendMonitor(time.Minute),
 			watches: route.NewExecutor(route.NewRouter(route.RouterConfig{}), nil, nil).NewWatches(t.Context(), watch.StreamConfig{}),
 		}
 		t.Cleanup(w.watches.Close)

@@ -13,19 +13,19 @@ import (
 type Gatherer[K comparable, T any] struct {
 	workersMax, itemsMax int
 
-	mu    sync.Mutex
-	lines map[K]*line[T]
+	mu     sync.Mutex
+	queues map[K]*queue[T]
 }
 
-// line is what waits of one kind.
-type line[T any] struct {
+// queue is what waits of one kind.
+type queue[T any] struct {
 	waiting []T
 	workers int
 }
 
 // New makes a gatherer whose workers take up to itemsMax at once.
 func New[K comparable, T any](workersMax, itemsMax int) *Gatherer[K, T] {
-	return &Gatherer[K, T]{workersMax: workersMax, itemsMax: itemsMax, lines: make(map[K]*line[T])}
+	return &Gatherer[K, T]{workersMax: workersMax, itemsMax: itemsMax, queues: make(map[K]*queue[T])}
 }
 
 // Add has a worker take the items, in their order, with others that wait for one.
@@ -34,10 +34,10 @@ func New[K comparable, T any](workersMax, itemsMax int) *Gatherer[K, T] {
 func (g *Gatherer[K, T]) Add(kind K, work func([]T), items ...T) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := g.lines[kind]
+	l := g.queues[kind]
 	if l == nil {
-		l = &line[T]{}
-		g.lines[kind] = l
+		l = &queue[T]{}
+		g.queues[kind] = l
 	}
 	l.waiting = append(l.waiting, items...)
 	if l.workers < g.workersMax {
@@ -51,7 +51,7 @@ func (g *Gatherer[K, T]) Add(kind K, work func([]T), items ...T) {
 }
 
 // take gives a worker what waits. A worker that gets nothing has ended.
-func (g *Gatherer[K, T]) take(kind K, l *line[T]) []T {
+func (g *Gatherer[K, T]) take(kind K, l *queue[T]) []T {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	n := min(len(l.waiting), g.itemsMax)
@@ -59,7 +59,7 @@ func (g *Gatherer[K, T]) take(kind K, l *line[T]) []T {
 	l.waiting = slices.Delete(l.waiting, 0, n)
 	if n == 0 {
 		if l.workers--; l.workers == 0 {
-			delete(g.lines, kind)
+			delete(g.queues, kind)
 		}
 	}
 	return taken

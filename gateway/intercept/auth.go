@@ -46,7 +46,7 @@ type AuthConfig struct {
 type Authenticator struct {
 	records   Records
 	uses      *KeyUses
-	guard     *Guard
+	limiter   *Guard
 	now       func() time.Time
 	tokens    *tokens
 	passwords *passwords
@@ -54,7 +54,7 @@ type Authenticator struct {
 
 // NewAuthenticator returns an Authenticator.
 func NewAuthenticator(cfg AuthConfig) *Authenticator {
-	return &Authenticator{records: cfg.Records, uses: cfg.Uses, guard: cfg.Guard, now: cfg.Now, tokens: newTokens(cfg), passwords: newPasswords()}
+	return &Authenticator{records: cfg.Records, uses: cfg.Uses, limiter: cfg.Guard, now: cfg.Now, tokens: newTokens(cfg), passwords: newPasswords()}
 }
 
 // Caller holds the credentials and origin of a request.
@@ -79,7 +79,7 @@ func (a *Authenticator) Authenticate(ctx context.Context, c Caller) (*tenancy.Pr
 		return a.Credential(ctx, credential, c.Address)
 	}
 	if c.Authorization == "" && c.EventsToken != "" {
-		return a.guardedToken(ctx, c.EventsToken, c.Address, true)
+		return a.limitedToken(ctx, c.EventsToken, c.Address, true)
 	}
 	if c.Authorization == "" && c.CommonName != "" {
 		user, err := ParseUser(c.CommonName)
@@ -88,7 +88,7 @@ func (a *Authenticator) Authenticate(ctx context.Context, c Caller) (*tenancy.Pr
 		}
 		return a.Vouched(ctx, user)
 	}
-	return guarded(a.guard, c.Address, "", func() (*tenancy.Principal, error) { return nil, err })
+	return limitLogins(a.limiter, c.Address, "", func() (*tenancy.Principal, error) { return nil, err })
 }
 
 // Enter counts an authenticated caller's connection toward the tenant's limit, and returns a context that carries
@@ -110,10 +110,10 @@ func (a *Authenticator) Enter(ctx context.Context, principal *tenancy.Principal,
 // Credential returns the principal of an API key or token. It fails like Authenticate.
 func (a *Authenticator) Credential(ctx context.Context, text, address string) (*tenancy.Principal, error) {
 	if auth.IsToken(text) {
-		return a.guardedToken(ctx, text, address, false)
+		return a.limitedToken(ctx, text, address, false)
 	}
 	key, malformed := auth.ParseAPIKey(text)
-	return guarded(a.guard, address, key.ID(), func() (*tenancy.Principal, error) {
+	return limitLogins(a.limiter, address, key.ID(), func() (*tenancy.Principal, error) {
 		if malformed != nil {
 			return nil, malformed
 		}

@@ -27,7 +27,7 @@ func (a *Authenticator) EtcdPassword(
 ) (key string, err error) {
 	hash := sha256.Sum256([]byte(name))
 	id := string(hash[:])
-	return guarded(a.guard, address, id, func() (string, error) {
+	return limitLogins(a.limiter, address, id, func() (string, error) {
 		tenant, err := find(ctx, name)
 		if errors.Is(err, catalog.ErrEtcdUserNotFound) || err == nil && len(tenant.EtcdUser.GetSalt()) == 0 {
 			err = tenancy.ErrUnauthenticated
@@ -37,7 +37,7 @@ func (a *Authenticator) EtcdPassword(
 		}
 		user := tenant.EtcdUser
 		// Guesses that were sent together have all passed the guard before the first one failed.
-		secret, err := a.passwords.check(ctx, password, address, user, func() error { return a.guard.admit(address, id) })
+		secret, err := a.passwords.check(ctx, password, address, user, func() error { return a.limiter.admit(address, id) })
 		switch {
 		case err != nil:
 			return "", err
@@ -50,12 +50,12 @@ func (a *Authenticator) EtcdPassword(
 
 // DeriveSecret is auth.DeriveSecret for one caller at a time, so that passwords never take more than one processor.
 func (a *Authenticator) DeriveSecret(ctx context.Context, password string, salt []byte) (auth.PasswordSecret, error) {
-	return a.passwords.inTurn(ctx, "", func() (auth.PasswordSecret, error) { return auth.DeriveSecret(password, salt) })
+	return a.passwords.serialized(ctx, "", func() (auth.PasswordSecret, error) { return auth.DeriveSecret(password, salt) })
 }
 
 // OperatorByKey finds the operator of a credential that was sent from an address. The error is as that of Authenticate.
 func (a *Authenticator) OperatorByKey(ctx context.Context, operators Operators, key auth.OperatorKey, address string) (Operator, error) {
-	return guarded(a.guard, address, key.Name(), func() (Operator, error) {
+	return limitLogins(a.limiter, address, key.Name(), func() (Operator, error) {
 		return operatorOf(ctx, OperatorConfig{Operators: operators, Now: a.now}, key)
 	})
 }

@@ -86,10 +86,10 @@ func RoleFrom(ctx context.Context) catalog.Role { return OperatorFrom(ctx).Role 
 func callingOperator(ctx context.Context, cfg OperatorConfig, c Caller) (Operator, error) {
 	if text, _ := auth.Bearer(c.Authorization); auth.IsToken(text) {
 		hash := sha256.Sum256([]byte(text))
-		return guarded(cfg.Guard, c.Address, string(hash[:]), func() (Operator, error) { return operatorOfToken(ctx, cfg, text) })
+		return limitLogins(cfg.Guard, c.Address, string(hash[:]), func() (Operator, error) { return operatorOfToken(ctx, cfg, text) })
 	}
 	key, malformed := auth.ParseOperatorBearer(c.Authorization)
-	return guarded(cfg.Guard, c.Address, key.Name(), func() (Operator, error) {
+	return limitLogins(cfg.Guard, c.Address, key.Name(), func() (Operator, error) {
 		if malformed != nil {
 			return Operator{}, malformed
 		}

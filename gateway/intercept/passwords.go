@@ -24,9 +24,9 @@ const passwordsKept = 4096
 // stream that it opens. So a password that was right is remembered. A wrong one makes it forgotten, or guessing
 // would be fast too. Safe for concurrent use.
 type passwords struct {
-	// turn is held while a password is hashed. The places that callers come from get it one after the other, as tenants do for long
+	// slot is held while a password is hashed. The places that callers come from get it one after the other, as tenants do for long
 	// reads, so whoever guesses holds up each other login by one hash.
-	turn *turns.Turns
+	slot *turns.Turns
 
 	mu sync.Mutex
 	// right is by salt, which changes with the password.
@@ -40,7 +40,7 @@ type rightPassword struct {
 
 func newPasswords() *passwords {
 	right, _ := simplelru.NewLRU[string, rightPassword](passwordsKept, nil) // it fails for a size of 0 alone
-	return &passwords{turn: turns.New(1), right: right}
+	return &passwords{slot: turns.New(1), right: right}
 }
 
 // check returns the secret of a user's password, or tenancy.ErrUnauthenticated. If it has to wait for a turn, it asks
@@ -51,7 +51,7 @@ func (p *passwords) check(ctx context.Context, password, address string, user *i
 	if secret, ok := p.recall(salt, digest); ok {
 		return secret, nil
 	}
-	return p.inTurn(ctx, address, func() (auth.PasswordSecret, error) {
+	return p.serialized(ctx, address, func() (auth.PasswordSecret, error) {
 		if err := admit(); err != nil {
 			return auth.PasswordSecret{}, err
 		}
@@ -82,17 +82,17 @@ func (p *passwords) recall(salt string, digest [sha256.Size]byte) (auth.Password
 	return auth.PasswordSecret{}, false
 }
 
-// inTurn runs hash when no other call does. Operators have the address "".
-func (p *passwords) inTurn(ctx context.Context, address string, hash func() (auth.PasswordSecret, error)) (auth.PasswordSecret, error) {
+// serialized runs hash when no other call does. Operators have the address "".
+func (p *passwords) serialized(ctx context.Context, address string, hash func() (auth.PasswordSecret, error)) (auth.PasswordSecret, error) {
 	place, _ := placeOf(address) // those without one share a line
 	line := tenancy.TenantID(place.String())
-	err := p.turn.Take(ctx, line, shards.SystemShard)
+	err := p.slot.Take(ctx, line, shards.SystemShard)
 	if busy, ok := errors.AsType[*shards.BusyError](err); ok {
 		busy.Queue = "logins"
 	}
 	if err != nil {
 		return auth.PasswordSecret{}, cmp.Or(context.Cause(ctx), err)
 	}
-	defer p.turn.End(line)
+	defer p.slot.End(line)
 	return hash()
 }

@@ -21,8 +21,8 @@ import (
 func TestOnlyRightPasswordsAreFast(t *testing.T) {
 	t.Parallel()
 	const address = "192.0.2.1:4000"
-	guard := NewGuard(func() time.Time { return time.Unix(1000, 0) }, prometheus.NewRegistry())
-	a := NewAuthenticator(AuthConfig{Guard: guard})
+	limiter := NewGuard(func() time.Time { return time.Unix(1000, 0) }, prometheus.NewRegistry())
+	a := NewAuthenticator(AuthConfig{Guard: limiter})
 	secret, err := auth.DeriveSecret("right", []byte("salt"))
 	require.NoError(t, err)
 	tenant := &catalog.Tenant{EtcdUser: &internalv1.EtcdUser{Salt: []byte("salt"), SecretHash: secret.Hash(), KeyId: "abcdefghijklmnop"}}
@@ -39,16 +39,16 @@ func TestOnlyRightPasswordsAreFast(t *testing.T) {
 
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.True(t, a.passwords.turn.Try("another"))
+	require.True(t, a.passwords.slot.Try("another"))
 	require.NoError(t, login(impatient, "right"), "it needs no turn again")
 	require.ErrorIs(t, login(impatient, "wrong"), context.Canceled)
 	require.ErrorIs(t, login(impatient, "right"), context.Canceled, "the next guess is slow, even if it is right")
-	a.passwords.turn.End("another")
+	a.passwords.slot.End("another")
 
 	meanwhile = func() {
 		id := sha256.Sum256([]byte("a"))
 		for range paceOfCredential.burst {
-			guard.note(address, string(id[:]))
+			limiter.note(address, string(id[:]))
 		}
 	}
 	var refused *tenancy.QuotaError
@@ -60,11 +60,11 @@ func TestGuessesHoldUpOthersByOneHash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPasswords()
-		require.True(t, p.turn.Try("another"))
+		require.True(t, p.slot.Try("another"))
 		var hashed []string
 		login := func(who, address string) {
 			go func() {
-				_, _ = p.inTurn(t.Context(), address, func() (auth.PasswordSecret, error) {
+				_, _ = p.serialized(t.Context(), address, func() (auth.PasswordSecret, error) {
 					hashed = append(hashed, who)
 					return auth.PasswordSecret{}, nil
 				})
@@ -75,7 +75,7 @@ func TestGuessesHoldUpOthersByOneHash(t *testing.T) {
 			login("guess", fmt.Sprintf("[2001:db8::%x]:4000", i))
 		}
 		login("user", "192.0.2.1:4000")
-		p.turn.End("another")
+		p.slot.End("another")
 		synctest.Wait()
 		require.Len(t, hashed, 101)
 		require.Equal(t, 1, slices.Index(hashed, "user"))

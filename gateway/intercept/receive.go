@@ -16,7 +16,7 @@ func ReceiveEach[M any](ctx context.Context, receive func() (*M, error), handle 
 	auth, stopping := m.Authenticator, m.running.Done()
 	messages, failed := make(chan *M), make(chan error, 1)
 	// The goroutine exits with the RPC, because receive then fails.
-	go func() { failed <- passOn(ctx, receive, messages) }()
+	go func() { failed <- forwardMessages(ctx, receive, messages) }()
 	ticker := time.NewTicker(StillValidEvery)
 	defer ticker.Stop()
 	for {
@@ -45,8 +45,8 @@ func ReceiveEach[M any](ctx context.Context, receive func() (*M, error), handle 
 	}
 }
 
-// passOn sends received messages to the channel until receive fails.
-func passOn[M any](ctx context.Context, receive func() (*M, error), received chan<- *M) (err error) {
+// forwardMessages sends received messages to the channel until receive fails.
+func forwardMessages[M any](ctx context.Context, receive func() (*M, error), received chan<- *M) (err error) {
 	defer Recovered(&err)
 	for {
 		message, err := receive()

@@ -16,7 +16,7 @@ type responseKey struct{}
 const (
 	// CallBytes is the approximate memory use of a waiting call: its goroutine and HTTP state.
 	CallBytes = 8 << 10
-	// SmallAnswerBytes is the largest response that is not counted individually. See smallAnswers.
+	// SmallAnswerBytes is the largest response that is not counted individually. See smallResponses.
 	SmallAnswerBytes = 8 << 10
 	// CopiesOfJSON is the memory use of a JSON response as a multiple of its size: the message and two base64 texts.
 	CopiesOfJSON = 4
@@ -34,7 +34,7 @@ type response struct {
 	answers *unread.Answers
 	hold    *unread.Hold // created on first use
 
-	small   *smallAnswers    // nil for HTTP/1.1, which has one response per connection
+	small   *smallResponses  // nil for HTTP/1.1, which has one response per connection
 	tenant  tenancy.TenantID // "" until it is known
 	looked  bool             // the sampling decision has been made
 	counted *unread.Hold     // nil unless the response was sampled
@@ -42,7 +42,7 @@ type response struct {
 
 // KeepResponse makes the HTTP response available to handlers. See NewStall and HoldOf.
 func KeepResponse(answers *unread.Answers, next http.Handler) http.Handler {
-	small := &smallAnswers{room: unread.New(smallAnswersMax)}
+	small := &smallResponses{budget: unread.New(smallResponsesMax)}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		kept := &response{ResponseWriter: w, answers: answers}
 		if r.ProtoMajor == 2 {

@@ -59,13 +59,13 @@ func newTokens(cfg AuthConfig) *tokens {
 	return &tokens{issuer: TokenIssuer(cfg.ClusterID), records: cfg.Records, keys: cfg.Issuers, now: cfg.Now, verified: kept}
 }
 
-// guardedToken finds the principal of a token that was sent from an address: in the URL of
+// limitedToken finds the principal of a token that was sent from an address: in the URL of
 // an event stream if events is true, where only tokens are let in that are made for it.
-func (a *Authenticator) guardedToken(ctx context.Context, text, address string, events bool) (*tenancy.Principal, error) {
+func (a *Authenticator) limitedToken(ctx context.Context, text, address string, events bool) (*tenancy.Principal, error) {
 	// A client that sends a token that has ended again and again keeps itself out,
 	// and not all that is behind the same address.
 	hash := sha256.Sum256([]byte(text))
-	return guarded(a.guard, address, string(hash[:]), func() (*tenancy.Principal, error) { return a.token(ctx, text, hash, events) })
+	return limitLogins(a.limiter, address, string(hash[:]), func() (*tenancy.Principal, error) { return a.token(ctx, text, hash, events) })
 }
 
 // token finds the principal of a token of this hash.

@@ -10,26 +10,26 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/quota"
 )
 
-// actsKept bounds the tenants whose acts are counted, the last ones that acted.
-const actsKept = 10_000
+// adminTenantsMax bounds the tenants whose acts are counted, the last ones that acted.
+const adminTenantsMax = 10_000
 
-// actsRate is how often the administrators of one tenant may act, on one node. Each
+// adminRate is how often the administrators of one tenant may act, on one node. Each
 // act is a change of the catalog, which all tenants share, and most leave an entry in
 // the audit log for ever.
 //
 //nolint:gochecknoglobals // a constant in all but its type
-var actsRate = quota.Rate{PerSecond: 5, Burst: 1_000}
+var adminRate = quota.Rate{PerSecond: 5, Burst: 1_000}
 
-// acts holds tenants' administrators to a rate of their own: requests_per_second does
+// adminLimiter holds tenants' administrators to a rate of their own: requests_per_second does
 // not count what they do to the tenant, so that who is over it can still revoke a key.
-type acts struct {
+type adminLimiter struct {
 	mu     sync.Mutex
 	tenant *simplelru.LRU[tenancy.TenantRef, *quota.Bucket]
 }
 
-func newActs() *acts {
-	kept, _ := simplelru.NewLRU[tenancy.TenantRef, *quota.Bucket](actsKept, nil) // it fails for a size of 0 alone
-	return &acts{tenant: kept}
+func newAdminLimiter() *adminLimiter {
+	kept, _ := simplelru.NewLRU[tenancy.TenantRef, *quota.Bucket](adminTenantsMax, nil) // it fails for a size of 0 alone
+	return &adminLimiter{tenant: kept}
 }
 
 // Act lets in what an administrator of the tenant does and the audit log tells of, or refuses it with a
@@ -38,20 +38,20 @@ func (m *Meter) Act(tenant tenancy.TenantRef) error {
 	if m == nil {
 		return nil
 	}
-	return m.acts.admit(tenant, m.cfg.Now())
+	return m.adminLimiter.admit(tenant, m.cfg.Now())
 }
 
-func (a *acts) admit(tenant tenancy.TenantRef, now time.Time) error {
+func (a *adminLimiter) admit(tenant tenancy.TenantRef, now time.Time) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	bucket, ok := a.tenant.Get(tenant)
 	if !ok {
-		full := quota.NewBucket(actsRate, now)
+		full := quota.NewBucket(adminRate, now)
 		bucket = &full
 		a.tenant.Add(tenant, bucket)
 	}
 	if bucket.Take(1, now) {
 		return nil
 	}
-	return &tenancy.QuotaError{Limit: "acts_per_second", Value: actsRate.PerSecond, RetryAfter: bucket.Wait(now)}
+	return &tenancy.QuotaError{Limit: "acts_per_second", Value: adminRate.PerSecond, RetryAfter: bucket.Wait(now)}
 }

@@ -139,8 +139,8 @@ func (l *lane) help(rate quota.Rate, part int, now time.Time) {
 		since = 0
 	}
 	l.selfAt = now
-	room := int64(rate.Full()*quota.Milli) - (l.told - l.spent.Load())
-	more := min(int64(rate.Over(since)*quota.Milli), max(room, 0))
+	headroom := int64(rate.Full()*quota.Milli) - (l.told - l.spent.Load())
+	more := min(int64(rate.Over(since)*quota.Milli), max(headroom, 0))
 	l.self += more
 	l.told += more
 	l.limit.Store(l.told)

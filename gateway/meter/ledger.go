@@ -120,7 +120,7 @@ func (l *ledger) flush(ctx context.Context) error {
 	l.flushes++
 	over := hourOf(l.now()) != l.hour
 	l.collect(over || l.flushes%watchFlushes == 0)
-	l.turn()
+	l.rollOver()
 	return l.write(ctx, func(rowKey, *row) bool { return true })
 }
 
@@ -131,7 +131,7 @@ func (l *ledger) flushAll(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.collect(true)
-	l.turn()
+	l.rollOver()
 	return l.write(ctx, func(rowKey, *row) bool { return true })
 }
 
@@ -189,8 +189,8 @@ func (l *ledger) take(t *Tenant) {
 	r.writes = max(r.writes, 1)
 }
 
-// turn begins another hour if it is time. It needs mu.
-func (l *ledger) turn() {
+// rollOver begins another hour if it is time. It needs mu.
+func (l *ledger) rollOver() {
 	hour := hourOf(l.now())
 	switch {
 	case hour < l.hour: // a clock that was set back: that hour's rows are gone

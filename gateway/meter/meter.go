@@ -68,11 +68,11 @@ const (
 // A Meter admits and counts what comes to one gateway, and is the home of some
 // tenants. A nil Meter lets everything in. Safe for concurrent use.
 type Meter struct {
-	cfg     Config
-	metrics *metrics
-	nodes   nodes
-	ledger  *ledger
-	acts    *acts
+	cfg          Config
+	metrics      *metrics
+	nodes        nodes
+	ledger       *ledger
+	adminLimiter *adminLimiter
 
 	tenants  sync.Map // tenancy.TenantRef → *Tenant
 	tenantsN atomic.Int64
@@ -99,7 +99,7 @@ func New(cfg Config, reg prometheus.Registerer) *Meter {
 		cfg: cfg.withDefaults(), active: make(map[*Tenant]struct{}), peers: make(map[string]*peer), wake: make(chan struct{}, 1),
 	}
 	m.nodes.init(m.cfg)
-	m.ledger, m.acts = newLedger(m.cfg), newActs()
+	m.ledger, m.adminLimiter = newLedger(m.cfg), newAdminLimiter()
 	// Totals of a process begin at 0, so its leases must not be those of the one
 	// before it.
 	m.leases.Store(uint64(m.cfg.Now().UnixNano()))

@@ -41,8 +41,8 @@ func newAnswers() *answers {
 	return &answers{Queue: unread.NewQueue[*internalv1.PeerAnswer](unsentBytesHard, nil)}
 }
 
-// room waits until more may be begun, and returns why nothing ever will.
-func (a *answers) room(ctx context.Context) error {
+// awaitCapacity waits until more may be begun, and returns why nothing ever will.
+func (a *answers) awaitCapacity(ctx context.Context) error {
 	return a.Wait(ctx, func(l unread.Load) bool {
 		return l.Begun == 0 || l.Begun < unansweredMax && l.BegunBytes < unansweredBytesMax && l.UnsentBytes < unsentBytesMax
 	})

@@ -185,7 +185,7 @@ func (x *exchange) readTogether(key readKey, list []*asked) (err error) {
 			}
 			return func() {}, nil
 		},
-		Room: func(_ context.Context, i int) error { return x.room(places[i].asked) },
+		Room: func(_ context.Context, i int) error { return x.awaitCapacity(places[i].asked) },
 		Emit: func(i int, response proto.Message, err error) {
 			if state, ok := response.(*internalv1.NamespaceState); ok { // who asks may have no replica that knows
 				leader, _ := x.cfg.Local.Leader(key.shard)
@@ -200,9 +200,9 @@ func (x *exchange) readTogether(key readKey, list []*asked) (err error) {
 	return x.cfg.Local.QueryBatch(ctx, key.shard, &batch)
 }
 
-// room reports whether one more query of an operation may be read, and waits for
+// awaitCapacity reports whether one more query of an operation may be read, and waits for
 // those to be sent that were. The first one always may, so that all are some time.
-func (x *exchange) room(a *asked) error {
+func (x *exchange) awaitCapacity(a *asked) error {
 	switch {
 	case a.answered > 0 && a.answered >= a.answerBytesMax:
 		return errUnread

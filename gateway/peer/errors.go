@@ -177,18 +177,18 @@ func decodeRefusal(from *internalv1.PeerError) error {
 		return nil
 	}
 	info := from.GetRefusal().GetInfo()
-	told := refusal.Error{
+	declared := refusal.Error{
 		Reason: info.GetReason(), Code: code, HTTPStatus: status,
 		What: from.GetRefusal().GetMessage(), Facts: refusal.Facts{},
 		RetryAfter: min(info.GetRetryAfter().AsDuration(), retryAfterMax),
 	}
 	for name, value := range info.GetMetadata() {
-		told.Facts[name] = value
+		declared.Facts[name] = value
 	}
 	if from.GetByState() {
-		return refusedError{refusal.ByState(told)}
+		return refusedError{refusal.ByState(declared)}
 	}
-	return &told
+	return &declared
 }
 
 // refusedError is a refusal of the state that was made on another node. To errors.Is it is
@@ -197,8 +197,8 @@ type refusedError struct{ *refusal.StateError }
 
 // Is reports whether target has the same reason.
 func (e refusedError) Is(target error) bool {
-	told, ok := refusal.Of(target)
-	return ok && told.Reason == e.Told().Reason
+	declared, ok := refusal.Of(target)
+	return ok && declared.Reason == e.Told().Reason
 }
 
 // textBytesMax bounds the text of an error that is not in the table.

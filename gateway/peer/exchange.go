@@ -85,7 +85,7 @@ func (s *Server) Exchange(stream exchangeStream) error {
 func (x *exchange) receive(stream exchangeStream) (err error) {
 	defer intercept.Recovered(&err)
 	for {
-		if err := x.answers.room(x.ctx); err != nil {
+		if err := x.answers.awaitCapacity(x.ctx); err != nil {
 			return err
 		}
 		message, err := stream.Recv()

@@ -167,7 +167,7 @@ func (s *Server) recovered(ctx context.Context, procedure string, handle func() 
 		defer intercept.Recovered(&err)
 		return handle()
 	}()
-	if _, told := status.FromError(err); !told && ctx.Err() == nil {
+	if _, declared := status.FromError(err); !declared && ctx.Err() == nil {
 		s.cfg.Log.Error("forwarded request failed", "procedure", procedure, "err", err)
 	}
 	return err

@@ -44,11 +44,11 @@ func showAttributes(header http.Header, attributes map[string]string) {
 	first := []string{"flotilla-due", "flotilla-schedule", "traceparent"}
 	others := slices.DeleteFunc(slices.Sorted(maps.Keys(attributes)), func(name string) bool { return slices.Contains(first, name) })
 	var shown []string
-	room := attributesShownBytes - len("{}")
+	remaining := attributesShownBytes - len("{}")
 	for _, name := range append(first, others...) {
 		if value, ok := attributes[name]; ok {
-			if member := asciiJSON(name) + ":" + asciiJSON(value); len(member) < room {
-				shown, room = append(shown, member), room-len(member)-len(",")
+			if member := asciiJSON(name) + ":" + asciiJSON(value); len(member) < remaining {
+				shown, remaining = append(shown, member), remaining-len(member)-len(",")
 			}
 		}
 	}

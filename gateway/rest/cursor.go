@@ -29,8 +29,8 @@ func cursorOf(request *flotillav1.RangeRequest, response *flotillav1.RangeRespon
 	return base64.RawURLEncoding.EncodeToString(encoded), err
 }
 
-// goOn sets what a request reads to what follows the answer that gave the cursor.
-func goOn(request *flotillav1.RangeRequest, query *params) error {
+// applyCursor sets what a request reads to what follows the answer that gave the cursor.
+func applyCursor(request *flotillav1.RangeRequest, query *params) error {
 	if !query.Has("cursor") {
 		return nil
 	}

@@ -52,7 +52,7 @@ func (h *Handler) list(w http.ResponseWriter, r *http.Request, t target) error {
 	if query.err != nil {
 		return query.err
 	}
-	if err := goOn(request, query); err != nil {
+	if err := applyCursor(request, query); err != nil {
 		return err
 	}
 	response, err := route.Do[*flotillav1.RangeResponse](r.Context(), h.exec, request)

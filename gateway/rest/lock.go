@@ -116,11 +116,11 @@ func (h *Handler) takenBefore(r *http.Request, t target, req *flotillav1.Acquire
 func (h *Handler) acquire(ctx context.Context, req *flotillav1.AcquireLockRequest, ttl time.Duration) (*flotillav1.AcquireLockResponse, error) {
 	if req.GetWait().AsDuration() > 0 {
 		waiting, end := context.WithCancel(ctx)
-		var keeper sync.WaitGroup
-		defer keeper.Wait()
+		var renewer sync.WaitGroup
+		defer renewer.Wait()
 		defer end()
 		namespace, lease := req.GetNamespace(), req.GetLease()
-		keeper.Go(func() {
+		renewer.Go(func() {
 			for tick := time.Tick(max(ttl, time.Second) / 3); ; {
 				select {
 				case <-waiting.Done():

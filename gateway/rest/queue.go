@@ -98,8 +98,8 @@ func writeMessage(w http.ResponseWriter, m *flotillav1.Message) {
 // errNoMessage means that the requested message does not exist.
 var errNoMessage = &refusal.Error{Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound, What: "the queue has no message with this ID"}
 
-// lookAt responds with one message without receiving it, and reports its state in a header.
-func (h *Handler) lookAt(w http.ResponseWriter, r *http.Request, t target) error {
+// getMessage responds with one message without receiving it, and reports its state in a header.
+func (h *Handler) getMessage(w http.ResponseWriter, r *http.Request, t target) error {
 	id, _ := strconv.ParseUint(t.id, 10, 64) // see isNumbered
 	if t.query.err != nil {
 		return t.query.err

@@ -119,8 +119,8 @@ func (c *call) Fail(_ context.Context, err error) (connect.Code, bool) {
 	switch {
 	case errors.As(err, new(endedError)):
 		return connect.CodeCanceled, false
-	case c.Stream && comesBack(c.request, err):
-		askBack(c, c.ID(), err)
+	case c.Stream && shouldReconnect(c.request, err):
+		writeReconnect(c, c.ID(), err)
 	case errors.As(err, new(conditionError)):
 		apierr.WriteHTTPStatus(c, err, c.ID(), http.StatusPreconditionFailed)
 	case errors.As(err, new(codingError)):

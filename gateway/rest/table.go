@@ -184,7 +184,7 @@ func queueEndpoints() []Endpoint {
 			Params: []Param{queue, {Name: "receipt", Doc: "The message's receipt, or the ID returned when it was sent."}},
 			Operations: []Operation{
 				{
-					Name: "showMessage", Method: http.MethodGet, serve: (*Handler).lookAt, when: isNumbered, Doc: "Returns a message without receiving it. The path must contain its ID, not a receipt.",
+					Name: "showMessage", Method: http.MethodGet, serve: (*Handler).getMessage, when: isNumbered, Doc: "Returns a message without receiving it. The path must contain its ID, not a receipt.",
 					Answers: []Answer{message(Param{Name: "Flotilla-Message-State", Required: true, Values: []string{"ready", "delayed", "in-flight"}, Doc: "The state of the message."})},
 				},
 				{

@@ -68,7 +68,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request, t target) error 
 	}
 	// The response confirms that the start revision is not compacted. It follows the first events, if any.
 	watches.Progress(1)
-	answers, err := firstAnswers(r.Context(), watches)
+	answers, err := firstResponses(r.Context(), watches)
 	if err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func watchOf(r *http.Request, t target) (*flotillav1.WatchCreate, error) {
 	return request, nil
 }
 
-// firstAnswers waits for the watch's creation and the next response. It returns a cancellation as an error.
-func firstAnswers(ctx context.Context, watches *route.Watches) ([]watch.Answer, error) {
+// firstResponses waits for the watch's creation and the next response. It returns a cancellation as an error.
+func firstResponses(ctx context.Context, watches *route.Watches) ([]watch.Answer, error) {
 	var answers []watch.Answer
 	for len(answers) < 2 {
 		var err error
@@ -130,7 +130,7 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, watches *route.
 		ended := false
 		text.Reset()
 		for i := range answers {
-			if err := writeAnswer(&text, &answers[i], intercept.RequestID(r.Context())); err != nil {
+			if err := writeWatchResponse(&text, &answers[i], intercept.RequestID(r.Context())); err != nil {
 				return err
 			}
 			ended = ended || answers[i].Canceled
@@ -154,9 +154,9 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, watches *route.
 	}
 }
 
-// comesBack reports whether an EventSource should retry after err. Browsers reconnect when a stream ends, but
+// shouldReconnect reports whether an EventSource should retry after err. Browsers reconnect when a stream ends, but
 // never after a status such as 503.
-func comesBack(r *http.Request, err error) bool {
+func shouldReconnect(r *http.Request, err error) bool {
 	if !strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
 		return false
 	}
@@ -171,15 +171,15 @@ func comesBack(r *http.Request, err error) bool {
 // returnAfter is the minimum reconnection delay of an EventSource.
 const returnAfter = time.Second
 
-// askBack responds with a stream that contains only an error and a retry delay.
-func askBack(w http.ResponseWriter, id string, err error) {
-	told := apierr.ToProto(err, id)
-	encoded, encodeErr := protojson.Marshal(told)
+// writeReconnect responds with a stream that contains only an error and a retry delay.
+func writeReconnect(w http.ResponseWriter, id string, err error) {
+	apiErr := apierr.ToProto(err, id)
+	encoded, encodeErr := protojson.Marshal(apiErr)
 	if encodeErr != nil {
 		encoded = []byte("{}") // it does not fail, as in apierr
 	}
 	var text bytes.Buffer
-	fmt.Fprintf(&text, "retry: %d\n", max(told.GetInfo().GetRetryAfter().AsDuration(), returnAfter).Milliseconds())
+	fmt.Fprintf(&text, "retry: %d\n", max(apiErr.GetInfo().GetRetryAfter().AsDuration(), returnAfter).Milliseconds())
 	_ = writeEvent(&text, "error", json.RawMessage(encoded)) // valid JSON always encodes
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.WriteHeader(http.StatusOK)
@@ -206,7 +206,7 @@ type deleteEvent struct {
 	PrevKV      *listKey `json:"prev_kv,omitempty" doc:"The previous version, if there was one and prev_kv is set."`
 }
 
-func writeAnswer(out *bytes.Buffer, a *watch.Answer, requestID string) error {
+func writeWatchResponse(out *bytes.Buffer, a *watch.Answer, requestID string) error {
 	for i, e := range a.Events {
 		last := i == len(a.Events)-1 && !a.Fragment || i < len(a.Events)-1 && a.Events[i+1].Revision != e.Revision
 		if last {

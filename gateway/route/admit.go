@@ -36,8 +36,8 @@ type admitted struct {
 	// op is the request's row in the operation table. call is set for procedure reads.
 	op   *procedure.Op
 	call *internalv1.Call
-	// said is internal.v1.Command.asked.
-	said []byte
+	// requestHash is internal.v1.Command.asked.
+	requestHash []byte
 	// refused is the preflight error. The request is still sent, to fetch an earlier attempt's stored response.
 	refused error
 	// since is when execution started.
@@ -104,10 +104,10 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 	if level < needs {
 		return admitted{}, &shards.LevelError{Needs: needs, Has: level}
 	}
-	if err := e.judge(ctx, &a); err != nil {
+	if err := e.preflight(ctx, &a); err != nil {
 		return admitted{}, err
 	}
-	a.tellLimits(level)
+	a.attachLimits(level)
 	if level >= machine.LevelCallers {
 		a.restrict()
 	}
@@ -116,7 +116,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 		a.compare()
 	}
 	if level >= machine.LevelServices && a.command.GetCompared() {
-		a.command.Asked = a.said
+		a.command.Asked = a.requestHash
 	}
 	a.chooseLease()
 	a.fence()
@@ -147,8 +147,8 @@ func (a *admitted) requestID() string {
 	return ""
 }
 
-// tellLimits adds the tenant limits that the shard enforces to the command, if all replicas support them.
-func (a *admitted) tellLimits(level uint32) {
+// attachLimits adds the tenant limits that the shard enforces to the command, if all replicas support them.
+func (a *admitted) attachLimits(level uint32) {
 	if a.command == nil {
 		return
 	}

@@ -20,8 +20,8 @@ func (a *admitted) allow() error {
 	return nil
 }
 
-// allowAnswer checks what only the answer tells: which keys a lease has.
-func (a *admitted) allowAnswer(response proto.Message) error {
+// allowResponse checks what only the answer tells: which keys a lease has.
+func (a *admitted) allowResponse(response proto.Message) error {
 	lease, ok := response.(*flotillav1.GetLeaseResponse)
 	if !ok || len(lease.GetKeys()) == 0 {
 		return nil

@@ -25,8 +25,8 @@ const (
 	leaveMax = 10 * time.Second
 )
 
-// patience returns how long a Wait operation may block.
-func (a *admitted) patience() time.Duration {
+// waitTime returns how long a Wait operation may block.
+func (a *admitted) waitTime() time.Duration {
 	req, ok := a.request.(interface{ GetWait() *durationpb.Duration })
 	if !ok || a.op == nil || !a.op.Waits() { // op is nil if admission failed
 		return 0
@@ -36,38 +36,38 @@ func (a *admitted) patience() time.Duration {
 
 // await returns the response to a Wait once it is ready, or the current state when the wait times out.
 func (e *Executor) await(ctx context.Context, a *admitted) (proto.Message, error) {
-	until := a.since.Add(a.patience())
+	until := a.since.Add(a.waitTime())
 	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-awaitSpare).Before(until) {
 		until = deadline.Add(-awaitSpare)
 	}
 	waiting, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	answer, err := e.router.Await(waiting, a.route.Shard, a.tenant, a.route.Namespace, a.call)
-	if err != nil && waiting.Err() != nil && ctx.Err() == nil || answer.GetWithheld() {
+	response, err := e.router.Await(waiting, a.route.Shard, a.tenant, a.route.Namespace, a.call)
+	if err != nil && waiting.Err() != nil && ctx.Err() == nil || response.GetWithheld() {
 		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, a.consistency, a.query())
 	}
-	return as[proto.Message](answer, err)
+	return as[proto.Message](response, err)
 }
 
 // Await waits at the shard's leader, across leader changes, until there is a response or ctx is done.
 func (r *Router) Await(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, ns tenancy.NamespaceID, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	type result struct {
-		answer *internalv1.CallAnswer
-		err    error
+		response *internalv1.CallAnswer
+		err      error
 	}
 	answered := make(chan result, 1)
-	a := r.begin(ctx, watching.Place{Shard: shard}, shards.Wait{Tenant: tenant, Namespace: ns, Call: call}, r.spanOf(ctx), func(answer *internalv1.CallAnswer, err error) {
-		answered <- result{answer, err}
+	a := r.begin(ctx, watching.Place{Shard: shard}, shards.Wait{Tenant: tenant, Namespace: ns, Call: call}, r.spanOf(ctx), func(response *internalv1.CallAnswer, err error) {
+		answered <- result{response, err}
 	})
 	select {
 	case got := <-answered:
-		return got.answer, got.err
+		return got.response, got.err
 	case <-ctx.Done():
 		if a.cancel() {
 			return nil, context.Cause(ctx)
 		}
 		got := <-answered
-		return got.answer, got.err
+		return got.response, got.err
 	}
 }
 
@@ -107,7 +107,7 @@ func (a *awaiting) ask() {
 	}
 	node := a.router.target(place.Shard)
 	wait := a.wait
-	wait.Done = func(answer *internalv1.CallAnswer, err error) { a.answered(node, answer, err) }
+	wait.Done = func(response *internalv1.CallAnswer, err error) { a.answered(node, response, err) }
 	a.mu.Lock()
 	if a.over {
 		a.mu.Unlock()
@@ -124,7 +124,7 @@ func (a *awaiting) ask() {
 	}
 }
 
-func (a *awaiting) answered(node string, answer *internalv1.CallAnswer, err error) {
+func (a *awaiting) answered(node string, response *internalv1.CallAnswer, err error) {
 	a.mu.Lock()
 	shard, left := a.place.Shard, a.place.Leaves(err)
 	a.mu.Unlock()
@@ -150,7 +150,7 @@ func (a *awaiting) answered(node string, answer *internalv1.CallAnswer, err erro
 	}
 	a.over = true
 	a.mu.Unlock()
-	a.done(answer, err)
+	a.done(response, err)
 }
 
 // cancel cancels the wait. It returns false if done was or will be called.
@@ -183,13 +183,13 @@ func (r *Router) askWait(node string, shard shards.ShardID, wait *shards.Wait, s
 }
 
 // poll repeats a write that found nothing each time it might succeed, until the caller's wait is over.
-func (e *Executor) poll(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
-	await := a.op.Poll(a.request, answer)
+func (e *Executor) poll(ctx context.Context, a *admitted, response proto.Message) (proto.Message, error) {
+	await := a.op.Poll(a.request, response)
 	if await == nil {
-		return answer, nil
+		return response, nil
 	}
-	patient, _ := a.request.(interface{ GetWait() *durationpb.Duration })
-	until := a.since.Add(patient.GetWait().AsDuration())
+	waiter, _ := a.request.(interface{ GetWait() *durationpb.Duration })
+	until := a.since.Add(waiter.GetWait().AsDuration())
 	for await != nil && time.Until(until) > 0 {
 		waiting, cancel := context.WithDeadline(ctx, until.Add(awaitSpare)) // await subtracts awaitSpare
 		_, err := e.ask(waiting, await)
@@ -198,20 +198,20 @@ func (e *Executor) poll(ctx context.Context, a *admitted, answer proto.Message) 
 			return nil, err
 		}
 		req, _ := proto.Clone(a.request).(Request)
-		if _, answer, err = e.doOnce(ctx, req, 0); err != nil {
+		if _, response, err = e.doOnce(ctx, req, 0); err != nil {
 			return nil, err
 		}
-		await = a.op.Poll(a.request, answer)
+		await = a.op.Poll(a.request, response)
 	}
-	return answer, nil
+	return response, nil
 }
 
-// standInLine blocks a write that joined a wait queue, if the caller asked to wait. A caller that gives up leaves
+// waitInQueue blocks a write that joined a wait queue, if the caller asked to wait. A caller that gives up leaves
 // the queue. A disconnected caller with a request ID can retry, so it keeps its position until its lease expires.
-func (e *Executor) standInLine(ctx context.Context, a *admitted, answer proto.Message) (proto.Message, error) {
-	wait, await, leave, late := a.op.Queue(a.request, answer)
+func (e *Executor) waitInQueue(ctx context.Context, a *admitted, response proto.Message) (proto.Message, error) {
+	wait, await, leave, late := a.op.Queue(a.request, response)
 	if await == nil || wait <= 0 {
-		return answer, nil
+		return response, nil
 	}
 	next, err := e.ask(ctx, await)
 	if err == nil {

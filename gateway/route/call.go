@@ -82,45 +82,45 @@ func (a *admitted) remember(request proto.Message) error {
 		return fmt.Errorf("encode a request: %w", err)
 	}
 	sum := sha256.Sum256(encoded)
-	a.said = sum[:]
+	a.requestHash = sum[:]
 	return nil
 }
 
-// judge runs Op.Preflight for an operation or each part of a transaction. A rejected request may be a retry of
+// preflight runs Op.Preflight for an operation or each part of a transaction. A rejected request may be a retry of
 // one that was applied, so it is still sent, but only to fetch the stored response.
-func (e *Executor) judge(ctx context.Context, a *admitted) error {
-	judged, err := false, error(nil)
+func (e *Executor) preflight(ctx context.Context, a *admitted) error {
+	checked, err := false, error(nil)
 	for op, part := range machine.Parts(a.op, a.request) {
 		if op.Judge == nil {
 			continue
 		}
-		if judged, err = true, e.judgeOne(ctx, a, op, part); err != nil {
+		if checked, err = true, e.preflightOne(ctx, a, op, part); err != nil {
 			break
 		}
 	}
-	if err == nil && judged && a.op.IsCall {
+	if err == nil && checked && a.op.IsCall {
 		var call *internalv1.Call
 		call, err = a.op.Call(a.request)
 		a.command.Operation = &internalv1.Command_Call{Call: call}
 	}
-	refused, ok := errors.AsType[judgement](err)
+	refused, ok := errors.AsType[preflightError](err)
 	if !ok {
 		return err
 	}
-	if a.said == nil {
+	if a.requestHash == nil {
 		return refused.error
 	}
 	a.refused, a.command.OnlyKept = refused.error, true
 	return nil
 }
 
-// judgement is a rejection by Op.Preflight itself, as opposed to a failure to run it.
-type judgement struct{ error }
+// preflightError is a rejection by Op.Preflight itself, as opposed to a failure to run it.
+type preflightError struct{ error }
 
-func (j judgement) Unwrap() error { return j.error }
+func (j preflightError) Unwrap() error { return j.error }
 
-// judges reports whether a request has a preflight step, which may be slow.
-func judges(op *procedure.Op, req proto.Message) bool {
+// needsPreflight reports whether a request has a preflight step, which may be slow.
+func needsPreflight(op *procedure.Op, req proto.Message) bool {
 	for op := range machine.Parts(op, req) {
 		if op != nil && op.Judge != nil {
 			return true
@@ -129,34 +129,34 @@ func judges(op *procedure.Op, req proto.Message) bool {
 	return false
 }
 
-// judgeOne checks one request. The caller does not see the data that it reads, and needs no access to it.
-func (e *Executor) judgeOne(ctx context.Context, a *admitted, op *procedure.Op, req proto.Message) (err error) {
+// preflightOne checks one request. The caller does not see the data that it reads, and needs no access to it.
+func (e *Executor) preflightOne(ctx context.Context, a *admitted, op *procedure.Op, req proto.Message) (err error) {
 	defer intercept.Recovered(&err) // third-party parsers may panic
 	ctx, cancel := retry.Within(ctx, retry.TimeoutDefault)
 	defer cancel()
-	var answer proto.Message
+	var response proto.Message
 	if question := op.Ask(req); question != nil {
-		if answer, err = e.askFor(ctx, a, question); err != nil {
+		if response, err = e.askFor(ctx, a, question); err != nil {
 			return err
 		}
 	}
-	if err := procedure.AllowEach(a.principal, a.namespace, op.Shows(req, answer)); err != nil {
+	if err := procedure.AllowEach(a.principal, a.namespace, op.Shows(req, response)); err != nil {
 		return err
 	}
-	if err := e.judging.Take(ctx, a.tenant, a.route.Shard); err != nil {
+	if err := e.preflightSlots.Take(ctx, a.tenant, a.route.Shard); err != nil {
 		return err
 	}
-	defer e.judging.End(a.tenant)
+	defer e.preflightSlots.End(a.tenant)
 	if err := ctx.Err(); err != nil { // the client disconnected
 		return fmt.Errorf("judge a request: %w", err)
 	}
-	if err := op.Judge(req, answer); err != nil {
+	if err := op.Judge(req, response); err != nil {
 		if quotes, ok := errors.AsType[*procedure.QuoteError](err); ok {
 			if err = quotes.Plain; procedure.AllowEach(a.principal, a.namespace, quotes.Access) == nil {
 				err = quotes.Quoting
 			}
 		}
-		return judgement{err}
+		return preflightError{err}
 	}
 	return nil
 }
@@ -168,7 +168,7 @@ func (e *Executor) askFor(ctx context.Context, a *admitted, question proto.Messa
 	if err != nil {
 		return nil, err
 	}
-	told, err := as[*internalv1.CallAnswer](e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
+	result, err := as[*internalv1.CallAnswer](e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
 		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, shards.Linearizable, shards.Query{
 			Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: call, KeysMax: a.limits.RangeKeysMax, BytesMax: a.limits.RequestBytesMax,
 		})
@@ -176,8 +176,8 @@ func (e *Executor) askFor(ctx context.Context, a *admitted, question proto.Messa
 	if err != nil {
 		return nil, err
 	}
-	a.rowsVisited += told.GetRowsVisited()
-	return asked.Answer(told)
+	a.rowsVisited += result.GetRowsVisited()
+	return asked.Answer(result)
 }
 
 // opened decodes and redacts a response for the caller.
@@ -188,12 +188,12 @@ func (a *admitted) opened(response proto.Message, err error) (proto.Message, err
 	if err != nil || !a.op.IsCall {
 		return response, err
 	}
-	answer, err := as[*internalv1.CallAnswer](response, err)
+	result, err := as[*internalv1.CallAnswer](response, err)
 	if err != nil {
 		return nil, err
 	}
-	a.rowsVisited += answer.GetRowsVisited()
-	if response, err = a.op.Answer(answer); err == nil && a.op.Redact != nil {
+	a.rowsVisited += result.GetRowsVisited()
+	if response, err = a.op.Answer(result); err == nil && a.op.Redact != nil {
 		a.op.Redact(response, a.allowed, a.namespace)
 	}
 	return response, err

@@ -35,13 +35,13 @@ type Executor struct {
 	catalog  Catalog
 	meter    *meter.Meter
 	renewals renewals
-	// judging runs slow checks, such as schema validation, one at a time and round-robin by tenant.
-	judging *turns.Turns
+	// preflightSlots runs slow checks, such as schema validation, one at a time and round-robin by tenant.
+	preflightSlots *turns.Turns
 }
 
 // NewExecutor returns an Executor. If m is nil, operations are neither rate-limited nor metered.
 func NewExecutor(router *Router, catalog Catalog, m *meter.Meter) *Executor {
-	return &Executor{router: router, catalog: catalog, meter: m, judging: turns.New(1)}
+	return &Executor{router: router, catalog: catalog, meter: m, preflightSlots: turns.New(1)}
 }
 
 // Meter returns the meter, which may be nil.
@@ -75,11 +75,11 @@ func Do[A proto.Message](ctx context.Context, e *Executor, req Request) (A, erro
 
 // as asserts the type of a response.
 func as[A proto.Message](response proto.Message, err error) (A, error) {
-	answer, ok := response.(A)
+	result, ok := response.(A)
 	if err == nil && !ok {
-		err = fmt.Errorf("got a response of type %T, expected %T", response, answer)
+		err = fmt.Errorf("got a response of type %T, expected %T", response, result)
 	}
-	return answer, err
+	return result, err
 }
 
 func (e *Executor) do(ctx context.Context, req Request) (proto.Message, error) {
@@ -95,7 +95,7 @@ func (e *Executor) doCounted(ctx context.Context, req Request, requests int) (pr
 	if response, err = e.poll(ctx, a, response); err != nil {
 		return nil, err
 	}
-	return e.standInLine(ctx, a, response)
+	return e.waitInQueue(ctx, a, response)
 }
 
 // doOnce runs a request without polling or waiting in a queue.
@@ -107,7 +107,7 @@ func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admi
 		err = e.meter.Act(a.principal.Ref())
 	}
 	if err != nil {
-		e.tellIfSlow(ctx, req, &a, nil, err, shards.Now())
+		e.logIfSlow(ctx, req, &a, nil, err, shards.Now())
 		return nil, nil, err
 	}
 	response, err := e.perform(ctx, &a)
@@ -131,10 +131,10 @@ func (e *Executor) finish(ctx context.Context, a *admitted, response proto.Messa
 		err = a.timing.unknown // a shard rejects a stale route without looking up the request ID
 	}
 	response, err = a.opened(response, retry.Conclude(err, a.timing.unknown))
-	e.tellIfSlow(ctx, a.request, a, response, err, now)
+	e.logIfSlow(ctx, a.request, a, response, err, now)
 	a.answered(response, err)
 	if err == nil {
-		err = a.allowAnswer(response)
+		err = a.allowResponse(response)
 	}
 	if err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (e *Executor) note(ctx context.Context, a *admitted, response proto.Message
 func (e *Executor) perform(ctx context.Context, a *admitted) (proto.Message, error) {
 	a.since = time.Now()
 	a.timing.begin(shards.Now())
-	ctx, cancel := retry.Within(ctx, a.patience()+retry.TimeoutDefault)
+	ctx, cancel := retry.Within(ctx, a.waitTime()+retry.TimeoutDefault)
 	defer cancel()
 	return e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) { return e.run(ctx, a) })
 }
@@ -179,7 +179,7 @@ func (e *Executor) run(ctx context.Context, a *admitted) (proto.Message, error) 
 		part, run = "renew", func(ctx context.Context, a *admitted) (proto.Message, error) { return e.keepAlive(ctx, a, keepAlive) }
 	case a.command != nil:
 		part, run = "propose", e.propose
-	case a.patience() > 0:
+	case a.waitTime() > 0:
 		part, run = "wait", e.await
 	}
 	ctx, span := e.router.cfg.Tracing.Part(ctx, part)

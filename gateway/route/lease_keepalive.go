@@ -27,11 +27,11 @@ const (
 // with pending renewals use memory.
 type renewals struct {
 	mu   sync.Mutex
-	byNS map[tenancy.NamespaceID]*renewalLine
+	byNS map[tenancy.NamespaceID]*renewalQueue
 }
 
-// renewalLine holds a namespace's renewals while a command is in flight.
-type renewalLine struct {
+// renewalQueue holds a namespace's renewals while a command is in flight.
+type renewalQueue struct {
 	waiting []*renewal
 	ids     int // in waiting
 }
@@ -69,19 +69,19 @@ func (e *Executor) keepAlive(ctx context.Context, a *admitted, req *flotillav1.K
 func (rs *renewals) join(r *renewal) (first bool, err error) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	line, ok := rs.byNS[r.route.Namespace]
+	queue, ok := rs.byNS[r.route.Namespace]
 	if !ok {
 		if rs.byNS == nil {
-			rs.byNS = make(map[tenancy.NamespaceID]*renewalLine)
+			rs.byNS = make(map[tenancy.NamespaceID]*renewalQueue)
 		}
-		rs.byNS[r.route.Namespace] = &renewalLine{}
+		rs.byNS[r.route.Namespace] = &renewalQueue{}
 		return true, nil
 	}
-	if line.ids+len(r.ids) > renewalsWaitingMax {
+	if queue.ids+len(r.ids) > renewalsWaitingMax {
 		return false, &shards.BusyError{Shard: r.route.Shard, Queue: "lease renewals", RetryAfter: 100 * time.Millisecond}
 	}
-	line.waiting = append(line.waiting, r)
-	line.ids += len(r.ids)
+	queue.waiting = append(queue.waiting, r)
+	queue.ids += len(r.ids)
 	return false, nil
 }
 
@@ -89,18 +89,18 @@ func (rs *renewals) join(r *renewal) (first bool, err error) {
 func (rs *renewals) next(ns tenancy.NamespaceID) []*renewal {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	line := rs.byNS[ns]
-	if len(line.waiting) == 0 {
+	queue := rs.byNS[ns]
+	if len(queue.waiting) == 0 {
 		delete(rs.byNS, ns)
 		return nil
 	}
 	n, ids := 0, 0
-	for n < len(line.waiting) && (n == 0 || ids+len(line.waiting[n].ids) <= machine.KeepAliveIDsMax) {
-		ids += len(line.waiting[n].ids)
+	for n < len(queue.waiting) && (n == 0 || ids+len(queue.waiting[n].ids) <= machine.KeepAliveIDsMax) {
+		ids += len(queue.waiting[n].ids)
 		n++
 	}
-	taken := line.waiting[:n:n]
-	line.waiting, line.ids = line.waiting[n:], line.ids-ids
+	taken := queue.waiting[:n:n]
+	queue.waiting, queue.ids = queue.waiting[n:], queue.ids-ids
 	return taken
 }
 
@@ -135,16 +135,16 @@ func (e *Executor) renewOnce(ctx context.Context, tenant tenancy.TenantID, calle
 	route := callers[len(callers)-1].route // the newest
 	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
 	defer cancel()
-	answer, err := e.router.Propose(ctx, route.Shard, tenant, &internalv1.Command{
+	result, err := e.router.Propose(ctx, route.Shard, tenant, &internalv1.Command{
 		NamespaceId: uint64(route.Namespace), Epoch: route.Epoch,
 		Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: ids}},
 	})
 	if err != nil {
 		return nil, err
 	}
-	response, ok := answer.(*flotillav1.KeepAliveResponse)
+	response, ok := result.(*flotillav1.KeepAliveResponse)
 	if !ok || len(response.GetLeases()) != len(ids) {
-		return nil, fmt.Errorf("the renewal of %d leases returned a %T with a different count", len(ids), answer)
+		return nil, fmt.Errorf("the renewal of %d leases returned a %T with a different count", len(ids), result)
 	}
 	return response, nil
 }

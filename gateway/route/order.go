@@ -42,7 +42,7 @@ type keyOrder struct {
 	releasing bool
 	// again is how many of those that run were refused before.
 	again int
-	line  []*operation
+	queue []*operation
 	// refused are writes that may be tried again, in their order.
 	refused []*operation
 	// passed is the place of the last write that is not to be tried again: those
@@ -73,7 +73,7 @@ func (o *order) begin(op *operation) bool {
 	o.places++
 	op.place = o.places
 	if !k.admits(op) {
-		k.line = append(k.line, op)
+		k.queue = append(k.queue, op)
 		return false
 	}
 	k.writes, k.node, k.epoch = op.isWrite(), op.node, op.route.Epoch
@@ -84,7 +84,7 @@ func (o *order) begin(op *operation) bool {
 // admits reports whether an operation may run beside those that do.
 func (k *keyOrder) admits(op *operation) bool {
 	switch {
-	case len(k.line) > 0 || len(k.refused) > 0 || k.again > 0 || k.releasing:
+	case len(k.queue) > 0 || len(k.refused) > 0 || k.again > 0 || k.releasing:
 		return false
 	case k.running == 0:
 		return true
@@ -144,14 +144,14 @@ func (o *order) proceed(key orderKey, k *keyOrder) (next released) {
 		k.refused = nil
 		k.again = len(next.again)
 		k.running = len(next.again) + len(next.dropped)
-	case len(k.line) == 0:
+	case len(k.queue) == 0:
 		delete(o.keys, key)
 		o.spare = append(o.spare, k)
 	default:
-		k.writes = k.line[0].isWrite()
-		for len(k.line) > 0 && k.line[0].isWrite() == k.writes {
-			next.run = append(next.run, k.line[0])
-			k.line = k.line[1:]
+		k.writes = k.queue[0].isWrite()
+		for len(k.queue) > 0 && k.queue[0].isWrite() == k.writes {
+			next.run = append(next.run, k.queue[0])
+			k.queue = k.queue[1:]
 			k.running++
 		}
 		k.releasing = true
@@ -163,7 +163,7 @@ func (o *order) fresh() *keyOrder {
 	if n := len(o.spare); n > 0 {
 		k := o.spare[n-1]
 		o.spare = o.spare[:n-1]
-		*k = keyOrder{line: k.line[:0]}
+		*k = keyOrder{queue: k.queue[:0]}
 		return k
 	}
 	return &keyOrder{}

@@ -26,10 +26,10 @@ import (
 // Pipeline runs the operations of one stream or batch concurrently. The only ordering guarantee is that
 // single-key operations on the same key run in order. Each operation gets exactly one response.
 type Pipeline struct {
-	exec    *Executor
-	timeout time.Duration
-	emit    func(*flotillav1.Operation, proto.Message, error)
-	room    func(context.Context) error
+	exec          *Executor
+	timeout       time.Duration
+	emit          func(*flotillav1.Operation, proto.Message, error)
+	awaitCapacity func(context.Context) error
 	// elsewhere is set by Elsewhere.
 	elsewhere func(namespace, node string)
 	traceEach bool
@@ -40,7 +40,7 @@ type Pipeline struct {
 
 	mu    sync.Mutex // guards what follows
 	order *order
-	led   ledElsewhere
+	led   leaderHints
 
 	// rerouting is held during a route refresh, so that operations share one lookup.
 	rerouting waitlock.Mutex
@@ -53,17 +53,17 @@ type Pipeline struct {
 // A small request can have a large response, so awaitCapacity is called before each read. It must block until
 // another response fits, or return an error. Up to readsMax further responses may be in flight.
 func (e *Executor) NewPipeline(
-	timeout time.Duration, emit func(*flotillav1.Operation, proto.Message, error), room func(context.Context) error,
+	timeout time.Duration, emit func(*flotillav1.Operation, proto.Message, error), awaitCapacity func(context.Context) error,
 ) *Pipeline {
 	return &Pipeline{
-		exec: e, timeout: timeout, emit: emit, room: room, order: newOrder(),
+		exec: e, timeout: timeout, emit: emit, awaitCapacity: awaitCapacity, order: newOrder(),
 		reading: make(chan struct{}, readsMax), gathered: gather.New[readGroup, *operation](gatheredReadersMax, gatheredMax),
 	}
 }
 
 // Elsewhere registers a callback for namespaces that another node leads. It runs at most once per second for each
 // node and namespace, and must not block. Call Elsewhere before Start.
-func (p *Pipeline) Elsewhere(tell func(namespace, node string)) { p.elsewhere = tell }
+func (p *Pipeline) Elsewhere(notify func(namespace, node string)) { p.elsewhere = notify }
 
 const (
 	// readsMax limits a pipeline's concurrent read groups.
@@ -106,7 +106,7 @@ func (p *Pipeline) Start(ctx context.Context, sources []*flotillav1.Operation) {
 	for _, source := range sources {
 		op := &operation{source: source}
 		err := op.open()
-		if err == nil && judges(op.op, op.request) { // must not delay other operations
+		if err == nil && needsPreflight(op.op, op.request) { // must not delay other operations
 			p.running.Go(func() {
 				if p.startOne(ctx, op, now, nil) {
 					p.run(ctx, []*operation{op})
@@ -336,7 +336,7 @@ func (p *Pipeline) finish(ctx context.Context, op *operation, response proto.Mes
 	p.count(ctx, op, now.Since(op.timing.came), err)
 	op.endSpan(op.span, response, err)
 	if err == nil && p.elsewhere != nil && op.consistency != shards.Serializable {
-		p.tellElsewhere(op)
+		p.hintLeader(op)
 	}
 	p.emit(op.source, response, err)
 	if op.orderKey.key != "" {

@@ -31,8 +31,8 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 	})
 	batch := shards.QueryBatch{
 		Tenant: ops[0].tenant, Consistency: group.consistency, Queries: make([]shards.Query, len(ops)),
-		Begin: p.beginReading, Room: func(ctx context.Context, _ int) error { return p.room(ctx) },
-		Emit:      func(i int, response proto.Message, err error) { p.answeredRead(ctx, ops[i], response, err) },
+		Begin: p.beginReading, Room: func(ctx context.Context, _ int) error { return p.awaitCapacity(ctx) },
+		Emit:      func(i int, response proto.Message, err error) { p.completeRead(ctx, ops[i], response, err) },
 		TellsSlow: p.exec.router.cfg.Slow != nil,
 	}
 	now := shards.Now()
@@ -54,8 +54,8 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 	}
 }
 
-// answeredRead handles the result of a read. The router has already retried everything except a stale route.
-func (p *Pipeline) answeredRead(ctx context.Context, op *operation, response proto.Message, err error) {
+// completeRead handles the result of a read. The router has already retried everything except a stale route.
+func (p *Pipeline) completeRead(ctx context.Context, op *operation, response proto.Message, err error) {
 	if !retry.OldRoute(err) {
 		p.finish(ctx, op, response, err)
 		return

@@ -23,12 +23,12 @@ func (e *Executor) StoredUsage(
 	batch := &shards.QueryBatch{
 		Tenant: tenant, Consistency: shards.Linearizable, Queries: make([]shards.Query, len(namespaces)),
 		Emit: func(_ int, response proto.Message, err error) {
-			answer, err := as[*internalv1.StoredUsageResponse](response, err)
+			result, err := as[*internalv1.StoredUsageResponse](response, err)
 			if err != nil {
 				failed = err
 				return
 			}
-			for _, run := range machine.StoredRuns(answer) {
+			for _, run := range machine.StoredRuns(result) {
 				steps[run.GetStartHour()-first] += run.GetByteSeconds()
 				steps[run.GetEndHour()-first] -= run.GetByteSeconds()
 			}

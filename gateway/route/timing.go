@@ -57,10 +57,10 @@ func (t *timing) attrs(now shards.Moment) []slog.Attr {
 	return append(attrs, slog.Duration("elsewhere", now.Since(t.sent)), slog.String("node_id", t.node))
 }
 
-// tellIfSlow logs a slow request. It skips waits, and lease renewals, which are logged per batch.
-func (e *Executor) tellIfSlow(ctx context.Context, req Request, a *admitted, response proto.Message, err error, now shards.Moment) {
+// logIfSlow logs a slow request. It skips waits, and lease renewals, which are logged per batch.
+func (e *Executor) logIfSlow(ctx context.Context, req Request, a *admitted, response proto.Message, err error, now shards.Moment) {
 	slow, took := e.router.cfg.Slow, now.Since(a.timing.came)
-	if !slow.Counts(took) || a.patience() > 0 {
+	if !slow.Counts(took) || a.waitTime() > 0 {
 		return
 	}
 	principal, ok := tenancy.FromContext(ctx)

@@ -27,9 +27,9 @@ const waitBytes = 2 << 10
 
 // Waits holds the pending waits of one stream. They have no timeout.
 type Waits struct {
-	exec *Executor
-	room *unread.Part
-	emit func(id uint64, answer *anypb.Any, err error)
+	exec   *Executor
+	buffer *unread.Part
+	emit   func(id uint64, answer *anypb.Any, err error)
 
 	mu   sync.Mutex
 	open map[uint64]openWait
@@ -44,8 +44,8 @@ type openWait struct {
 // NewWaits returns a Waits that passes results to emit, where a nil response means that it was too large to
 // deliver. emit runs on several goroutines, including shared ones, so it must not block. Pending waits count
 // toward the tenant's response buffer.
-func (e *Executor) NewWaits(room *unread.Part, emit func(id uint64, answer *anypb.Any, err error)) *Waits {
-	return &Waits{exec: e, room: room, emit: emit, open: make(map[uint64]openWait)}
+func (e *Executor) NewWaits(buffer *unread.Part, emit func(id uint64, response *anypb.Any, err error)) *Waits {
+	return &Waits{exec: e, buffer: buffer, emit: emit, open: make(map[uint64]openWait)}
 }
 
 // Begin starts a wait, whose result goes to emit with the ID. parent is the client's trace parent, or "".
@@ -64,18 +64,18 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 	}
 	place := watching.Place{Shard: a.route.Shard, Find: w.exec.finder(a.tenant, a.namespace, a.route.Namespace)}
 	begun := w.exec.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: a.call}, span,
-		func(answer *internalv1.CallAnswer, err error) {
-			a.endSpan(span, answer, err)
-			a.rowsVisited = answer.GetRowsVisited()
-			a.answered(answer, err) // the wrapper has the size of its content
+		func(response *internalv1.CallAnswer, err error) {
+			a.endSpan(span, response, err)
+			a.rowsVisited = response.GetRowsVisited()
+			a.answered(response, err) // the wrapper has the size of its content
 			if !w.end(id) {
 				return
 			}
-			if err != nil || answer.GetWithheld() {
+			if err != nil || response.GetWithheld() {
 				w.emit(id, nil, err)
 				return
 			}
-			w.emit(id, a.op.Packed(answer), nil)
+			w.emit(id, a.op.Packed(response), nil)
 		})
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -94,8 +94,8 @@ func (w *Waits) take(id uint64, bytes int) error {
 	if len(w.open) >= openWaitsMax {
 		return &tenancy.QuotaError{Limit: "waits of a stream", Value: openWaitsMax, RetryAfter: time.Second}
 	}
-	if !w.room.Take(bytes) {
-		return w.room.Refused()
+	if !w.buffer.Take(bytes) {
+		return w.buffer.Refused()
 	}
 	w.open[id] = openWait{bytes: bytes}
 	return nil
@@ -116,7 +116,7 @@ func (w *Waits) end(id uint64) bool {
 	defer w.mu.Unlock()
 	wait, open := w.open[id]
 	delete(w.open, id)
-	w.room.GiveBack(wait.bytes)
+	w.buffer.GiveBack(wait.bytes)
 	return open
 }
 
@@ -125,7 +125,7 @@ func (w *Waits) Cancel(id uint64) {
 	w.mu.Lock()
 	wait := w.open[id]
 	delete(w.open, id)
-	w.room.GiveBack(wait.bytes)
+	w.buffer.GiveBack(wait.bytes)
 	w.mu.Unlock()
 	if wait.awaiting != nil {
 		wait.leave()
@@ -139,7 +139,7 @@ func (w *Waits) Close() {
 	w.open = make(map[uint64]openWait)
 	w.mu.Unlock()
 	for _, wait := range open {
-		w.room.GiveBack(wait.bytes)
+		w.buffer.GiveBack(wait.bytes)
 		if wait.awaiting != nil {
 			wait.leave()
 		}

@@ -76,7 +76,7 @@ type report struct {
 	usage          *flotillav1.Usage
 	namespaces     []*namespace
 	// The reasons why the report is incomplete.
-	tooManyNamespaces, tooManyQueues, unanswered bool
+	tooManyNamespaces, tooManyQueues, unavailable bool
 }
 
 // namespace holds the selection and results for one namespace.
@@ -164,7 +164,7 @@ func (s *Scraper) readTenant(ctx context.Context, p *tenancy.Principal, r *repor
 		case apierr.IsInternal(ns.err), errors.As(ns.err, new(*tenancy.QuotaError)):
 			return ns.err
 		default:
-			r.unanswered = true
+			r.unavailable = true
 		}
 		ns.size, ns.queues = nil, nil
 	}
@@ -256,19 +256,19 @@ func (s *Scraper) readAll(ctx context.Context, tenant tenancy.TenantID, namespac
 		found   int
 		readers sync.WaitGroup
 	)
-	turns := make(chan struct{}, readersMax)
+	slots := make(chan struct{}, readersMax)
 	for _, ns := range namespaces {
-		turns <- struct{}{}
+		slots <- struct{}{}
 		mu.Lock()
-		room := QueuesMax - found
+		remaining := QueuesMax - found
 		mu.Unlock()
 		readers.Go(func() {
-			defer func() { <-turns }()
-			var rests bool
-			if rests, ns.err = s.catalog.Rests(ctx, tenant, ns.name); rests || ns.err != nil {
+			defer func() { <-slots }()
+			var skip bool
+			if skip, ns.err = s.catalog.Rests(ctx, tenant, ns.name); skip || ns.err != nil {
 				return
 			}
-			if ns.err = s.readNamespace(ctx, ns, room); ns.err == nil {
+			if ns.err = s.readNamespace(ctx, ns, remaining); ns.err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				found += len(ns.queues)
@@ -279,7 +279,7 @@ func (s *Scraper) readAll(ctx context.Context, tenant tenancy.TenantID, namespac
 }
 
 // readNamespace reads a namespace's size, and lists its queues until there are more than remaining.
-func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, room int) (err error) {
+func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, remaining int) (err error) {
 	defer intercept.Recovered(&err) // it may run on a goroutine of its own
 	if err := ctx.Err(); err != nil {
 		return err
@@ -290,7 +290,7 @@ func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, room int) (e
 	}
 	ns.size = &size
 	for _, prefix := range ns.prefixes {
-		err := s.listQueues(ctx, ns, prefix, room)
+		err := s.listQueues(ctx, ns, prefix, remaining)
 		// There are no queues in a cluster of an old version, or under a prefix that is longer than any name.
 		if err != nil && !errors.As(err, new(*shards.LevelError)) && apierr.ReasonOf(err) != flotillav1.Reason_REASON_TOO_LARGE {
 			return err
@@ -300,8 +300,8 @@ func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, room int) (e
 }
 
 // listQueues adds the queues with a prefix to a namespace, until there are more than remaining.
-func (s *Scraper) listQueues(ctx context.Context, ns *namespace, prefix string, room int) error {
-	for after := ""; len(ns.queues) <= room; {
+func (s *Scraper) listQueues(ctx context.Context, ns *namespace, prefix string, remaining int) error {
+	for after := ""; len(ns.queues) <= remaining; {
 		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, s.kv, &flotillav1.ListQueuesRequest{Namespace: ns.name, Prefix: prefix, After: after})
 		if err != nil {
 			return err
@@ -323,11 +323,11 @@ func (s *Scraper) listQueues(ctx context.Context, ns *namespace, prefix string, 
 
 // cutQueues drops the queues after the first QueuesMax.
 func (r *report) cutQueues() {
-	room := QueuesMax
+	remaining := QueuesMax
 	for _, ns := range r.namespaces {
-		if len(ns.queues) > room {
-			ns.queues, r.tooManyQueues = ns.queues[:room], true
+		if len(ns.queues) > remaining {
+			ns.queues, r.tooManyQueues = ns.queues[:remaining], true
 		}
-		room -= len(ns.queues)
+		remaining -= len(ns.queues)
 	}
 }

@@ -18,7 +18,7 @@ func (r *report) text() []byte {
 	w.begin("flotilla_tenant_metrics_incomplete", "1 if this response is incomplete, because there are too many namespaces or queues or a namespace did not respond.")
 	w.add(flag(r.tooManyNamespaces), "reason", "namespaces")
 	w.add(flag(r.tooManyQueues), "reason", "queues")
-	w.add(flag(r.unanswered), "reason", "unanswered")
+	w.add(flag(r.unavailable), "reason", "unanswered")
 	if r.whole {
 		r.writeTenant(w)
 	}

@@ -117,16 +117,16 @@ func (c *call) faultOf(err error) *faultError {
 	if apierr.IsInternal(err) {
 		c.LogInternal(err)
 	}
-	told := apierr.ToConnect(err, c.ID())
-	k := kindOf(apierr.ReasonOf(err), told)
+	converted := apierr.ToConnect(err, c.ID())
+	k := kindOf(apierr.ReasonOf(err), converted)
 	if k == unknownKey {
 		return k.with("The security token included in the request is invalid.")
 	}
-	k.outcome = told.Code()
-	return &faultError{k, told.Message()}
+	k.outcome = converted.Code()
+	return &faultError{k, converted.Message()}
 }
 
-func kindOf(reason flotillav1.Reason, told *connect.Error) kind {
+func kindOf(reason flotillav1.Reason, converted *connect.Error) kind {
 	switch reason {
 	case flotillav1.Reason_REASON_UNAUTHENTICATED:
 		return unknownKey
@@ -135,7 +135,7 @@ func kindOf(reason flotillav1.Reason, told *connect.Error) kind {
 	case flotillav1.Reason_REASON_INVALID_FIELD, flotillav1.Reason_REASON_TOO_LARGE, flotillav1.Reason_REASON_WRONG_STATE:
 		return invalidParameter
 	case flotillav1.Reason_REASON_QUOTA_EXCEEDED:
-		if told.Meta().Get("Retry-After") == "" {
+		if converted.Meta().Get("Retry-After") == "" {
 			return overLimit
 		}
 		return throttled

@@ -68,7 +68,7 @@ func (c *call) receiveMessage(ctx context.Context, name string, req *request) (r
 	if err := req.checkReceive(); err != nil {
 		return nil, err
 	}
-	var answer receiveResult
+	var response receiveResult
 	begin := time.Now()
 	err := c.admitReceive(ctx, name, req)
 	if err == nil {
@@ -77,7 +77,7 @@ func (c *call) receiveMessage(ctx context.Context, name string, req *request) (r
 			receive := func(ctx context.Context) error {
 				messages, err := c.receive(ctx, name, q, req, wait)
 				for _, m := range messages {
-					answer.Messages = append(answer.Messages, c.tell(name, q, m, req))
+					response.Messages = append(response.Messages, c.toReceived(name, q, m, req))
 				}
 				return err
 			}
@@ -88,9 +88,9 @@ func (c *call) receiveMessage(ctx context.Context, name string, req *request) (r
 		})
 	}
 	if errors.Is(err, shards.ErrStopping) {
-		return answer, nil // the client polls again, and reaches another node
+		return response, nil // the client polls again, and reaches another node
 	}
-	return answer, err
+	return response, err
 }
 
 func (c *call) receive(ctx context.Context, name string, q known, req *request, wait time.Duration) ([]*flotillav1.Message, error) {
@@ -146,24 +146,24 @@ func (c *call) whenReady(ctx context.Context, name string, wait time.Duration, r
 	}
 }
 
-// tell converts a message, and includes the requested attributes.
-func (c *call) tell(name string, q known, m *flotillav1.Message, req *request) received {
-	told := received{
+// toReceived converts a message, and includes the requested attributes.
+func (c *call) toReceived(name string, q known, m *flotillav1.Message, req *request) received {
+	converted := received{
 		MessageID: c.messageID(m.GetId()), ReceiptHandle: c.handleOf(name, m), Body: string(m.GetBody()),
 		MessageAttributes: attributesIn(m.GetAttributes(), req.wantsAttribute),
 	}
-	if _, forbidden := forbiddenIn(told.Body); forbidden {
-		told.Body = blob(m.GetBody()).String()
-		told.MessageAttributes[encodingAttribute] = messageAttribute{DataType: "String", StringValue: "base64"}
+	if _, forbidden := forbiddenIn(converted.Body); forbidden {
+		converted.Body = blob(m.GetBody()).String()
+		converted.MessageAttributes[encodingAttribute] = messageAttribute{DataType: "String", StringValue: "base64"}
 	}
-	told.MD5OfBody, told.MD5OfMessageAttributes = md5Of([]byte(told.Body)), told.MessageAttributes.md5()
+	converted.MD5OfBody, converted.MD5OfMessageAttributes = md5Of([]byte(converted.Body)), converted.MessageAttributes.md5()
 	if wanted := slices.Concat(req.AttributeNames, req.MessageSystemAttributeNames); len(wanted) > 0 {
-		told.Attributes = c.systemAttributes(q, m)
-		maps.DeleteFunc(told.Attributes, func(name, value string) bool {
+		converted.Attributes = c.systemAttributes(q, m)
+		maps.DeleteFunc(converted.Attributes, func(name, value string) bool {
 			return value == "" || !slices.Contains(wanted, "All") && !slices.Contains(wanted, name)
 		})
 	}
-	return told
+	return converted
 }
 
 // wantsAttribute reports whether an attribute was requested by name, by a prefix with ".*", or by a wildcard.

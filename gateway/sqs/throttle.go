@@ -64,6 +64,6 @@ func (c *call) respondThrottled(ctx context.Context, result result) {
 		}
 		return nil
 	})
-	answer, _ := c.form.encode(c.action, result, c.ID()) // these results always encode
-	c.form.write(c, http.StatusOK, answer)
+	response, _ := c.form.encode(c.action, result, c.ID()) // these results always encode
+	c.form.write(c, http.StatusOK, response)
 }

@@ -23,8 +23,8 @@ func (c *counted) begin(operation meter.Operation) {
 	}
 }
 
-// tell counts what answers tell.
-func (c *counted) tell(answers []watch.Answer) {
+// record counts what answers tell.
+func (c *counted) record(answers []watch.Answer) {
 	operation := c.operation.Load()
 	if operation == nil {
 		return

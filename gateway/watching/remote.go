@@ -110,10 +110,10 @@ func (w *Watches) receive(rem *remote) {
 			w.lose(rem, err)
 			return
 		}
-		answers, tell, moved := w.note(rem, answers)
+		answers, callbacks, moved := w.note(rem, answers)
 		put := rem.relay.Put(answers)
-		for _, told := range tell {
-			told()
+		for _, notify := range callbacks {
+			notify()
 		}
 		w.resume(moved)
 		// What only answers requests is little, and its caller may have more.
@@ -130,7 +130,7 @@ func (w *Watches) receive(rem *remote) {
 // note keeps what answers say of the watches. It returns those that are for the
 // caller, how to tell those who wait for a watch to begin, and the watches that
 // have to move.
-func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer, tell []func(), moved []*awayWatch) {
+func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer, callbacks []func(), moved []*awayWatch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, answer := range answers {
@@ -140,7 +140,7 @@ func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer
 			kept = append(kept, answer)
 		case a == nil: // it has ended
 		case a.began != nil:
-			tell = append(tell, w.noteBegun(rem, a, &answer))
+			callbacks = append(callbacks, w.noteBegun(rem, a, &answer))
 			if !answer.Canceled && a.remote == rem && !a.resumed {
 				a.resumed = true
 				kept = append(kept, answer)
@@ -163,12 +163,12 @@ func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer
 			}
 		}
 	}
-	return kept, tell, moved
+	return kept, callbacks, moved
 }
 
 // noteBegun notes that a watch has begun on a node, or was refused there. It
 // returns how to tell it to who waits. It needs mu.
-func (w *Watches) noteBegun(rem *remote, a *awayWatch, answer *watch.Answer) (tell func()) {
+func (w *Watches) noteBegun(rem *remote, a *awayWatch, answer *watch.Answer) (notify func()) {
 	began, err := a.began, answer.Err
 	a.began = nil
 	switch {

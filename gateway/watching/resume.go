@@ -21,8 +21,8 @@ const (
 	// resumingMax is how many watches begin at a time where their namespace has moved to. All of them come at once,
 	// and so do the writes that have waited, which go before.
 	resumingMax = 4
-	// turnMax is how long the turn of one of them lasts at most.
-	turnMax = 100 * time.Millisecond
+	// slotTimeout is how long the turn of one of them lasts at most.
+	slotTimeout = 100 * time.Millisecond
 )
 
 // lose moves the watches of a source that ended.
@@ -87,7 +87,7 @@ func (w *Watches) resumeOne(ctx context.Context, a *awayWatch) {
 // that there is for that.
 func (w *Watches) goOn(ctx context.Context, a *awayWatch) error {
 	if a.moved {
-		end, err := w.nodes.turn(w.ctx)
+		end, err := w.nodes.acquireSlot(w.ctx)
 		if err != nil {
 			return err
 		}
@@ -109,16 +109,16 @@ func (w *Watches) goOn(ctx context.Context, a *awayWatch) error {
 	})
 }
 
-// turn waits until one more watch may begin where its namespace has moved to. A node that does not answer holds up no
-// other watch for longer than turnMax.
-func (n *Nodes) turn(ctx context.Context) (end func(), err error) {
+// acquireSlot waits until one more watch may begin where its namespace has moved to. A node that does not answer holds up no
+// other watch for longer than slotTimeout.
+func (n *Nodes) acquireSlot(ctx context.Context) (end func(), err error) {
 	select {
 	case n.resuming <- struct{}{}:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait to resume a watch: %w", context.Cause(ctx))
 	}
 	end = sync.OnceFunc(func() { <-n.resuming })
-	time.AfterFunc(turnMax, end)
+	time.AfterFunc(slotTimeout, end)
 	return end, nil
 }
 

@@ -277,7 +277,7 @@ func (w *Watches) Next(ctx context.Context, dst []watch.Answer) ([]watch.Answer,
 		}
 		clear(dst[len(kept):])
 		if len(kept) > had {
-			w.counted.tell(kept[had:])
+			w.counted.record(kept[had:])
 			w.counted.watches(w.Len)
 			return kept, err
 		}

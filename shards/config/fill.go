@@ -33,8 +33,8 @@ func askSchema(req *flotillav1.PublishConfigRequest) proto.Message {
 	return &flotillav1.GetConfigRequest{Name: req.GetName(), WithoutBody: true}
 }
 
-// judge works out what a body means, and checks it.
-func judge(req *flotillav1.PublishConfigRequest, answer proto.Message) error {
+// preflightPublish works out what a body means, and checks it.
+func preflightPublish(req *flotillav1.PublishConfigRequest, answer proto.Message) error {
 	present, _ := answer.(*flotillav1.GetConfigResponse)
 	req.CheckedSchema = present.GetSchemaSerial()
 	meaning, err := document.Parse(req.GetContentType(), req.GetBody())
@@ -92,9 +92,9 @@ func askVersion(req *flotillav1.RollbackConfigRequest) proto.Message {
 	return &flotillav1.GetConfigRequest{Name: req.GetName(), Version: req.GetVersion()}
 }
 
-// judgedVersion is the document if it has a schema: whether a version satisfies that tells what is in it, and who publishes chooses the
+// revealedVersion is the document if it has a schema: whether a version satisfies that tells what is in it, and who publishes chooses the
 // schema.
-func judgedVersion(req *flotillav1.RollbackConfigRequest, answer proto.Message) []procedure.Access {
+func revealedVersion(req *flotillav1.RollbackConfigRequest, answer proto.Message) []procedure.Access {
 	if present, _ := answer.(*flotillav1.GetConfigResponse); present.GetSchema() == "" {
 		return nil
 	}
@@ -105,7 +105,7 @@ func readingOf(req named) []procedure.Access {
 	return []procedure.Access{procedure.On(reads, req.GetName())}
 }
 
-func judgeRollback(req *flotillav1.RollbackConfigRequest, answer proto.Message) error {
+func preflightRollback(req *flotillav1.RollbackConfigRequest, answer proto.Message) error {
 	present, _ := answer.(*flotillav1.GetConfigResponse)
 	req.CheckedSchema = present.GetSchemaSerial()
 	back := present.GetDocument()

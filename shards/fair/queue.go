@@ -66,21 +66,21 @@ func (c Config) WithDefaults() Config {
 type Queue[K comparable, T any] struct {
 	cfg      Config
 	platform K
-	lines    map[K]*line[K, T]
+	queues   map[K]*tenantQueue[K, T]
 	// next is the line whose turn it is, in the ring of lines; nil when it is empty.
-	next *line[K, T]
-	// aside is the line that was put aside first, in a ring of those that are.
-	aside *line[K, T]
+	next *tenantQueue[K, T]
+	// paused is the line that was put aside first, in a ring of those that are.
+	paused *tenantQueue[K, T]
 	// spare keeps one emptied line for the next tenant that comes, because a
 	// lone caller empties and refills its line with every write.
-	spare *line[K, T]
+	spare *tenantQueue[K, T]
 	items int
 	cost  int
 }
 
-type line[K comparable, T any] struct {
+type tenantQueue[K comparable, T any] struct {
 	key        K
-	prev, next *line[K, T]
+	prev, next *tenantQueue[K, T]
 	entries    []entry[T] // entries[head:] wait
 	head       int
 	cost       int
@@ -88,7 +88,7 @@ type line[K comparable, T any] struct {
 	weight     int
 	// served is whether the line got its quantum in the present turn.
 	served bool
-	aside  bool
+	paused bool
 }
 
 type entry[T any] struct {
@@ -98,7 +98,7 @@ type entry[T any] struct {
 
 // New makes an empty queue. The platform is the tenant of F4.
 func New[K comparable, T any](cfg Config, platform K) *Queue[K, T] {
-	return &Queue[K, T]{cfg: cfg.WithDefaults(), platform: platform, lines: make(map[K]*line[K, T])}
+	return &Queue[K, T]{cfg: cfg.WithDefaults(), platform: platform, queues: make(map[K]*tenantQueue[K, T])}
 }
 
 // Len is the number of items that wait.
@@ -108,8 +108,8 @@ func (q *Queue[K, T]) Len() int { return q.items }
 // ErrTenantFull or ErrQueueFull. The line has the weight from then on; 0 is the one
 // that it has, and 1 for a new line. Cost must be positive.
 func (q *Queue[K, T]) Push(key K, weight int, item T, cost int) error {
-	l := q.lines[key]
-	if err := q.room(key, l, cost); err != nil {
+	l := q.queues[key]
+	if err := q.checkCapacity(key, l, cost); err != nil {
 		return err
 	}
 	if l == nil {
@@ -125,9 +125,9 @@ func (q *Queue[K, T]) Push(key K, weight int, item T, cost int) error {
 	return nil
 }
 
-// room refuses an item for which there is none. The line is nil for a tenant that
+// checkCapacity rejects an item that does not fit. The line is nil for a tenant that
 // holds nothing.
-func (q *Queue[K, T]) room(key K, l *line[K, T], cost int) error {
+func (q *Queue[K, T]) checkCapacity(key K, l *tenantQueue[K, T], cost int) error {
 	items, held, full := 0, 0, ErrQueueFull
 	if l != nil {
 		items, held, full = len(l.entries)-l.head, l.cost, ErrTenantFull
@@ -170,7 +170,7 @@ func (q *Queue[K, T]) TakeIf(dst []T, itemsMax, costMax int, may func(T) bool) [
 				return dst
 			}
 			if !may(e.item) {
-				q.putAside(l)
+				q.pause(l)
 				break
 			}
 			first = false
@@ -183,7 +183,7 @@ func (q *Queue[K, T]) TakeIf(dst []T, itemsMax, costMax int, may func(T) bool) [
 		switch {
 		case l.head == len(l.entries):
 			q.leave(l)
-		case !l.aside && itemsMax > 0: // its deficit is used up: the next line's turn
+		case !l.paused && itemsMax > 0: // its deficit is used up: the next line's turn
 			l.served = false
 			q.next = l.next
 		}
@@ -192,7 +192,7 @@ func (q *Queue[K, T]) TakeIf(dst []T, itemsMax, costMax int, may func(T) bool) [
 }
 
 // drop removes the entry at the line's head.
-func (q *Queue[K, T]) drop(l *line[K, T], e *entry[T]) {
+func (q *Queue[K, T]) drop(l *tenantQueue[K, T], e *entry[T]) {
 	l.cost -= e.cost
 	q.cost -= e.cost
 	q.items--
@@ -206,27 +206,27 @@ func (q *Queue[K, T]) drop(l *line[K, T], e *entry[T]) {
 }
 
 // join puts a new line at the end of the round: just before next.
-func (q *Queue[K, T]) join(key K) *line[K, T] {
+func (q *Queue[K, T]) join(key K) *tenantQueue[K, T] {
 	l := q.spare
 	if l == nil {
-		l = &line[K, T]{}
+		l = &tenantQueue[K, T]{}
 	}
 	q.spare = nil
 	l.key, l.weight = key, 1
-	q.lines[key] = l
+	q.queues[key] = l
 	q.next = q.next.before(l)
 	return l
 }
 
 // leave takes an emptied line out of the ring. What is left of its deficit is
 // lost: an idle tenant saves nothing up.
-func (q *Queue[K, T]) leave(l *line[K, T]) {
-	delete(q.lines, l.key)
+func (q *Queue[K, T]) leave(l *tenantQueue[K, T]) {
+	delete(q.queues, l.key)
 	q.next = q.next.without(l)
 	entries := l.entries[:0]
 	if cap(entries) > 4096 {
 		entries = nil
 	}
-	*l = line[K, T]{entries: entries}
+	*l = tenantQueue[K, T]{entries: entries}
 	q.spare = l
 }

@@ -15,7 +15,7 @@ package fair
 // in time, but before anybody is served a tenant that comes later takes half of what is
 // left, and twenty leave nothing. The fourth power is the steepest that lets a lone
 // tenant have a quarter of the room.
-func Share(free, room int) int {
-	part := float64(max(free, 0)) / float64(room)
-	return int(part * part * part * part * float64(room))
+func Share(free, capacity int) int {
+	part := float64(max(free, 0)) / float64(capacity)
+	return int(part * part * part * part * float64(capacity))
 }

@@ -23,8 +23,8 @@ const (
 	waitersMax = 100_000
 )
 
-// patient is a request that may wait.
-type patient interface {
+// waitRequest is a request that may wait.
+type waitRequest interface {
 	GetWait() *durationpb.Duration
 }
 
@@ -39,7 +39,7 @@ func checkLength(name string) error {
 // claiming is a request for a lock or a leadership.
 type claiming interface {
 	named
-	patient
+	waitRequest
 	GetLease() int64
 	GetLineUp() bool
 }
@@ -76,7 +76,7 @@ func checkValue(value []byte) error {
 // awaiting is a request that waits for a lock or a leader.
 type awaiting interface {
 	named
-	patient
+	waitRequest
 }
 
 func checkAwait[R awaiting](req R) error { return cmp.Or(checkNamed(req), procedure.CheckWait(req)) }

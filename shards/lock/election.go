@@ -45,7 +45,7 @@ func resign(tx procedure.Tx, req *flotillav1.ResignRequest) (*flotillav1.ResignR
 }
 
 func proclaim(tx procedure.Tx, req *flotillav1.ProclaimRequest) (*flotillav1.ProclaimResponse, error) {
-	l := openLine(tx, req.GetName())
+	l := openQueue(tx, req.GetName())
 	if err := requireElection(l.LockLine); err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func proclaim(tx procedure.Tx, req *flotillav1.ProclaimRequest) (*flotillav1.Pro
 
 // leader is ready when the caller does not know the version.
 func leader(rows procedure.Rows, req *flotillav1.LeaderRequest) (answer *flotillav1.LeaderResponse, ready bool, err error) {
-	l := readLine(rows, req.GetName())
+	l := readQueue(rows, req.GetName())
 	if err := requireElection(l); err != nil {
 		return nil, false, err
 	}

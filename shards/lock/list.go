@@ -6,8 +6,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// waitersTold is how many of those who wait for a lock are told.
-const waitersTold = 100
+// waitersListedMax is how many of those who wait for a lock are told.
+const waitersListedMax = 100
 
 func lockProto(name string, l *internalv1.LockLine) *flotillav1.Lock {
 	return &flotillav1.Lock{
@@ -16,34 +16,34 @@ func lockProto(name string, l *internalv1.LockLine) *flotillav1.Lock {
 }
 
 func get(rows procedure.Rows, req *flotillav1.GetLockRequest) (*flotillav1.GetLockResponse, error) {
-	l := readLine(rows, req.GetName())
+	l := readQueue(rows, req.GetName())
 	if l == nil {
 		return &flotillav1.GetLockResponse{}, nil
 	}
-	told := lockProto(req.GetName(), l)
+	info := lockProto(req.GetName(), l)
 	// Claims are in the order of the line, so those that hold the lock come first.
 	for key, value := range rows.Visit(claimKey(req.GetName(), 0), claimKey(req.GetName(), 1<<64-1)) {
 		_, token, _ := procedure.SplitNumbered(key[1:])
 		c := procedure.DecodeRow[internalv1.LockClaim](value)
 		if c.GetHolds() {
-			told.Holders = append(told.Holders, claimProto(l, token, c))
+			info.Holders = append(info.Holders, claimProto(l, token, c))
 		} else {
-			told.Waiters = append(told.Waiters, claimProto(l, token, c))
+			info.Waiters = append(info.Waiters, claimProto(l, token, c))
 		}
-		if len(told.GetWaiters()) == waitersTold {
+		if len(info.GetWaiters()) == waitersListedMax {
 			break
 		}
 	}
-	return &flotillav1.GetLockResponse{Lock: told}, nil
+	return &flotillav1.GetLockResponse{Lock: info}, nil
 }
 
 func list(rows procedure.Rows, req *flotillav1.ListLocksRequest) (*flotillav1.ListLocksResponse, error) {
-	lines, more := procedure.ReadPage[internalv1.LockLine](rows, lineRows, req, listMax)
+	lines, more := procedure.ReadPage[internalv1.LockLine](rows, queueRows, req, listMax)
 	response := &flotillav1.ListLocksResponse{More: more}
 	for _, l := range lines {
-		told, first := lockProto(l.Name, l.Row), l.Row.GetFirst()
-		told.Holders = []*flotillav1.LockClaim{claimProto(l.Row, first, readClaim(rows, l.Name, first))}
-		response.Locks = append(response.Locks, told)
+		info, first := lockProto(l.Name, l.Row), l.Row.GetFirst()
+		info.Holders = []*flotillav1.LockClaim{claimProto(l.Row, first, readClaim(rows, l.Name, first))}
+		response.Locks = append(response.Locks, info)
 	}
 	return response, nil
 }

@@ -77,7 +77,7 @@ func releaseLock(tx procedure.Tx, req *flotillav1.ReleaseLockRequest) (*flotilla
 // out as well.
 func forceRelease(tx procedure.Tx, req *flotillav1.ForceReleaseLockRequest) (*flotillav1.ForceReleaseLockResponse, error) {
 	response := &flotillav1.ForceReleaseLockResponse{}
-	l := openLine(tx, req.GetName())
+	l := openQueue(tx, req.GetName())
 	if l.GetFirst() == 0 {
 		return response, nil
 	}

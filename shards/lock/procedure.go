@@ -36,7 +36,7 @@ func Procedure() *procedure.Procedure {
 			}, campaign),
 			procedure.Write(declare(8, checkNamed[*flotillav1.ResignRequest]).FreeingSpace(), resign),
 			procedure.Write(declare(9, checkProclaim), proclaim),
-			procedure.Wait(declare(10, checkAwait[*flotillav1.LeaderRequest]).Inspecting(), func(req *flotillav1.LeaderRequest) []byte { return lineKey(req.GetName()) }, leader),
+			procedure.Wait(declare(10, checkAwait[*flotillav1.LeaderRequest]).Inspecting(), func(req *flotillav1.LeaderRequest) []byte { return queueKey(req.GetName()) }, leader),
 			procedure.Wait(declare(11, checkAwait[*flotillav1.AwaitLeadershipRequest]), claimOf[*flotillav1.AwaitLeadershipRequest], awaitLeadership),
 		},
 		OnLease:    tenancy.ActionLock,
@@ -61,4 +61,4 @@ func administered(*flotillav1.ForceReleaseLockRequest) []procedure.Access {
 	return []procedure.Access{{Action: tenancy.ActionAdmin, Names: tenancy.AllKeys(), Tenant: true}}
 }
 
-func waitOf[R patient](req R) time.Duration { return req.GetWait().AsDuration() }
+func waitOf[R waitRequest](req R) time.Duration { return req.GetWait().AsDuration() }

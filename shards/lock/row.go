@@ -13,11 +13,11 @@ import (
 // Claims are in the order of their tokens. A claim hangs on its lease, and is signalled, by its key without the first byte: it begins with
 // the lock's name, by which permissions go.
 const (
-	lineRows  = 1
+	queueRows = 1
 	claimRows = 2
 )
 
-func lineKey(name string) []byte { return append([]byte{lineRows}, name...) }
+func queueKey(name string) []byte { return append([]byte{queueRows}, name...) }
 
 func claimKey(name string, token uint64) []byte {
 	return procedure.NumberedKey(claimRows, name, token, 0)
@@ -26,9 +26,9 @@ func claimKey(name string, token uint64) []byte {
 // hungName is what a claim is to its lease.
 func hungName(name string, token uint64) []byte { return claimKey(name, token)[1:] }
 
-// readLine returns the line of a lock, nil if nobody holds it.
-func readLine(rows procedure.Reader, name string) *internalv1.LockLine {
-	return procedure.ReadRow[internalv1.LockLine](rows, lineKey(name))
+// readQueue returns the line of a lock, nil if nobody holds it.
+func readQueue(rows procedure.Reader, name string) *internalv1.LockLine {
+	return procedure.ReadRow[internalv1.LockLine](rows, queueKey(name))
 }
 
 // readClaim returns a claim, nil if there is none.

@@ -107,7 +107,7 @@ func (m *Machine) AnswersIndex() string {
 			continue
 		}
 		fmt.Fprintf(&out, "entry %d at %d: %d of %d bytes, of", e.index, e.atMS, e.kept, e.stored)
-		for _, one := range e.keepers {
+		for _, one := range e.responseLists {
 			if r.has(one, e.index) {
 				fmt.Fprintf(&out, " %d", one.ns)
 			}

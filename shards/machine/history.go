@@ -47,8 +47,8 @@ func (m *Machine) wrote(ns tenancy.NamespaceID, key, value []byte) {
 }
 
 func (m *Machine) remember(facts ...uint64) {
-	var room [40]byte
-	text := binary.LittleEndian.AppendUint64(room[:0], m.shard.GetHistory())
+	var buffer [40]byte
+	text := binary.LittleEndian.AppendUint64(buffer[:0], m.shard.GetHistory())
 	for _, fact := range facts {
 		text = binary.LittleEndian.AppendUint64(text, fact)
 	}

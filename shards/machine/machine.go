@@ -42,7 +42,7 @@ type Machine struct {
 	leases     *leaseTable
 	backlog    backlog
 	// timers are those of the shard's clock, and of the calendar.
-	timers  [2]timerLine
+	timers  [2]timerQueue
 	signals []Signal // since they were taken
 	// terms are what the present command says of namespaces whose schedules may be due.
 	terms map[tenancy.NamespaceID]*internalv1.NamespaceTerms

@@ -141,7 +141,7 @@ type moveStep struct {
 
 // enter notes the stage that the step has brought the namespace to.
 func (s *moveStep) enter(move *internalv1.NamespaceMove) {
-	s.ns.epoch, s.ns.told = s.epoch, false
+	s.ns.epoch, s.ns.notified = s.epoch, false
 	s.m.setMove(s.ns, move)
 }
 
@@ -242,7 +242,7 @@ func (s *moveStep) open() error {
 	s.ns.drop = nil
 	s.ns.limits, s.ns.messagesMax = mvcc.Quota{}, 0 // a replica that restarted after the drop has none (R4)
 	s.enter(&internalv1.NamespaceMove{Stage: stageComing})
-	s.ns.told = true // nobody can be watching
+	s.ns.notified = true // nobody can be watching
 	return nil
 }
 

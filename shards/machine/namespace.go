@@ -74,8 +74,8 @@ type namespace struct {
 	clockAhead int64
 	// changedIn is the mark under which the shard lists it as changed; 0 if it does not.
 	changedIn uint64
-	// told is whether those who watch it were told that it is not here any more.
-	told bool
+	// notified is whether those who watch it were told that it is not here any more.
+	notified bool
 	// asleep and sleeps are those of internal.v1.NamespaceState. fellAsleep says that its watches have yet to be told.
 	asleep, fellAsleep bool
 	sleeps             uint64
@@ -216,7 +216,7 @@ func (c *namespaceCache) get(rows Rows, id tenancy.NamespaceID) (*namespace, err
 			return nil, fmt.Errorf("decode a namespace's state: %w", err)
 		}
 		ns.epoch, ns.drop, ns.move = rec.GetEpoch(), rec.GetDrop(), rec.GetMove()
-		ns.told = !ns.here()
+		ns.notified = !ns.here()
 		ns.forgotten = forgottenAnswers{rec.GetAnswersForgottenIndex(), rec.GetAnswersForgotten()}
 		ns.clockAhead, ns.changedIn = rec.GetClockAheadMs(), rec.GetChangedIn()
 		if ns.drop == nil {
@@ -265,9 +265,9 @@ func (c *namespaceCache) flush(b Batch, changes []Change) ([]Change, error) {
 			changes = append(changes, Change{Namespace: ns.id, Revision: ns.state.Revision})
 			ns.written = ns.state.Revision
 		}
-		if !ns.here() && !ns.told || ns.fellAsleep { // last, or those who watch would wait for more here
+		if !ns.here() && !ns.notified || ns.fellAsleep { // last, or those who watch would wait for more here
 			changes = append(changes, Change{Namespace: ns.id, Dropped: true})
-			ns.told, ns.fellAsleep = !ns.here(), false
+			ns.notified, ns.fellAsleep = !ns.here(), false
 		}
 	}
 	clear(c.dirty)

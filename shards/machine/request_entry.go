@@ -14,8 +14,8 @@ type keptEntry struct {
 	byClock bool
 	// stored is the bytes of all answers in the row, kept of those that are kept; see
 	// answerBytes. Invariant: 0 < kept <= stored.
-	stored, kept int
-	keepers      []*keeper // those of its answers; some may have forgotten theirs
+	stored, kept  int
+	responseLists []*responseList // those of its answers; some may have forgotten theirs
 }
 
 // outlived reports whether its answers are old enough to be forgotten.

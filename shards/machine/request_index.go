@@ -31,7 +31,7 @@ import (
 // its state anyway. By I2 what is stored is bounded by what was kept within ten
 // minutes, and as most of a row goes when it is cut, an answer is seldom written twice.
 type requestIndex struct {
-	keepers
+	responseLists
 	entries keptEntries
 	max     int // kept at most
 	// key is that of the hashes of the present entry's requests.
@@ -47,7 +47,7 @@ type pendingAnswer struct {
 }
 
 func newRequestIndex(max int) *requestIndex {
-	return &requestIndex{keepers: newKeepers(), max: max}
+	return &requestIndex{responseLists: newKeepers(), max: max}
 }
 
 // find returns the kept answer to a request, or nil if none with its id was applied
@@ -208,7 +208,7 @@ func (r *requestIndex) admit(entry uint64, row *internalv1.RequestAnswers, forgo
 			r.add(one, keptAnswer{digest: requestDigest(a.GetDigest()), entry: entry, bytes: uint32(bytes)})
 		}
 		r.moved(one)
-		e.keepers = append(e.keepers, one)
+		e.responseLists = append(e.responseLists, one)
 	}
 	r.entries.push(e)
 }
@@ -221,7 +221,7 @@ func (r *requestIndex) forgetOutlived(b Batch, now moment, most int) error {
 		if e == nil || !e.outlived(now) {
 			return nil
 		}
-		for _, one := range e.keepers {
+		for _, one := range e.responseLists {
 			if r.has(one, e.index) {
 				r.forget(one, math.MaxInt)
 			}
@@ -270,13 +270,13 @@ func (r *requestIndex) cut(b Batch, e *keptEntry) error {
 	if err != nil {
 		return fmt.Errorf("entry %d: %w", e.index, err)
 	}
-	var kept []*keeper // not in place: what they were before is more memory
-	for _, one := range e.keepers {
+	var kept []*responseList // not in place: what they were before is more memory
+	for _, one := range e.responseLists {
 		if r.has(one, e.index) {
 			kept = append(kept, one)
 		}
 	}
-	e.keepers = kept
+	e.responseLists = kept
 	r.entries.cut(e)
 	return writeAnswers(b, e.index, r.row)
 }

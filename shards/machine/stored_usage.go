@@ -24,7 +24,7 @@ func StoredUsage(rows Rows, ns tenancy.NamespaceID, req *internalv1.StoredUsageR
 		return nil, err
 	}
 	response := &internalv1.StoredUsageResponse{}
-	u.tell = func(start, end, byteSeconds uint64) {
+	u.emit = func(start, end, byteSeconds uint64) {
 		switch {
 		case start >= end || byteSeconds == 0:
 		case req.GetRuns():
@@ -62,7 +62,7 @@ func StoredTotals(rows Rows, interrupted func() error, req *internalv1.StoredTot
 		if err := interrupted(); err != nil {
 			return nil, err
 		}
-		u.tell = func(start, end, byteSeconds uint64) {
+		u.emit = func(start, end, byteSeconds uint64) {
 			response.ByteSeconds[i] += (max(end, start) - start) * byteSeconds
 		}
 		err := u.of(rows, tenancy.NamespaceID(id))
@@ -81,8 +81,8 @@ type storedUsage struct {
 	start, end uint64
 	// accountedFrom is since when the shard accounts, and asked how late it is, in milliseconds since 1970.
 	accountedFrom, asked uint64
-	// tell is told that so much was stored in each of the hours from start on and before end, in their order.
-	tell func(start, end, byteSeconds uint64)
+	// emit is told that so much was stored in each of the hours from start on and before end, in their order.
+	emit func(start, end, byteSeconds uint64)
 	// state is the namespace's row. It counts until from, and all is answered until now.
 	state     internalv1.NamespaceState
 	from, now uint64
@@ -121,11 +121,11 @@ func (u *storedUsage) of(rows Rows, ns tenancy.NamespaceID) error {
 	// Only the first and the last of the hours since its last change are not whole.
 	first, end := max(u.start, u.from/hourMS), min(u.end, u.now/hourMS+1)
 	if first < end {
-		u.tell(first, first+1, u.since(first)/1000)
+		u.emit(first, first+1, u.since(first)/1000)
 	}
 	if first+1 < end {
-		u.tell(first+1, end-1, u.state.GetLiveBytes()*(hourMS/1000))
-		u.tell(end-1, end, u.since(end-1)/1000)
+		u.emit(first+1, end-1, u.state.GetLiveBytes()*(hourMS/1000))
+		u.emit(end-1, end, u.since(end-1)/1000)
 	}
 	return nil
 }
@@ -172,11 +172,11 @@ func (u *storedUsage) past(rows Rows, ns tenancy.NamespaceID) error {
 	}
 	next := u.start
 	err = eachStoredHour(rows, ns, u.start, end, func(hour uint64, stored *internalv1.StoredHour) {
-		u.tell(next, hour, held*(hourMS/1000))
-		u.tell(hour, hour+1, stored.GetByteSeconds())
+		u.emit(next, hour, held*(hourMS/1000))
+		u.emit(hour, hour+1, stored.GetByteSeconds())
 		held, next = stored.GetLiveBytes(), hour+1
 	})
-	u.tell(next, end, held*(hourMS/1000))
+	u.emit(next, end, held*(hourMS/1000))
 	return err
 }
 

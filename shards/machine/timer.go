@@ -25,8 +25,8 @@ const calendar = 1 << 63
 // noTimer is later than any.
 const noTimer = math.MaxUint64
 
-// timerLine is the timers of the shard's clock, or of the calendar.
-type timerLine struct {
+// timerQueue is the timers of the shard's clock, or of the calendar.
+type timerQueue struct {
 	// flag is what their moments have.
 	flag uint64
 	// from is never later than the first one; noTimer if there is none.
@@ -74,7 +74,7 @@ func (s *scope) setTimer(t timer) (err error) {
 
 // forgetTimers has it looked anew which timers there are.
 func (m *Machine) forgetTimers(from uint64) {
-	m.timers = [2]timerLine{{0, from}, {calendar, from}}
+	m.timers = [2]timerQueue{{0, from}, {calendar, from}}
 }
 
 // findTimers looks up the first timer of each line, including timers that were skipped.
@@ -89,7 +89,7 @@ func (m *Machine) findTimers(rows Rows) error {
 }
 
 // reached is how far the time of a line has come.
-func (m *Machine) reached(line *timerLine) uint64 {
+func (m *Machine) reached(line *timerQueue) uint64 {
 	if line.flag == calendar {
 		return m.Now()
 	}
@@ -161,7 +161,7 @@ func closed(it RowIterator) error {
 
 // takeTimers returns the keys of a line's timers that are due and have their turn, as many at most, and notes when
 // the first of the others is.
-func (m *Machine) takeTimers(rows Rows, line *timerLine, most int) (due [][]byte, err error) {
+func (m *Machine) takeTimers(rows Rows, line *timerQueue, most int) (due [][]byte, err error) {
 	if line.from == noTimer {
 		return nil, nil
 	}
@@ -220,7 +220,7 @@ const scheduledMessagesMax = 2000
 //
 // A schedule that catches up sends many messages for one timer. Each of them uses one of its namespace's turns. Otherwise,
 // commands would grow with a shard's backlog, and a shard that is behind would fall further behind.
-func (m *Machine) wakeAll(b Batch, line *timerLine, due [][]byte) (postponed bool, err error) {
+func (m *Machine) wakeAll(b Batch, line *timerQueue, due [][]byte) (postponed bool, err error) {
 	turns := make(map[tenancy.NamespaceID]int)
 	for _, key := range due {
 		turns[timerOwner(key)]++

@@ -43,7 +43,7 @@ func Purge(w Writer, st *State, eventsMax int) (PurgeResult, error) {
 		return PurgeResult{}, err
 	}
 	for _, e := range p.events {
-		if err := p.judge(e); err != nil {
+		if err := p.dropUnreachable(e); err != nil {
 			return PurgeResult{}, err
 		}
 	}
@@ -105,10 +105,10 @@ func (p *purger) gather(from Revision, eventsMax int) (done bool, err error) {
 	return done, it.Close()
 }
 
-// judge drops what an event shows to be out of reach: the version that it
+// dropUnreachable drops what an event shows to be out of reach: the version that it
 // superseded, and its own if that is a tombstone. A tombstone that it superseded
 // is left to that one's own event, so that nothing is dropped twice.
-func (p *purger) judge(e event) error {
+func (p *purger) dropUnreachable(e event) error {
 	own, tombstone, bytes, err := p.versionAt(e.key, e.revision)
 	if err != nil {
 		return err

@@ -69,7 +69,7 @@ func checkSend(req *flotillav1.SendMessagesRequest) error {
 	return cmp.Or(checkNamed(req), checkCount("messages", len(req.GetMessages())))
 }
 
-// checkNew validates a message and returns when it becomes available. Its errors are stored: see tellMember.
+// checkNew validates a message and returns when it becomes available. Its errors are stored: see elementError.
 func (q *queue) checkNew(m *flotillav1.NewMessage) (when moment, err error) {
 	bytes, named := 0, true
 	nameMax, bodyMax, attributesBytesMax := attributeBytesMax, bodyBytesMax, attributesBytes

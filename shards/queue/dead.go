@@ -109,7 +109,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 			continue
 		}
 		to := s.open(name)
-		err := to.checkRoom()
+		err := to.checkNotFull()
 		if req.GetExisting() && to.version() == 0 && tx.Level() >= levelVersions {
 			err = errNoTarget
 		}

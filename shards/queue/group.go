@@ -13,7 +13,7 @@ type group struct {
 	name string
 	*internalv1.QueueRoom
 	existed bool
-	allowed room
+	allowed capacity
 }
 
 // limitsGroups reports whether groups have limits.
@@ -141,7 +141,7 @@ func (q *queue) saveRate(g *group, p pace) {
 	if p.left(g.GetFullNs(), now) == 0 {
 		wake = p.againMS(g.GetFullNs())
 	}
-	q.wakeForRoom(g.QueueRoom, wake, timer)
+	q.wakeForCapacity(g.QueueRoom, wake, timer)
 	procedure.WriteRow(q.tx, q.groupKey(g.name), g.QueueRoom)
 }
 

@@ -92,24 +92,24 @@ func (p pace) againMS(fullNS uint64) uint64 {
 
 func roundUpMS(ns uint64) uint64 { return (ns + msNS - 1) / msNS }
 
-// room is what the limits left of a queue or a group before an operation, how many messages waited then, and
+// capacity is what the limits left of a queue or a group before an operation, how many messages waited then, and
 // how many were delivered since.
-type room struct{ left, waited, delivered uint64 }
+type capacity struct{ left, waited, delivered uint64 }
 
 // opened is how many messages can be received that only limits have kept back, now that so much is left. For what
 // was left before as many receivers were signalled then.
-func (r room) opened(left uint64) uint64 {
+func (r capacity) opened(left uint64) uint64 {
 	expected := r.left - min(r.left, r.delivered)
 	return min(max(left, expected)-expected, r.waited-min(r.waited, r.left))
 }
 
-// roomBefore is the queue's room as the last operation has left it.
-func (q *queue) roomBefore() room {
+// capacityBefore is the queue's room as the last operation has left it.
+func (q *queue) capacityBefore() capacity {
 	left := uint64(math.MaxUint64)
 	if q.GetRoom() != nil {
 		left = q.GetRoom().GetLeft()
 	}
-	return room{left: left, waited: q.GetReady()}
+	return capacity{left: left, waited: q.GetReady()}
 }
 
 // left is how many messages the queue's limits let somebody receive now.
@@ -118,11 +118,11 @@ func (q *queue) left() uint64 { return q.bounds().left(q.GetInFlight(), q.GetRoo
 // atLimit reports whether the limits let nobody receive a message, as the last operation has left it.
 func (q *queue) atLimit() bool { return q.GetRoom() != nil && q.GetRoom().GetLeft() == 0 }
 
-// keepRoom notes what the limits leave, and returns how many waiting receivers can have a message.
-func (q *queue) keepRoom() int {
+// saveCapacity notes what the limits leave, and returns how many waiting receivers can have a message.
+func (q *queue) saveCapacity() int {
 	b := q.bounds()
 	if b == (bounds{}) {
-		q.dropRoom()
+		q.dropCapacity()
 		return q.arrived + int(q.allowed.opened(math.MaxUint64))
 	}
 	q.Room = procedure.OrNew(q.GetRoom())
@@ -130,7 +130,7 @@ func (q *queue) keepRoom() int {
 		p := paceOf(b.perSecond)
 		q.Room.FullNs = min(p.take(q.GetRoom().GetFullNs(), q.allowed.delivered, q.tx.ClockMS()), q.tx.ClockMS()*msNS+p.everyNS*p.atOnce)
 		if len(q.GetRings()) > 0 && p.left(q.GetRoom().GetFullNs(), q.tx.ClockMS()) == 0 {
-			q.wakeForRoom(q.Room, p.againMS(q.GetRoom().GetFullNs()), q.timer(timerRate, 0))
+			q.wakeForCapacity(q.Room, p.againMS(q.GetRoom().GetFullNs()), q.timer(timerRate, 0))
 		}
 	}
 	q.Room.Left = q.left()
@@ -143,16 +143,16 @@ func (q *queue) keepRoom() int {
 	return int(max(min(left, q.GetReady()), told) - told)
 }
 
-// dropRoom forgets the room of a queue without limits.
-func (q *queue) dropRoom() {
+// dropCapacity forgets the room of a queue without limits.
+func (q *queue) dropCapacity() {
 	if q.GetRoom().GetWakeMs() != 0 {
 		q.tx.LetSleep(q.GetRoom().GetWakeMs(), q.timer(timerRate, 0))
 	}
 	q.Room = nil
 }
 
-// wakeForRoom has a room looked at, unless that is planned for an earlier moment.
-func (q *queue) wakeForRoom(r *internalv1.QueueRoom, clockMS uint64, timer []byte) {
+// wakeForCapacity has a room looked at, unless that is planned for an earlier moment.
+func (q *queue) wakeForCapacity(r *internalv1.QueueRoom, clockMS uint64, timer []byte) {
 	if r.GetWakeMs() != 0 && r.GetWakeMs() <= clockMS {
 		return
 	}

@@ -141,10 +141,10 @@ func getMessage(rows procedure.Rows, req *flotillav1.GetMessageRequest) (*flotil
 }
 
 // searching is a declaration whose requests are told where their messages are.
-func searching[R numbered](d procedure.Declaration[R], tell func(req R, found []byte)) procedure.Declaration[R] {
+func searching[R numbered](d procedure.Declaration[R], deliveredMessage func(req R, found []byte)) procedure.Declaration[R] {
 	d.Level = levelNumbers
 	d.Fill = func(req R, _ procedure.Filling) error {
-		tell(req, nil)
+		deliveredMessage(req, nil)
 		return nil
 	}
 	d.Ask = func(req R) proto.Message {
@@ -156,7 +156,7 @@ func searching[R numbered](d procedure.Declaration[R], tell func(req R, found []
 	}
 	d.Judge = func(req R, answer proto.Message) error {
 		seen, _ := answer.(*flotillav1.GetMessageResponse)
-		tell(req, seen.GetFoundAt())
+		deliveredMessage(req, seen.GetFoundAt())
 		return nil
 	}
 	return d
@@ -274,7 +274,7 @@ func redriveOne(tx procedure.Tx, req *flotillav1.RedriveMessageRequest) (*flotil
 		return nil, errFromNowhere
 	}
 	to := s.open(name)
-	if err := to.checkRoom(); err != nil {
+	if err := to.checkNotFull(); err != nil {
 		return nil, err
 	}
 	dead.takeOut(found)

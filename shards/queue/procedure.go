@@ -23,7 +23,7 @@ const (
 
 // Procedure returns the queue procedure for the state machine.
 func Procedure() *procedure.Procedure {
-	sending := newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendsAnew)
+	sending := newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendHasNewFields)
 	sending.Attributes = func(req *flotillav1.SendMessagesRequest, visit func(map[string]string)) {
 		for _, m := range req.GetMessages() {
 			visit(m.GetAttributes())
@@ -35,7 +35,7 @@ func Procedure() *procedure.Procedure {
 		ID: ID,
 		Ops: []*procedure.Op{
 			procedure.Write(sending, send),
-			procedure.WriteOnceReady(newer(billed(declare(2, receives, checkReceive)), receivesAnew).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
+			procedure.WriteOnceReady(newer(billed(declare(2, receives, checkReceive)), receiveHasNewFields).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
 				Await: awaitAfter, Keep: kept, Recall: recall,
 			}, receive),
 			procedure.Write(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest]).FreeingSpace(), ack),
@@ -47,7 +47,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(9, manages, checkResume), resume),
 			procedure.Wait(declare(10, receives, checkAwait), func(req *flotillav1.AwaitMessagesRequest) []byte { return stateKey(req.GetQueue()) }, await),
 			procedure.Read(redacted(declare(11, receives, checkNamed[*flotillav1.GetQueueRequest])).Inspecting(), get),
-			procedure.Read(newer(declare(12, receives, checkPeek), peeksAnew).Inspecting(), peek),
+			procedure.Read(newer(declare(12, receives, checkPeek), peekHasNewFields).Inspecting(), peek),
 			procedure.Read(redacted(procedure.OfPage(13, level, receives, checkList)).Inspecting(), list),
 			procedure.Read(later(declare(14, receives, checkNumbered[*flotillav1.GetMessageRequest])).Inspecting(), getMessage),
 			procedure.Write(searching(declare(15, receives, checkNumbered[*flotillav1.CancelMessageRequest]).FreeingSpace(),
@@ -103,15 +103,15 @@ func newer[R proto.Message](d procedure.Declaration[R], is func(R) bool) procedu
 	return d
 }
 
-func sendsAnew(req *flotillav1.SendMessagesRequest) bool {
+func sendHasNewFields(req *flotillav1.SendMessagesRequest) bool {
 	return req.GetIfVersion() != 0 || req.GetLarge() || keepingOut(req)
 }
 
-func receivesAnew(req *flotillav1.ReceiveMessagesRequest) bool {
+func receiveHasNewFields(req *flotillav1.ReceiveMessagesRequest) bool {
 	return req.GetIfVersion() != 0 || req.GetRuns() || req.GetDated()
 }
 
-func peeksAnew(req *flotillav1.PeekMessagesRequest) bool {
+func peekHasNewFields(req *flotillav1.PeekMessagesRequest) bool {
 	return req.GetSkip() > 0 || req.GetBodyBytesMax() > 0
 }
 

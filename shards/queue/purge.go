@@ -19,7 +19,7 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 	q.wakeForDelayed(moment{})
 	q.wakeForDelayed(moment{calendar: true})
 	rate := q.GetRoom().GetFullNs()
-	q.dropRoom()
+	q.dropCapacity()
 	if q.GetIdleWakeMs() != 0 {
 		tx.LetSleep(q.GetIdleWakeMs(), q.timer(timerIdle, 0))
 	}
@@ -79,7 +79,7 @@ func (q *queue) removed(kind byte, name, value []byte) {
 		if m.GetLatestMs() != 0 {
 			q.tx.LetSleep(m.GetLatestMs(), q.latestTimer(binary.BigEndian.Uint64(name), m))
 		}
-		q.tellOwner(m)
+		q.notifyOwner(m)
 	case deliveryRows:
 		d := &delivery{binary.BigEndian.Uint64(name), procedure.DecodeRow[internalv1.QueueDelivery](value)}
 		q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))

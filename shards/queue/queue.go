@@ -33,7 +33,7 @@ type queue struct {
 	arrived int
 	// buried is the size in bytes of the spent messages that a receive has moved to the dead-letter queue.
 	buried  int
-	allowed room
+	allowed capacity
 }
 
 func openQueue(rows procedure.Reader, name string) *queue {
@@ -57,7 +57,7 @@ func (s *session) open(name string) *queue {
 		}
 	}
 	q := openQueue(s.tx, name)
-	q.tx, q.others, q.allowed = s.tx, s, q.roomBefore()
+	q.tx, q.others, q.allowed = s.tx, s, q.capacityBefore()
 	s.queues = append(s.queues, q)
 	return q
 }
@@ -84,7 +84,7 @@ func (q *queue) save() {
 		q.IdleWakeMs = q.GetUsedMs() + idleMS
 		q.tx.WakeAt(q.GetIdleWakeMs(), q.timer(timerIdle, 0))
 	}
-	if receivers := q.keepRoom(); receivers > 0 && len(q.GetRings()) > 0 {
+	if receivers := q.saveCapacity(); receivers > 0 && len(q.GetRings()) > 0 {
 		q.tx.SignalSome(stateKey(q.name), receivers)
 	}
 	procedure.WriteRow(q.tx, stateKey(q.name), q.QueueState)

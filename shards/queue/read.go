@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// lanesTold bounds the lanes that are looked at to tell of a queue.
-const lanesTold = 100
+// lanesScannedMax bounds the lanes that are looked at to tell of a queue.
+const lanesScannedMax = 100
 
 func get(rows procedure.Rows, req *flotillav1.GetQueueRequest) (*flotillav1.GetQueueResponse, error) {
 	q := openQueue(rows, req.GetQueue())
@@ -29,7 +29,7 @@ func (q *queue) describe() *flotillav1.Queue {
 		told.Dead = openQueue(q.rows, q.deadLetterQueue()).messages()
 	}
 	var oldest uint64
-	for l := range q.servableLanes(lanesTold) {
+	for l := range q.servableLanes(lanesScannedMax) {
 		if sent := q.headSentMS(l); sent != 0 && (oldest == 0 || sent < oldest) {
 			oldest = sent
 		}

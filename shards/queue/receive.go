@@ -147,11 +147,11 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	}
 	d.Messages = append(d.Messages, given)
 	q.served(l)
-	return tell(m, d.number, given)
+	return deliveredMessage(m, d.number, given)
 }
 
-// tell is a message as who receives it sees it.
-func tell(m *internalv1.QueueMessage, delivery uint64, given *internalv1.QueueDelivered) *flotillav1.Message {
+// deliveredMessage is a message as who receives it sees it.
+func deliveredMessage(m *internalv1.QueueMessage, delivery uint64, given *internalv1.QueueDelivered) *flotillav1.Message {
 	told := m.GetMessage()
 	told.Receipt = receiptOf(delivery, given)
 	told.Deliveries++
@@ -194,7 +194,7 @@ func recall(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest, kept *floti
 	number, _, _ := ofReceipt(kept.GetMessages()[0].GetReceipt())
 	for _, given := range procedure.ReadRow[internalv1.QueueDelivery](tx, q.deliveryKey(number)).GetMessages() {
 		m := q.readMessage(q.messageKey(laneID{given.GetPriority(), given.GetGroup()}, given.GetPlace()))
-		response.Messages = append(response.Messages, tell(m, number, given))
+		response.Messages = append(response.Messages, deliveredMessage(m, number, given))
 	}
 	response.Over = len(response.GetMessages()) == 0
 	return response, nil

@@ -59,15 +59,15 @@ var (
 	})
 )
 
-// tellMember converts the error of one batch element. In a transaction or after a storage failure, it fails the
+// elementError converts the error of one batch element. In a transaction or after a storage failure, it fails the
 // whole request instead. The result is stored with the response, so its text must never change (R4).
-func tellMember(tx procedure.Tx, field string, i int, err error) (*flotillav1.Error, error) {
-	said, ok := refusal.Of(err)
+func elementError(tx procedure.Tx, field string, i int, err error) (*flotillav1.Error, error) {
+	described, ok := refusal.Of(err)
 	if !ok || !mvcc.IsRefusal(err) {
 		return nil, err
 	}
 	if tx.Whole() {
 		return nil, mvcc.InField(fmt.Sprintf("%s[%d]", field, i), err)
 	}
-	return said.Proto(), nil
+	return described.Proto(), nil
 }

@@ -20,7 +20,7 @@ func send(tx procedure.Tx, req *flotillav1.SendMessagesRequest) (*flotillav1.Sen
 	for i, m := range req.GetMessages() {
 		result, err := q.send(m, nil)
 		if err != nil {
-			told, err := tellMember(tx, "messages", i, err)
+			told, err := elementError(tx, "messages", i, err)
 			if err != nil {
 				return nil, err
 			}
@@ -83,7 +83,7 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 			return &flotillav1.SendResult{Id: first, Duplicate: true}, nil
 		}
 	}
-	if err := q.checkRoom(); err != nil {
+	if err := q.checkNotFull(); err != nil {
 		return nil, err
 	}
 	q.change()
@@ -161,19 +161,19 @@ func (q *queue) put(m *internalv1.QueueMessage, when moment) {
 // leave ends what a message has here that is gone.
 func (q *queue) leave(m *internalv1.QueueMessage) {
 	q.letOthersIn(m)
-	q.tellOwner(m)
+	q.notifyOwner(m)
 }
 
-// tellOwner tells the owner of a message that it is gone.
-func (q *queue) tellOwner(m *internalv1.QueueMessage) {
+// notifyOwner tells the owner of a message that it is gone.
+func (q *queue) notifyOwner(m *internalv1.QueueMessage) {
 	if owner := m.GetOwner(); len(owner) > 0 {
 		q.tx.Of(owner[0]).WakeAt(q.tx.ClockMS(), owner[1:])
 		m.Owner = nil
 	}
 }
 
-// checkRoom refuses a message for which there is none.
-func (q *queue) checkRoom() error {
+// checkNotFull refuses a message for which there is none.
+func (q *queue) checkNotFull() error {
 	for _, bound := range []uint64{q.GetSettings().GetMessagesMax(), q.tx.MessagesMax()} {
 		if bound > 0 && q.messages() >= bound {
 			return &tenancy.QuotaError{Limit: "messages_max", Value: bound, RetryAfter: fullFor}

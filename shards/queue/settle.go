@@ -63,7 +63,7 @@ func settleEach(
 		results[i] = &flotillav1.ReceiptResult{}
 		d, at, err := q.find(&deliveries, receipt)
 		if err != nil {
-			if results[i].Error, err = tellMember(tx, "receipts", i, err); err != nil {
+			if results[i].Error, err = elementError(tx, "receipts", i, err); err != nil {
 				return nil, err
 			}
 			continue

@@ -153,11 +153,11 @@ func get(rows procedure.Rows, req *flotillav1.GetScheduleRequest) (*flotillav1.G
 // describe tells of a schedule with as many of its next due times.
 func describe(rows procedure.Reader, state *internalv1.ScheduleState, next int) *flotillav1.GetScheduleResponse {
 	t := storedTimes(state)
-	told := &flotillav1.GetScheduleResponse{Schedule: state.GetSchedule(), Skipping: skipping(rows, state)}
-	for at := state.GetNextMs(); at != 0 && len(told.GetNext()) < next; at = t.after(at) {
-		told.Next = append(told.Next, procedure.Time(at))
+	info := &flotillav1.GetScheduleResponse{Schedule: state.GetSchedule(), Skipping: skipping(rows, state)}
+	for at := state.GetNextMs(); at != 0 && len(info.GetNext()) < next; at = t.after(at) {
+		info.Next = append(info.Next, procedure.Time(at))
 	}
-	return told
+	return info
 }
 
 // skipping returns the newest ledger entry if the schedule is still skipping runs, and otherwise nil.
@@ -177,11 +177,11 @@ func list(rows procedure.Rows, req *flotillav1.ListSchedulesRequest) (*flotillav
 	states, more := procedure.ReadPage[internalv1.ScheduleState](rows, stateRows, req, listMax)
 	response := &flotillav1.ListSchedulesResponse{More: more}
 	for _, s := range states {
-		told := describe(rows, s.Row, 1)
-		if checkQueue(rows, told.GetSchedule()) != nil {
-			told = &flotillav1.GetScheduleResponse{Schedule: &flotillav1.Schedule{Name: s.Name, Paused: told.GetSchedule().GetPaused()}}
+		info := describe(rows, s.Row, 1)
+		if checkQueue(rows, info.GetSchedule()) != nil {
+			info = &flotillav1.GetScheduleResponse{Schedule: &flotillav1.Schedule{Name: s.Name, Paused: info.GetSchedule().GetPaused()}}
 		}
-		response.Schedules = append(response.Schedules, told)
+		response.Schedules = append(response.Schedules, info)
 	}
 	return response, nil
 }

@@ -25,11 +25,11 @@ const (
 
 // Why due times are left out.
 const (
-	skippedOverlap = "overlap"
-	skippedMissed  = "missed"
-	skippedFull    = "queue full"
-	skippedNoRoom  = "namespace full"
-	skippedRefused = "refused by the queue"
+	skippedOverlap       = "overlap"
+	skippedMissed        = "missed"
+	skippedFull          = "queue full"
+	skippedNamespaceFull = "namespace full"
+	skippedRefused       = "refused by the queue"
 )
 
 // run covers the due times that have come.
@@ -90,7 +90,7 @@ func (s *schedule) begin(dueMS uint64) {
 // start sends the message of a run that nobody asks for, which may have an entry already. If there is no room, or the
 // queue does not take it, the time is left out.
 func (s *schedule) start(dueMS, number uint64) {
-	why := skippedNoRoom
+	why := skippedNamespaceFull
 	if !s.tx.Full() {
 		_, err := s.send(dueMS, number, false)
 		if err == nil {

@@ -18,8 +18,8 @@ const (
 type complaints struct {
 	log *slog.Logger
 
-	mu   sync.Mutex
-	told map[complaint]time.Time // Invariant: at most complaintsMax
+	mu       sync.Mutex
+	loggedAt map[complaint]time.Time // Invariant: at most complaintsMax
 }
 
 type complaint struct {
@@ -27,8 +27,8 @@ type complaint struct {
 	reason reason
 }
 
-// tell logs why a node is not reached, unless it did lately.
-func (c *complaints) tell(err *ConnectError, now time.Time) {
+// report logs why a node is not reached, unless it did lately.
+func (c *complaints) report(err *ConnectError, now time.Time) {
 	if c.due(complaint{err.NodeID, err.reason}, now) {
 		c.log.Warn("node cannot be reached", "node_id", err.NodeID, "address", err.Address, "err", err.Err, "advice", err.reason.advice())
 	}
@@ -37,13 +37,13 @@ func (c *complaints) tell(err *ConnectError, now time.Time) {
 func (c *complaints) due(about complaint, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if last, ok := c.told[about]; ok && now.Sub(last) < complaintPause {
+	if last, ok := c.loggedAt[about]; ok && now.Sub(last) < complaintPause {
 		return false
 	}
-	if len(c.told) >= complaintsMax {
-		clear(c.told)
+	if len(c.loggedAt) >= complaintsMax {
+		clear(c.loggedAt)
 	}
-	c.told[about] = now
+	c.loggedAt[about] = now
 	return true
 }
 
@@ -57,9 +57,9 @@ func (c *complaints) reached(node, address string) {
 func (c *complaints) forget(node string) (had bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for about := range c.told {
+	for about := range c.loggedAt {
 		if about.node == node {
-			delete(c.told, about)
+			delete(c.loggedAt, about)
 			had = true
 		}
 	}

@@ -114,7 +114,7 @@ func (t *Transport) unreached(target, address string, why reason, err error) err
 	t.metrics.unreached(why)
 	failed := &ConnectError{NodeID: target, Address: address, Err: err, reason: why}
 	if why != reasonStopping {
-		t.complaints.tell(failed, time.Now())
+		t.complaints.report(failed, time.Now())
 	}
 	return failed
 }

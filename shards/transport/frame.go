@@ -60,9 +60,9 @@ func sealFrame(frame []byte) {
 
 // frameReader reads the frames of a connection.
 type frameReader struct {
-	patient *patientReader
-	in      *bufio.Reader
-	max     int
+	timed *timeoutReader
+	in    *bufio.Reader
+	max   int
 	// idle is how long the next frame may take to begin. One that has begun
 	// may pause for stallTimeout.
 	idle time.Duration
@@ -70,9 +70,9 @@ type frameReader struct {
 }
 
 func newFrameReader(conn net.Conn, bytesMax int, idle time.Duration) *frameReader {
-	patient := &patientReader{conn: conn}
+	timed := &timeoutReader{conn: conn}
 	return &frameReader{
-		patient: patient, in: bufio.NewReaderSize(patient, readerBytes),
+		timed: timed, in: bufio.NewReaderSize(timed, readerBytes),
 		max: bytesMax, idle: idle,
 	}
 }
@@ -80,7 +80,7 @@ func newFrameReader(conn net.Conn, bytesMax int, idle time.Duration) *frameReade
 // next returns the payload of the next frame, good until the next call. io.EOF
 // is an end between two frames.
 func (f *frameReader) next() ([]byte, error) {
-	f.patient.patience = f.idle
+	f.timed.timeout = f.idle
 	var header [frameHeaderBytes]byte
 	if _, err := io.ReadFull(f.in, header[:]); err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (f *frameReader) next() ([]byte, error) {
 	if size == 0 || size > f.max {
 		return nil, &frameSizeError{size: size, max: f.max}
 	}
-	f.patient.patience = stallTimeout
+	f.timed.timeout = stallTimeout
 	if err := f.fill(size); err != nil {
 		return nil, err
 	}
@@ -122,14 +122,14 @@ func (f *frameReader) fill(size int) error {
 	return nil
 }
 
-// patientReader limits the time of each read of a connection.
-type patientReader struct {
-	conn     net.Conn
-	patience time.Duration
+// timeoutReader limits the time of each read of a connection.
+type timeoutReader struct {
+	conn    net.Conn
+	timeout time.Duration
 }
 
-func (r *patientReader) Read(b []byte) (int, error) {
-	if err := r.conn.SetReadDeadline(time.Now().Add(r.patience)); err != nil {
+func (r *timeoutReader) Read(b []byte) (int, error) {
+	if err := r.conn.SetReadDeadline(time.Now().Add(r.timeout)); err != nil {
 		return 0, err
 	}
 	return r.conn.Read(b)

@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience is how long a test waits for what should come at once.
-const patience = 10 * time.Second
+// timeout is how long a test waits for what should come at once.
+const timeout = 10 * time.Second
 
 // directory is where nodes are.
 type directory struct {
@@ -148,13 +148,13 @@ func (n *testNode) metric(name string, labels ...string) int {
 func (n *testNode) eventually(name string, value int, labels ...string) {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool { return n.metric(name, labels...) == value },
-		patience, patience/1000, "%s %v: %d", name, labels, n.metric(name, labels...))
+		timeout, timeout/1000, "%s %v: %d", name, labels, n.metric(name, labels...))
 }
 
 // receive is what comes out of a channel soon.
 func receive[T any](t *testing.T, ch <-chan T) T {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	select {
 	case v := <-ch:

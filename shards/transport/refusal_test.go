@@ -152,7 +152,7 @@ func TestStrictConfigurationsLeaveTheirsAlone(t *testing.T) {
 // The library tries again and again, and the log says it once in a while.
 func TestComplaintsDoNotRepeatThemselves(t *testing.T) {
 	t.Parallel()
-	c := complaints{told: make(map[complaint]time.Time)}
+	c := complaints{loggedAt: make(map[complaint]time.Time)}
 	now := time.Now()
 	require.True(t, c.due(complaint{"a", reasonDial}, now))
 	require.False(t, c.due(complaint{"a", reasonDial}, now.Add(complaintPause-1)))
@@ -167,6 +167,6 @@ func TestComplaintsDoNotRepeatThemselves(t *testing.T) {
 	require.True(t, c.due(complaint{"a", reasonDial}, now))
 	for i := range 3 * complaintsMax {
 		c.due(complaint{strings.Repeat("x", i%64) + string(rune(i)), reasonDial}, now)
-		require.LessOrEqual(t, len(c.told), complaintsMax)
+		require.LessOrEqual(t, len(c.loggedAt), complaintsMax)
 	}
 }

@@ -68,7 +68,7 @@ func (t *Transport) receive(ctx context.Context, raw net.Conn) (net.Conn, hello,
 	}
 	h, err := readHello(conn)
 	if err == nil {
-		err = t.judge(h)
+		err = t.checkHello(h)
 	} else if other, ok := errors.AsType[*versionError](err); ok {
 		err = &refusal{otherVersion, fmt.Sprintf("it speaks version %d of the Raft port's protocol, and this node version %d", version, other.theirs)}
 	}
@@ -89,8 +89,8 @@ func (t *Transport) receive(ctx context.Context, raw net.Conn) (net.Conn, hello,
 	return conn, h, conn.SetDeadline(time.Time{})
 }
 
-// judge returns why a hello is not welcome, in words for the side that dialed.
-func (t *Transport) judge(h hello) error {
+// checkHello returns why a hello is not welcome, in words for the side that dialed.
+func (t *Transport) checkHello(h hello) error {
 	switch {
 	case h.cluster != t.cfg.ClusterID:
 		return &refusal{otherCluster, fmt.Sprintf("it belongs to cluster %q, and this node to %q", t.cfg.ClusterID, h.cluster)}

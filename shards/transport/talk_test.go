@@ -163,7 +163,7 @@ func TestStopWhileSending(t *testing.T) {
 				err := pprof.Lookup("goroutine").WriteTo(&profile, 1)
 				// What is left is this goroutine, after Do without its label.
 				return err == nil && !strings.Contains(profile.String(), label)
-			}, patience, patience/1000, "goroutines are left")
+			}, timeout, timeout/1000, "goroutines are left")
 		})
 	}
 }

@@ -38,7 +38,7 @@ func newTransport(cfg Config, m *metrics, messages raftio.MessageHandler, chunks
 		cfg: cfg, metrics: m, onMessages: messages, onChunk: chunks,
 		serverTLS: strictServer(cfg.ServerTLS), clientTLS: strictClient(cfg.ClientTLS),
 		snapshots:  newSnapshotLimiter(cfg.SnapshotBytesPerSecond),
-		complaints: complaints{log: cfg.Log, told: make(map[complaint]time.Time)},
+		complaints: complaints{log: cfg.Log, loggedAt: make(map[complaint]time.Time)},
 		stop:       func() {},
 		taken:      make(map[net.Conn]struct{}),
 	}

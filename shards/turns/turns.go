@@ -42,15 +42,15 @@ type Turns struct {
 
 	mu    sync.Mutex
 	taken int
-	lines map[tenancy.TenantID]*turnLine
+	lines map[tenancy.TenantID]*tenantQueue
 	// ready are the lines that wait and have no turn, in the order in which they
 	// get one. It is empty while turns are free.
-	ready   list.List // of *turnLine
+	ready   list.List // of *tenantQueue
 	waiting int       // reads in all lines
 }
 
-// turnLine is the long reads of one tenant.
-type turnLine struct {
+// tenantQueue is the long reads of one tenant.
+type tenantQueue struct {
 	tenant tenancy.TenantID
 	// reads are those that wait, each a chan struct{} that is closed when its turn
 	// comes.
@@ -58,8 +58,8 @@ type turnLine struct {
 	// ready is the line's place among those that are ready; nil while one of its
 	// reads has a turn.
 	ready *list.Element
-	// aside says that its read is vast, and has given its turn to others. The line waits for it all the same.
-	aside bool
+	// yielded says that its read is vast, and has given its turn to others. The line waits for it all the same.
+	yielded bool
 }
 
 // Of the long reads that wait at the same time, turnsLineMax may be of one tenant,
@@ -76,8 +76,8 @@ const turnRetryAfter = 200 * time.Millisecond
 
 // New makes turns. most is how many can be taken at a time.
 func New(most int) *Turns {
-	vast := &Turns{max: (most + 1) / 2, lines: make(map[tenancy.TenantID]*turnLine)}
-	return &Turns{max: most, vast: vast, lines: make(map[tenancy.TenantID]*turnLine)}
+	vast := &Turns{max: (most + 1) / 2, lines: make(map[tenancy.TenantID]*tenantQueue)}
+	return &Turns{max: most, vast: vast, lines: make(map[tenancy.TenantID]*tenantQueue)}
 }
 
 // shortAsks is how often a short read asks whether to go on, and longAsks how often a long
@@ -158,7 +158,7 @@ type turn struct {
 // goOn answers the read whether to go on: ErrLong if it is vast and finds no turn for that.
 func (h *turn) goOn(ctx context.Context) error {
 	if h.asks++; h.asks >= longAsks && !h.vast {
-		h.turns.stepAside(h.tenant)
+		h.turns.yieldSlot(h.tenant)
 		if h.vast = h.turns.vast.Try(h.tenant); !h.vast {
 			return ErrLong
 		}
@@ -174,12 +174,12 @@ func (h *turn) end() {
 	h.turns.End(h.tenant)
 }
 
-// stepAside gives a tenant's turn to others. Its own reads go on waiting until End.
-func (t *Turns) stepAside(tenant tenancy.TenantID) {
+// yieldSlot gives a tenant's turn to others. Its own reads go on waiting until End.
+func (t *Turns) yieldSlot(tenant tenancy.TenantID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if line := t.lines[tenant]; !line.aside {
-		line.aside = true
+	if line := t.lines[tenant]; !line.yielded {
+		line.yielded = true
 		t.taken--
 		t.grant()
 	}
@@ -211,7 +211,7 @@ func (t *Turns) Try(tenant tenancy.TenantID) bool {
 	if t.taken >= t.max || t.lines[tenant] != nil {
 		return false
 	}
-	t.lines[tenant] = &turnLine{tenant: tenant}
+	t.lines[tenant] = &tenantQueue{tenant: tenant}
 	t.taken++
 	return true
 }
@@ -236,15 +236,15 @@ func (t *Turns) Take(ctx context.Context, tenant tenancy.TenantID, shard shards.
 }
 
 // join adds a read to its tenant's line.
-func (t *Turns) join(tenant tenancy.TenantID, shard shards.ShardID) (*turnLine, *list.Element, error) {
+func (t *Turns) join(tenant tenancy.TenantID, shard shards.ShardID) (*tenantQueue, *list.Element, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	line := t.lines[tenant]
-	if !t.room(line) {
+	if !t.canQueue(line) {
 		return nil, nil, &shards.BusyError{Shard: shard, Queue: "long reads", RetryAfter: turnRetryAfter}
 	}
 	if line == nil {
-		line = &turnLine{tenant: tenant}
+		line = &tenantQueue{tenant: tenant}
 		line.ready = t.ready.PushBack(line)
 		t.lines[tenant] = line
 	}
@@ -254,9 +254,9 @@ func (t *Turns) join(tenant tenancy.TenantID, shard shards.ShardID) (*turnLine, 
 	return line, read, nil
 }
 
-// room reports whether one more read may wait in a line, nil for a tenant without. It
+// canQueue reports whether one more read may wait in a line, nil for a tenant without. It
 // needs mu.
-func (t *Turns) room(line *turnLine) bool {
+func (t *Turns) canQueue(line *tenantQueue) bool {
 	waiting := 0
 	if line != nil {
 		waiting = line.reads.Len()
@@ -266,7 +266,7 @@ func (t *Turns) room(line *turnLine) bool {
 
 // leave takes a read out of its line that waits no more, or gives its turn back if
 // that has come.
-func (t *Turns) leave(line *turnLine, read *list.Element) {
+func (t *Turns) leave(line *tenantQueue, read *list.Element) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	granted, _ := read.Value.(chan struct{})
@@ -292,11 +292,11 @@ func (t *Turns) End(tenant tenancy.TenantID) {
 }
 
 // release takes a line its turn, and gives it to the one that is next. It needs mu.
-func (t *Turns) release(line *turnLine) {
-	if !line.aside {
+func (t *Turns) release(line *tenantQueue) {
+	if !line.yielded {
 		t.taken--
 	}
-	line.aside = false
+	line.yielded = false
 	if line.reads.Len() == 0 {
 		delete(t.lines, line.tenant)
 	} else {
@@ -318,7 +318,7 @@ func (t *Turns) Count() (running, waiting int) {
 // grant gives out the turns that are free. It needs mu.
 func (t *Turns) grant() {
 	for t.taken < t.max && t.ready.Len() > 0 {
-		line, _ := t.ready.Remove(t.ready.Front()).(*turnLine)
+		line, _ := t.ready.Remove(t.ready.Front()).(*tenantQueue)
 		line.ready = nil
 		granted, _ := line.reads.Remove(line.reads.Front()).(chan struct{})
 		t.taken++

@@ -280,7 +280,7 @@ func TestManyLongLinesLeavePlaces(t *testing.T) {
 func TestTurnsProperties(t *testing.T) {
 	t.Parallel()
 	type waits struct {
-		line *turnLine
+		line *tenantQueue
 		read any
 		gone func()
 	}

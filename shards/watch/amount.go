@@ -20,17 +20,17 @@ func (a *amount) Add(bytes int64) int64 {
 	return a.own.Add(bytes)
 }
 
-// roomTenants is how many tenants with all that one may have fill the room of all.
-const roomTenants = 4
+// capacityTenants is how many tenants with all that one may have fill the room of all.
+const capacityTenants = 4
 
 // most is how much a tenant may have now, up to tenantMax: its share of what is free, where
-// the room is tenantMax for each of roomTenants. It is negative if nothing is
+// the room is tenantMax for each of capacityTenants. It is negative if nothing is
 // free.
 func (a *amount) most(tenantMax int64) int64 {
-	room := roomTenants * tenantMax
-	free := room - a.all.Load()
+	capacity := capacityTenants * tenantMax
+	free := capacity - a.all.Load()
 	if free <= 0 {
 		return -1
 	}
-	return min(tenantMax, int64(fair.Share(int(free), int(room))))
+	return min(tenantMax, int64(fair.Share(int(free), int(capacity))))
 }

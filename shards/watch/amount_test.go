@@ -28,7 +28,7 @@ func TestTenantsShareTheRoom(t *testing.T) {
 		if tenants == 1 {
 			require.InDelta(t, most, owns[0].bytes.Load(), 200<<10, "a lone tenant has all that it may have")
 		}
-		require.Less(t, accounts.WaitingBytes(), int64(roomTenants*most))
+		require.Less(t, accounts.WaitingBytes(), int64(capacityTenants*most))
 		late, err := accounts.open("late", 0)
 		require.NoError(t, err)
 		require.Positive(t, late.bytes.most(most), "%d tenants", tenants)
@@ -43,8 +43,8 @@ func TestTenantsShareTheRoom(t *testing.T) {
 func TestNoRoomIsLessThanNothing(t *testing.T) {
 	t.Parallel()
 	accounts := new(Accounts)
-	accounts.waiting.Store(roomTenants * 100)
-	accounts.sending.Store(roomTenants * 100)
+	accounts.waiting.Store(capacityTenants * 100)
+	accounts.sending.Store(capacityTenants * 100)
 	own, err := accounts.open("t", 0)
 	require.NoError(t, err)
 	require.Negative(t, own.bytes.most(100), "its watches read the history")

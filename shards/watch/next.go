@@ -106,7 +106,7 @@ func (s *Stream) gather(dst []Answer, had int) (_ []Answer, history *watcher, er
 // takeFrom appends the next answers of a live watch, events at most once and
 // last. It needs mu.
 func (s *Stream) takeFrom(w *watcher, dst []Answer) (_ []Answer, bytes int) {
-	dst = s.tellProgress(w, dst)
+	dst = s.appendProgress(w, dst)
 	defer func() {
 		if w.behind || len(w.buffer) > 0 || w.asked() {
 			s.makeReady(w)
@@ -131,7 +131,7 @@ func (s *Stream) takeFrom(w *watcher, dst []Answer) (_ []Answer, bytes int) {
 
 // eventsAnswer needs mu.
 func (s *Stream) eventsAnswer(w *watcher, events []*Event) Answer {
-	w.told = true
+	w.reported = true
 	return Answer{WatchID: w.id, PrevKV: w.prevKV, Events: events, source: w}
 }
 
@@ -206,7 +206,7 @@ const answersKept = 64
 // giveAnswers moves the answers that are there to dst. It needs mu.
 func (s *Stream) giveAnswers(dst []Answer) []Answer {
 	if dst = append(dst, s.answers...); len(s.answers) > 0 {
-		s.makeRoom()
+		s.signalCapacity()
 		s.tookAnswers()
 	}
 	clear(s.answers)

@@ -69,11 +69,11 @@ func (w *watcher) reached(revision mvcc.Revision) bool {
 	return len(w.buffer) == 0 || w.buffer[0].Revision > revision
 }
 
-// tellProgress appends the notices that are due for a watch. It needs mu.
-func (s *Stream) tellProgress(w *watcher, dst []Answer) []Answer {
+// appendProgress appends the notices that are due for a watch. It needs mu.
+func (s *Stream) appendProgress(w *watcher, dst []Answer) []Answer {
 	if w.progressAt != 0 && w.reached(w.progressAt) {
 		w.sent = max(w.sent, w.progressAt)
-		w.progressAt, w.told = 0, true
+		w.progressAt, w.reported = 0, true
 		dst = append(dst, Answer{WatchID: w.id, Revision: w.sent, Latest: w.sent})
 	}
 	if w.all == allWaiting && w.reached(w.allAt) {
@@ -176,13 +176,13 @@ func (s *Stream) finishAll() {
 		revision = 0
 	}
 	again, tries := s.all.again, s.all.tries
-	var told mvcc.Revision // also of watches that have ended
-	if s.all.feed != nil && s.all.feed.namespace == s.toldOf {
-		told = s.told
+	var reported mvcc.Revision // also of watches that have ended
+	if s.all.feed != nil && s.all.feed.namespace == s.reportedFor {
+		reported = s.reported
 	}
-	if given := s.given(); revision != 0 && max(given, told) > revision {
+	if given := s.given(); revision != 0 && max(given, reported) > revision {
 		switch {
-		case len(s.watches)+len(s.relayed) == 1 && given >= told:
+		case len(s.watches)+len(s.relayed) == 1 && given >= reported:
 			revision = given
 		case tries < allTriesMax:
 			s.restartAll()
@@ -193,7 +193,7 @@ func (s *Stream) finishAll() {
 		}
 	}
 	if revision != 0 && s.all.feed != nil {
-		s.toldOf, s.told = s.all.feed.namespace, revision
+		s.reportedFor, s.reported = s.all.feed.namespace, revision
 	}
 	s.all = allProgress{}
 	s.answers = append(s.answers, Answer{All: true, Revision: revision, Latest: revision})
@@ -228,10 +228,10 @@ func (s *Stream) tick() {
 	silent := make(map[*feed][]*watcher)
 	s.mu.Lock()
 	for _, w := range s.watches {
-		if w.progress && !w.told {
+		if w.progress && !w.reported {
 			silent[w.feed] = append(silent[w.feed], w)
 		}
-		w.told = false
+		w.reported = false
 	}
 	s.mu.Unlock()
 	for f, watches := range silent {

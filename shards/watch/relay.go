@@ -147,7 +147,7 @@ func (r *Relay) Put(answers []Answer) (put bool) {
 	}
 	for _, a := range answers {
 		if a.All {
-			r.tellAll(a.Revision)
+			r.notifyAll(a.Revision)
 			continue
 		}
 		w := s.relayed[a.WatchID]
@@ -232,7 +232,7 @@ func (r *Relay) Lose() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.ask, r.lost = nil, true
-	r.tellAll(0)
+	r.notifyAll(0)
 	if len(r.watches) == 0 {
 		s.dropRelay(r)
 	}
@@ -245,9 +245,9 @@ func (s *Stream) dropRelay(r *Relay) {
 	}
 }
 
-// tellAll takes a relay's part of a notice for all watches: 0 if it has no
+// notifyAll takes a relay's part of a notice for all watches: 0 if it has no
 // revision to tell. It needs mu.
-func (r *Relay) tellAll(revision mvcc.Revision) {
+func (r *Relay) notifyAll(revision mvcc.Revision) {
 	s := r.stream
 	if !r.asked {
 		return

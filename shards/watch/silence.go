@@ -16,13 +16,13 @@ func (s *Stream) speaks() {
 	s.spoke = time.Now()
 	// Silence is looked for once in a validityInterval, and so may last that much longer.
 	latest := s.cfg.SilenceMax - validityInterval
-	s.patience = latest - rand.N(max(1, latest-s.cfg.SilenceMax*2/3)) //nolint:gosec // spreads load, guards nothing
+	s.silenceLimit = latest - rand.N(max(1, latest-s.cfg.SilenceMax*2/3)) //nolint:gosec // spreads load, guards nothing
 }
 
 // breakSilence has one watch tell how far it came if the stream was silent for long. One
 // that begins later than what has happened has nothing to tell.
 func (s *Stream) breakSilence() {
-	if s.cfg.SilenceMax <= 0 || time.Since(s.spoke) < s.patience {
+	if s.cfg.SilenceMax <= 0 || time.Since(s.spoke) < s.silenceLimit {
 		return
 	}
 	s.speaks() // whatever comes of it: it is not tried all the time

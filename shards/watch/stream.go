@@ -50,15 +50,15 @@ type Stream struct {
 	cfg StreamConfig
 	// wake holds a token when Next may have something to do.
 	wake chan struct{}
-	// room holds a token when Room may have room.
-	room chan struct{}
+	// capacity holds a token when Room may have room.
+	capacity chan struct{}
 	// The timers of notices of progress, and of the credential; nil if they are
 	// not needed. Next alone uses them.
 	timer, validity *time.Timer
 	// spoke is when Next gave out something, and patience for how long it may be silent
 	// from then on. They are Next's too.
-	spoke    time.Time
-	patience time.Duration
+	spoke        time.Time
+	silenceLimit time.Duration
 
 	// mu comes after the mu of feeds.
 	mu      sync.Mutex
@@ -67,12 +67,12 @@ type Stream struct {
 	answers []Answer   // to be given out before any events
 	ready   []*watcher // watches with something to give out, each once
 	all     allProgress
-	// told is what the last notice for all watches told that had a revision, and toldOf of which
+	// reported is what the last notice for all watches told that had a revision, and reportedFor of which
 	// namespace.
-	told   mvcc.Revision
-	toldOf tenancy.NamespaceID
-	timed  bool  // some watch asked for notices of progress
-	ended  error // given out after the last answer
+	reported    mvcc.Revision
+	reportedFor tenancy.NamespaceID
+	timed       bool  // some watch asked for notices of progress
+	ended       error // given out after the last answer
 	// relays bring the answers of watches that other nodes serve, which are
 	// relayed, by id; nil while there are none.
 	relays  []*Relay
@@ -92,7 +92,7 @@ type Stream struct {
 
 // NewStream makes a stream, which must be closed.
 func NewStream(cfg StreamConfig) *Stream {
-	s := &Stream{cfg: cfg.withDefaults(), wake: make(chan struct{}, 1), room: make(chan struct{}, 1), watches: make(map[int64]*watcher)}
+	s := &Stream{cfg: cfg.withDefaults(), wake: make(chan struct{}, 1), capacity: make(chan struct{}, 1), watches: make(map[int64]*watcher)}
 	if cfg.FromZero {
 		s.lastID = -1
 	}
@@ -334,7 +334,7 @@ func (s *Stream) End(err error) {
 	}
 	s.endAllRelayed(err)
 	s.signal()
-	s.makeRoom()
+	s.signalCapacity()
 	s.mu.Unlock()
 	for _, w := range ended {
 		w.leave()

@@ -67,7 +67,7 @@ type watcher struct {
 	behind      bool
 	ended       bool
 	queued      bool // in stream.ready
-	told        bool // an answer was given since the last tick
+	reported    bool // an answer was given since the last tick
 	inHand      bool // Next may give some of the events back that it took
 	// progressAt is a revision to tell of, once all before it was given out; 0
 	// is none.
@@ -134,11 +134,11 @@ func (w *watcher) bytesMax() int {
 	if free < 0 {
 		return -1
 	}
-	return min(cfg.WatchBytesMax, max(int(free), cfg.TenantBytesMax/watchesWithRoom))
+	return min(cfg.WatchBytesMax, max(int(free), cfg.TenantBytesMax/guaranteedWatches))
 }
 
-// watchesWithRoom is how many watches fill a tenant's room with what each may have in any case.
-const watchesWithRoom = 16
+// guaranteedWatches is how many watches fill a tenant's room with what each may have in any case.
+const guaranteedWatches = 16
 
 // fall turns a live watch to the history. seen is the revision up to which the
 // index gave it all its events.

@@ -15,7 +15,7 @@ func set(tx procedure.Tx, req *flotillav1.SetWorkGroupRequest) (*flotillav1.SetW
 	}
 	if !proto.Equal(g.GetSettings(), req.GetSettings()) {
 		g.Settings = req.GetSettings()
-		g.tellAll()
+		g.notifyAll()
 	}
 	g.settle()
 	return &flotillav1.SetWorkGroupResponse{}, nil

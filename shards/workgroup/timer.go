@@ -44,8 +44,8 @@ func wake(tx procedure.Tx, timer []byte) {
 // A worker is held to report progress only once it knows that it has to, and within which time: when it
 // joins it is told, and its reports say what it knows. Its row keeps that.
 
-// tell notes what a worker is told that joins.
-func (g *group) tell(token uint64) {
+// recordSettings notes what a worker is told that joins.
+func (g *group) recordSettings(token uint64) {
 	if within := g.progressWithin(); within != 0 {
 		g.expect(token, &internalv1.WorkGroupProgress{WithinMs: within})
 	}
@@ -118,8 +118,8 @@ func (g *group) wakeProgress(token uint64) {
 	}
 }
 
-// tellAll has all workers learn of settings that were changed.
-func (g *group) tellAll() {
+// notifyAll has all workers learn of settings that were changed.
+func (g *group) notifyAll() {
 	for _, w := range g.GetWorkers() {
 		g.turned[w.GetNumber()] = true
 		for _, token := range []uint64{w.GetToken(), w.GetNextToken()} {

@@ -30,7 +30,7 @@ func join(tx procedure.Tx, req *flotillav1.JoinWorkGroupRequest) (*flotillav1.Jo
 	if err := tx.Hang(req.GetLease(), workerName(g.name, token)); err != nil {
 		return nil, err
 	}
-	g.tell(token)
+	g.recordSettings(token)
 	answer := &flotillav1.JoinWorkGroupResponse{Token: token, Settings: g.GetSettings()}
 	if at < 0 {
 		if len(g.GetWorkers()) >= workersMax {

@@ -77,7 +77,7 @@ func validText(text string) string { return strings.ToValidUTF8(text, "\uFFFD") 
 
 // Of returns what callers are told of the first error that err is or wraps and that
 // says so. It does not speak of what wraps that one, which is for the log.
-func Of(err error) (told Error, ok bool) {
+func Of(err error) (described Error, ok bool) {
 	found, ok := errors.AsType[interface {
 		error
 		Told() Error
@@ -85,38 +85,38 @@ func Of(err error) (told Error, ok bool) {
 	if !ok {
 		return Error{}, false
 	}
-	told = found.Told()
-	if told.What == "" {
-		told.What = found.Error()
+	described = found.Told()
+	if described.What == "" {
+		described.What = found.Error()
 	}
-	return told, true
+	return described, true
 }
 
 // StateError is a refusal of the state machine: an answer, which every replica gives
 // alike, and after which everything is as it was.
 type StateError struct {
-	told Error
+	described Error
 	// of is the declaration that this one adds facts to, or nil.
 	of error
 }
 
 // ByState declares a refusal of the state machine.
-func ByState(told Error) *StateError { return &StateError{told: told} }
+func ByState(described Error) *StateError { return &StateError{described: described} }
 
 // With returns the refusal with facts. It is the declared one to errors.Is.
 func (e *StateError) With(facts Facts) *StateError {
-	told := e.told
-	told.Facts = facts
-	return &StateError{told: told, of: e}
+	described := e.described
+	described.Facts = facts
+	return &StateError{described: described, of: e}
 }
 
-func (e *StateError) Error() string { return e.told.What }
+func (e *StateError) Error() string { return e.described.What }
 
 // Unwrap returns what was declared.
 func (e *StateError) Unwrap() error { return e.of }
 
 // Told returns what callers are told.
-func (e *StateError) Told() Error { return e.told }
+func (e *StateError) Told() Error { return e.described }
 
 // Refusal marks the error as an answer.
 func (*StateError) Refusal() {}

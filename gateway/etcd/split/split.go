@@ -108,7 +108,7 @@ func (s *Splitter) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 func (s *Splitter) decrypt(a *accepted, c *begun) (net.Conn, credentials.AuthInfo, error) {
 	secured := tls.Server(c, s.tls)
 	if err := secured.HandshakeContext(s.life); err != nil {
-		tellPlain(err)
+		rejectPlaintext(err)
 		if s.failed != nil && s.life.Err() == nil {
 			s.failed(c.RemoteAddr().String(), err.Error())
 		}
@@ -123,8 +123,8 @@ func (s *Splitter) decrypt(a *accepted, c *begun) (net.Conn, credentials.AuthInf
 	return nil, nil, s.handOver(a, secured)
 }
 
-// tellPlain answers a caller that speaks HTTP without TLS, as net/http does.
-func tellPlain(err error) {
+// rejectPlaintext answers a caller that speaks HTTP without TLS, as net/http does.
+func rejectPlaintext(err error) {
 	var plain tls.RecordHeaderError
 	if !errors.As(err, &plain) || plain.Conn == nil {
 		return

@@ -67,7 +67,7 @@ func (a *API) Handler(mux *http.ServeMux) http.Handler {
 	mux.Handle(jwksPath, newJWKS(a.Catalog, time.Now, a.Log))
 	mux.Handle(admin.TenantHandler(a.Exec, a.Catalog, a.Authenticator, options))
 	mux.Handle(HealthHandler(a.Ready, Services("flotilla.v1")))
-	return limitBodyTime(intercept.KeepCertificate(CheckQuery(tellRefusals(mux, a.Log))), intercept.TimeoutMax+intercept.ReadSlack, a.Log)
+	return limitBodyTime(intercept.KeepCertificate(CheckQuery(rewriteDecodeErrors(mux, a.Log))), intercept.TimeoutMax+intercept.ReadSlack, a.Log)
 }
 
 // principalOf returns the caller, whom the middleware has authenticated before any handler runs.

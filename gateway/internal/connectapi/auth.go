@@ -81,11 +81,11 @@ func (h *authHandler) WhoAmI(ctx context.Context, _ *flotillav1.WhoAmIRequest) (
 	if _, err := h.Exec.Meter().Admit(ctx, principal, 1, 0); err != nil {
 		return nil, err
 	}
-	told := &flotillav1.WhoAmIResponse{Tenant: string(principal.Tenant), Actor: principal.Actor(), Permissions: principal.Permissions.Proto()}
+	body := &flotillav1.WhoAmIResponse{Tenant: string(principal.Tenant), Actor: principal.Actor(), Permissions: principal.Permissions.Proto()}
 	if !principal.Expire.IsZero() {
-		told.ExpireTime = timestamppb.New(principal.Expire)
+		body.ExpireTime = timestamppb.New(principal.Expire)
 	}
-	return told, nil
+	return body, nil
 }
 
 // signingKey returns the current token signing key.

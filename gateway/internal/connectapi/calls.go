@@ -34,11 +34,11 @@ func serveRequests(mux *http.ServeMux, kv *route.Executor, options connect.Handl
 		level, _ := method.Options().(*descriptorpb.MethodOptions)
 		mux.Handle(path, connect.NewUnaryHandlerSimple(path, func(ctx context.Context, req *message) (*message, error) {
 			request, _ := req.Message.(route.Request)
-			answer, err := route.Do[proto.Message](ctx, kv, request)
+			response, err := route.Do[proto.Message](ctx, kv, request)
 			if err != nil {
 				return nil, err
 			}
-			return &message{answerOf(method, answer)}, nil
+			return &message{outputOf(method, response)}, nil
 		}, connect.WithSchema(method), connect.WithIdempotency(connect.IdempotencyLevel(level.GetIdempotencyLevel())),
 			connect.WithRequestInitializer(func(_ connect.Spec, into any) error {
 				if m, ok := into.(*message); ok {
@@ -49,16 +49,16 @@ func serveRequests(mux *http.ServeMux, kv *route.Executor, options connect.Handl
 	}
 }
 
-// answerOf converts an operation's response to the method's output type, which may have fewer fields. For
+// outputOf converts an operation's response to the method's output type, which may have fewer fields. For
 // example, AwaitLock omits the token that its caller already has.
-func answerOf(method protoreflect.MethodDescriptor, answer proto.Message) proto.Message {
-	all := answer.ProtoReflect()
+func outputOf(method protoreflect.MethodDescriptor, response proto.Message) proto.Message {
+	all := response.ProtoReflect()
 	if all.Descriptor() == method.Output() {
-		return answer
+		return response
 	}
 	kind, err := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
 	if err != nil {
-		return answer // unreachable: the type is compiled in
+		return response // unreachable: the type is compiled in
 	}
 	part := kind.New()
 	for i := range method.Output().Fields().Len() {

@@ -29,8 +29,8 @@ type jwks struct {
 	now  func() time.Time
 	log  *slog.Logger
 
-	// turn protects the fields below. It is a channel so that waiting for it can be canceled.
-	turn chan struct{}
+	// lock protects the fields below. It is a channel so that waiting for it can be canceled.
+	lock chan struct{}
 	text []byte
 	err  error
 	next time.Time // when to read again
@@ -38,8 +38,8 @@ type jwks struct {
 
 func newJWKS(records *catalog.Catalog, now func() time.Time, log *slog.Logger) *jwks {
 	return &jwks{
-		read: func(ctx context.Context) ([]byte, error) { return tellKeys(ctx, records) },
-		now:  now, log: log, turn: make(chan struct{}, 1),
+		read: func(ctx context.Context) ([]byte, error) { return encodeKeys(ctx, records) },
+		now:  now, log: log, lock: make(chan struct{}, 1),
 	}
 }
 
@@ -65,8 +65,8 @@ func (j *jwks) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // current returns the encoded keys. If a refresh fails, it returns the cached keys.
 func (j *jwks) current(ctx context.Context) ([]byte, error) {
 	select {
-	case j.turn <- struct{}{}:
-		defer func() { <-j.turn }()
+	case j.lock <- struct{}{}:
+		defer func() { <-j.lock }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -88,8 +88,8 @@ func (j *jwks) current(ctx context.Context) ([]byte, error) {
 	return j.text, j.err
 }
 
-// tellKeys reads and encodes the public keys.
-func tellKeys(ctx context.Context, records *catalog.Catalog) ([]byte, error) {
+// encodeKeys reads and encodes the public keys.
+func encodeKeys(ctx context.Context, records *catalog.Catalog) ([]byte, error) {
 	if _, err := records.SigningKey(ctx); err != nil { // ensures that the list includes the next signing key
 		return nil, err
 	}

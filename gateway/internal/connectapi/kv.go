@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// batchAnswerBytesMax is the total response size at which a batch stops reading.
-const batchAnswerBytesMax = 16 << 20
+// batchResponseBytesMax is the total response size at which a batch stops reading.
+const batchResponseBytesMax = 16 << 20
 
 // kvHandler serves flotilla.v1.KVService.
 type kvHandler struct {
@@ -65,38 +65,38 @@ func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*f
 	}
 	// Each operation writes its own element, so results needs no lock.
 	results := make([]*flotillav1.OperationResult, len(place))
-	room := &batchRoom{hold: intercept.HoldOf(ctx)}
+	budget := &batchBudget{hold: intercept.HoldOf(ctx)}
 	pipeline := h.Exec.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
 		result := h.resultOf(ctx, op, response, err)
 		if err == nil {
-			if err = room.take(op, resultBytes(result)); err != nil {
+			if err = budget.take(op, resultBytes(result)); err != nil {
 				result = h.resultOf(ctx, op, nil, err)
 			}
 		}
 		results[place[op]] = result
-	}, func(context.Context) error { return room.check(0) })
+	}, func(context.Context) error { return budget.check(0) })
 	pipeline.Start(ctx, req.GetOperations())
 	pipeline.Wait()
 	return &flotillav1.BatchResponse{Results: results}, nil
 }
 
-// batchRoom limits the responses of one batch, which stay in memory until it completes.
-type batchRoom struct {
-	hold     *unread.Hold
-	answered atomic.Int64
+// batchBudget limits the responses of one batch, which stay in memory until it completes.
+type batchBudget struct {
+	hold *unread.Hold
+	used atomic.Int64
 }
 
 // check fails if more bytes would exceed the limit.
-func (r *batchRoom) check(more int) error {
-	if bytes := r.answered.Load() + int64(more); bytes > batchAnswerBytesMax {
-		return &mvcc.TooLargeError{Limit: "batch_answer_bytes_max", Value: uint64(bytes), Max: batchAnswerBytesMax}
+func (r *batchBudget) check(more int) error {
+	if bytes := r.used.Load() + int64(more); bytes > batchResponseBytesMax {
+		return &mvcc.TooLargeError{Limit: "batch_answer_bytes_max", Value: uint64(bytes), Max: batchResponseBytesMax}
 	}
 	return nil
 }
 
 // take reserves memory for a response. Concurrent reads can exceed the limit, and so can writes that return
 // previous values. Such writes have already been applied.
-func (r *batchRoom) take(op *flotillav1.Operation, bytes int) error {
+func (r *batchBudget) take(op *flotillav1.Operation, bytes int) error {
 	if bytes <= 2*overheadBytes { // a plain acknowledgment is always delivered
 		return nil
 	}
@@ -106,7 +106,7 @@ func (r *batchRoom) take(op *flotillav1.Operation, bytes int) error {
 	}
 	switch {
 	case err == nil:
-		r.answered.Add(int64(bytes))
+		r.used.Add(int64(bytes))
 	case !route.Reads(op):
 		err = intercept.ErrResponseDropped
 	}

@@ -34,8 +34,8 @@ func (h *leaseHandler) KeepAliveStream(
 	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
 	go func() {
-		err := sendRenewals(renewals, func(answer *flotillav1.KeepAliveStreamResponse) error {
-			return stall.Send(func() error { return stream.Send(answer) })
+		err := sendRenewals(renewals, func(response *flotillav1.KeepAliveStreamResponse) error {
+			return stall.Send(func() error { return stream.Send(response) })
 		})
 		if err != nil {
 			cancel(err)

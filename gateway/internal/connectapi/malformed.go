@@ -22,16 +22,16 @@ import (
 // Connect decodes a unary request before any interceptor runs, and rejects malformed or oversized messages
 // itself. Those errors have no reason, and the code for an oversized message makes clients retry.
 
-// tellRefusals converts those errors to the API's format. It buffers the response until releaseResponse sees the
+// rewriteDecodeErrors converts those errors to the API's format. It buffers the response until releaseResponse sees the
 // call or the handler returns.
-func tellRefusals(next http.Handler, log *slog.Logger) http.Handler {
+func rewriteDecodeErrors(next http.Handler, log *slog.Logger) http.Handler {
 	unary, writer := procedures(isUnary), connect.NewErrorWriter()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if unary[r.URL.Path] == nil {
 			next.ServeHTTP(w, r)
 			return
 		}
-		held := &heldAnswer{ResponseWriter: w}
+		held := &bufferedResponse{ResponseWriter: w}
 		next.ServeHTTP(held, r.WithContext(context.WithValue(r.Context(), heldKey{}, held)))
 		if held.released {
 			return
@@ -57,15 +57,15 @@ type heldKey struct{}
 // releaseResponse is the first interceptor. The request was decoded, so the response needs no rewriting.
 func releaseResponse(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		if held, ok := ctx.Value(heldKey{}).(*heldAnswer); ok {
+		if held, ok := ctx.Value(heldKey{}).(*bufferedResponse); ok {
 			held.release()
 		}
 		return next(ctx, req)
 	}
 }
 
-// heldAnswer buffers a response until it is released.
-type heldAnswer struct {
+// bufferedResponse buffers a response until it is released.
+type bufferedResponse struct {
 	http.ResponseWriter
 	released bool
 	status   int // 0 if none was written
@@ -73,10 +73,10 @@ type heldAnswer struct {
 }
 
 // Unwrap supports http.ResponseController.
-func (h *heldAnswer) Unwrap() http.ResponseWriter { return h.ResponseWriter }
+func (h *bufferedResponse) Unwrap() http.ResponseWriter { return h.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
-func (h *heldAnswer) WriteHeader(status int) {
+func (h *bufferedResponse) WriteHeader(status int) {
 	if h.released {
 		h.ResponseWriter.WriteHeader(status)
 		return
@@ -85,7 +85,7 @@ func (h *heldAnswer) WriteHeader(status int) {
 }
 
 // Write implements http.ResponseWriter. Only the library's own errors are buffered.
-func (h *heldAnswer) Write(b []byte) (int, error) {
+func (h *bufferedResponse) Write(b []byte) (int, error) {
 	if h.released {
 		return h.ResponseWriter.Write(b)
 	}
@@ -93,14 +93,14 @@ func (h *heldAnswer) Write(b []byte) (int, error) {
 }
 
 // Flush implements http.Flusher.
-func (h *heldAnswer) Flush() {
+func (h *bufferedResponse) Flush() {
 	if h.released {
 		_ = http.NewResponseController(h.ResponseWriter).Flush() // fails only if the client disconnected
 	}
 }
 
 // release writes the buffered data and stops buffering.
-func (h *heldAnswer) release() {
+func (h *bufferedResponse) release() {
 	if h.released {
 		return
 	}
@@ -114,7 +114,7 @@ func (h *heldAnswer) release() {
 }
 
 // refusal returns the error in the buffered Connect or gRPC response, or nil.
-func (h *heldAnswer) refusal() error {
+func (h *bufferedResponse) refusal() error {
 	header := h.Header()
 	for _, prefix := range []string{"", http.TrailerPrefix} {
 		if code, err := strconv.ParseUint(header.Get(prefix+"Grpc-Status"), 10, 32); err == nil && code != 0 {
@@ -125,12 +125,12 @@ func (h *heldAnswer) refusal() error {
 			return connect.NewError(connect.Code(code), errors.New(message))
 		}
 	}
-	var told struct {
+	var body struct {
 		Code    connect.Code `json:"code"`
 		Message string       `json:"message"`
 	}
-	if h.status >= http.StatusBadRequest && json.Unmarshal(h.body.Bytes(), &told) == nil && told.Code != 0 {
-		return connect.NewError(told.Code, errors.New(told.Message))
+	if h.status >= http.StatusBadRequest && json.Unmarshal(h.body.Bytes(), &body) == nil && body.Code != 0 {
+		return connect.NewError(body.Code, errors.New(body.Message))
 	}
 	return nil
 }

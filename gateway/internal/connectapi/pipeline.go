@@ -24,8 +24,8 @@ const (
 	pipelineOperationsMax = 16_384
 	// pipelineBytesMax is the same limit for the total size of pending requests and unsent responses.
 	pipelineBytesMax = 32 << 20
-	// pipelineAnswerBytesMax is the size of unsent responses at which reads pause.
-	pipelineAnswerBytesMax = 16 << 20
+	// pipelineResponseBytesMax is the size of unsent responses at which reads pause.
+	pipelineResponseBytesMax = 16 << 20
 	// pipelineUnsentBytesMax limits all unsent responses. Responses to writes arrive while the shard applies entries,
 	// which cannot block. The stream is therefore closed if it exceeds this limit or the tenant's response buffer
 	// (see unread.Answers).
@@ -42,13 +42,13 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 	principal := principalOf(ctx)
 	ofTenant := h.Unread.Open(principal.Tenant)
 	defer ofTenant.Close()
-	answers := newAnswerQueue(ofTenant)
-	defer answers.giveUp()
+	responses := newResponseQueue(ofTenant)
+	defer responses.giveUp()
 	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
 	sent := make(chan error, 1)
 	go func() {
-		err := answers.send(func(message *flotillav1.PipelineResponse) error {
+		err := responses.send(func(message *flotillav1.PipelineResponse) error {
 			return stall.Send(func() error { return stream.Send(message) })
 		})
 		if err != nil {
@@ -57,28 +57,28 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 		sent <- err
 	}()
 	pipeline := h.Exec.NewPipeline(operationTimeout, func(op *flotillav1.Operation, response proto.Message, err error) {
-		if !answers.add(h.resultOf(ctx, op, response, err), operationBytes(op)) {
+		if !responses.add(h.resultOf(ctx, op, response, err), operationBytes(op)) {
 			cancel(fmt.Errorf("%w: the client is not reading its responses", shards.ErrOutcomeUnknown))
 		}
-	}, answers.room)
+	}, responses.awaitCapacity)
 	pipeline.TraceEach()
 	if h.APIURL != nil {
 		pipeline.Elsewhere(func(namespace, node string) {
 			if url := h.APIURL(node); url != "" {
-				answers.tell(&flotillav1.NamespaceLeader{Namespace: namespace, ApiUrl: url})
+				responses.addLeader(&flotillav1.NamespaceLeader{Namespace: namespace, ApiUrl: url})
 			}
 		})
 	}
-	err := h.receive(ctx, stream, answers, func(ops []*flotillav1.Operation) { pipeline.Start(ctx, ops) })
+	err := h.receive(ctx, stream, responses, func(ops []*flotillav1.Operation) { pipeline.Start(ctx, ops) })
 	pipeline.Wait()
-	answers.Close()
+	responses.Close()
 	return errors.Join(err, <-sent)
 }
 
 // receive starts operations as they arrive, until the client closes its side or the node stops.
 func (h *kvHandler) receive(
 	ctx context.Context, stream *connect.BidiStream[flotillav1.PipelineRequest, flotillav1.PipelineResponse],
-	answers *answerQueue, start func([]*flotillav1.Operation),
+	responses *responseQueue, start func([]*flotillav1.Operation),
 ) error {
 	return intercept.ReceiveEach(ctx, stream.Receive, func(message *flotillav1.PipelineRequest) error {
 		if n := len(message.GetOperations()); n > pipelineOperationsMax {
@@ -88,7 +88,7 @@ func (h *kvHandler) receive(
 		for _, op := range message.GetOperations() {
 			size += operationBytes(op)
 		}
-		if err := answers.admit(ctx, len(message.GetOperations()), size); err != nil {
+		if err := responses.admit(ctx, len(message.GetOperations()), size); err != nil {
 			return err
 		}
 		start(message.GetOperations())
@@ -128,8 +128,8 @@ func resultBytes(result *flotillav1.OperationResult) int {
 	return overheadBytes + proto.Size(result)
 }
 
-// answerQueue batches a pipeline's responses and limits its pending operations.
-type answerQueue struct {
+// responseQueue batches a pipeline's responses and limits its pending operations.
+type responseQueue struct {
 	*unread.Queue[*flotillav1.OperationResult]
 	// ofTenant is the tenant's share of the node's response buffer.
 	ofTenant *unread.Part
@@ -139,12 +139,12 @@ type answerQueue struct {
 	leaders []*flotillav1.NamespaceLeader
 }
 
-func newAnswerQueue(ofTenant *unread.Part) *answerQueue {
-	return &answerQueue{Queue: unread.NewQueue[*flotillav1.OperationResult](pipelineUnsentBytesMax, ofTenant), ofTenant: ofTenant}
+func newResponseQueue(ofTenant *unread.Part) *responseQueue {
+	return &responseQueue{Queue: unread.NewQueue[*flotillav1.OperationResult](pipelineUnsentBytesMax, ofTenant), ofTenant: ofTenant}
 }
 
 // admit waits until the pipeline can accept more operations.
-func (q *answerQueue) admit(ctx context.Context, operations, bytes int) error {
+func (q *responseQueue) admit(ctx context.Context, operations, bytes int) error {
 	err := q.Wait(ctx, func(l unread.Load) bool {
 		onWay := l.Begun + l.Unsent
 		return onWay == 0 || onWay+operations <= pipelineOperationsMax && l.BegunBytes+l.UnsentBytes+bytes <= pipelineBytesMax
@@ -155,30 +155,30 @@ func (q *answerQueue) admit(ctx context.Context, operations, bytes int) error {
 	return err
 }
 
-// room waits until another response fits. It fails if the tenant's response buffer is full.
-func (q *answerQueue) room(ctx context.Context) error {
+// awaitCapacity waits until another response fits. It fails if the tenant's response buffer is full.
+func (q *responseQueue) awaitCapacity(ctx context.Context) error {
 	if q.ofTenant.Full() {
 		return q.ofTenant.Refused()
 	}
-	if q.UnsentBytes() < pipelineAnswerBytesMax {
+	if q.UnsentBytes() < pipelineResponseBytesMax {
 		return nil
 	}
-	if err := q.Wait(ctx, func(l unread.Load) bool { return l.UnsentBytes < pipelineAnswerBytesMax }); err != nil {
+	if err := q.Wait(ctx, func(l unread.Load) bool { return l.UnsentBytes < pipelineResponseBytesMax }); err != nil {
 		return fmt.Errorf("wait for the client to read responses: %w", ctx.Err())
 	}
 	return nil
 }
 
 // add queues an operation's result. requestBytes is the size of its request.
-func (q *answerQueue) add(result *flotillav1.OperationResult, requestBytes int) (kept bool) {
+func (q *responseQueue) add(result *flotillav1.OperationResult, requestBytes int) (kept bool) {
 	return q.Add(result, resultBytes(result), 1, requestBytes)
 }
 
 // leadersMax limits the unsent leader hints. Dropped hints are repeated later.
 const leadersMax = 256
 
-// tell adds a leader hint to the next message.
-func (q *answerQueue) tell(leader *flotillav1.NamespaceLeader) {
+// addLeader adds a leader hint to the next message.
+func (q *responseQueue) addLeader(leader *flotillav1.NamespaceLeader) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.leaders) < leadersMax {
@@ -187,13 +187,13 @@ func (q *answerQueue) tell(leader *flotillav1.NamespaceLeader) {
 }
 
 // send sends responses until the queue is closed and empty, or sending fails.
-func (q *answerQueue) send(send func(*flotillav1.PipelineResponse) error) error {
+func (q *responseQueue) send(send func(*flotillav1.PipelineResponse) error) error {
 	return q.Send(pipelineMessageBytes, func(results []*flotillav1.OperationResult) error {
 		return send(&flotillav1.PipelineResponse{Results: results, Leaders: q.takeLeaders()})
 	})
 }
 
-func (q *answerQueue) takeLeaders() []*flotillav1.NamespaceLeader {
+func (q *responseQueue) takeLeaders() []*flotillav1.NamespaceLeader {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	leaders := q.leaders
@@ -205,4 +205,4 @@ func (q *answerQueue) takeLeaders() []*flotillav1.NamespaceLeader {
 var errOver = errors.New("the stream has ended")
 
 // giveUp drops unsent responses once the stream is finished.
-func (q *answerQueue) giveUp() { q.End(errOver) }
+func (q *responseQueue) giveUp() { q.End(errOver) }

@@ -17,7 +17,7 @@ import (
 
 func largeAnswer() *flotillav1.OperationResult {
 	return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Get{Get: &flotillav1.GetResponse{
-		Kv: &flotillav1.KeyValue{Value: bytes.Repeat([]byte("v"), pipelineAnswerBytesMax/2)},
+		Kv: &flotillav1.KeyValue{Value: bytes.Repeat([]byte("v"), pipelineResponseBytesMax/2)},
 	}}}
 }
 
@@ -25,18 +25,18 @@ func largeAnswer() *flotillav1.OperationResult {
 func TestReadsWaitForACallerThatTakesNoAnswers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		q := newAnswerQueue(unread.New(unread.BytesMax).Open("tenant"))
+		q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
 		require.NoError(t, q.admit(t.Context(), 3, 3))
-		require.NoError(t, q.room(t.Context()))
+		require.NoError(t, q.awaitCapacity(t.Context()))
 		q.add(largeAnswer(), 1)
 		q.add(largeAnswer(), 1)
 
 		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		require.ErrorIs(t, q.room(impatient), context.DeadlineExceeded)
+		require.ErrorIs(t, q.awaitCapacity(impatient), context.DeadlineExceeded)
 
 		found := make(chan error, 1)
-		go func() { found <- q.room(t.Context()) }()
+		go func() { found <- q.awaitCapacity(t.Context()) }()
 		synctest.Wait()
 		require.Empty(t, found, "nothing was sent yet")
 		sent := make(chan error, 1)
@@ -52,7 +52,7 @@ func TestReadsWaitForACallerThatTakesNoAnswers(t *testing.T) {
 func TestSendEndsWithTheCaller(t *testing.T) {
 	t.Parallel()
 	gone := errors.New("the caller went away")
-	q := newAnswerQueue(unread.New(unread.BytesMax).Open("tenant"))
+	q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
 	require.NoError(t, q.admit(t.Context(), 1, 1))
 	q.add(largeAnswer(), 1)
 	require.ErrorIs(t, q.send(func(*flotillav1.PipelineResponse) error { return gone }), gone)
@@ -62,11 +62,11 @@ func TestSendEndsWithTheCaller(t *testing.T) {
 // stream of a caller that does not take them ends, and the node keeps no more.
 func TestAnswersThatNobodyTakesAreBounded(t *testing.T) {
 	t.Parallel()
-	q := newAnswerQueue(unread.New(unread.BytesMax).Open("tenant"))
+	q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
 	kept := 0
 	for q.add(largeAnswer(), 1) {
 		kept++
-		require.LessOrEqual(t, int64(kept)*pipelineAnswerBytesMax/2, int64(pipelineUnsentBytesMax))
+		require.LessOrEqual(t, int64(kept)*pipelineResponseBytesMax/2, int64(pipelineUnsentBytesMax))
 	}
 	require.Positive(t, kept)
 	small := &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Put{Put: &flotillav1.PutResponse{}}}
@@ -79,26 +79,26 @@ func TestUnsentAnswersOfATenant(t *testing.T) {
 	t.Parallel()
 	all := unread.New(unread.BytesMax)
 	account, other := all.Open("tenant"), all.Open("other")
-	full, idle, others := newAnswerQueue(account), newAnswerQueue(account), newAnswerQueue(other)
+	full, idle, others := newResponseQueue(account), newResponseQueue(account), newResponseQueue(other)
 	for account.Take(1 << 20) { // of still other pipelines
 	}
-	account.GiveBack(pipelineAnswerBytesMax)
-	require.NoError(t, idle.room(t.Context()))
+	account.GiveBack(pipelineResponseBytesMax)
+	require.NoError(t, idle.awaitCapacity(t.Context()))
 	for full.add(largeAnswer(), 0) && !account.Full() {
-		require.NoError(t, idle.room(t.Context()))
+		require.NoError(t, idle.awaitCapacity(t.Context()))
 	}
 	before := account.Max()
 	require.False(t, full.add(largeAnswer(), 0), "its caller loses the stream")
 	require.Equal(t, before, account.Max(), "what was dropped does not count")
-	require.NoError(t, others.room(t.Context()), "of another tenant")
+	require.NoError(t, others.awaitCapacity(t.Context()), "of another tenant")
 	require.True(t, others.add(largeAnswer(), 0))
 
 	full.giveUp()
-	require.NoError(t, idle.room(t.Context()))
+	require.NoError(t, idle.awaitCapacity(t.Context()))
 	for account.Take(1) {
 	}
 	var quota *tenancy.QuotaError
-	require.ErrorAs(t, idle.room(t.Context()), &quota)
+	require.ErrorAs(t, idle.awaitCapacity(t.Context()), &quota)
 	require.NotZero(t, quota.RetryAfter)
 	require.Equal(t, uint64(account.Max()), quota.Value)
 }

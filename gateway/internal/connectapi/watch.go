@@ -22,7 +22,7 @@ type watchHandler struct{ *API }
 
 // Watch implements WatchService.
 func (h *watchHandler) Watch(ctx context.Context, stream *connect.BidiStream[flotillav1.WatchRequest, flotillav1.WatchResponse]) error {
-	h.tellStream(stream.ResponseHeader())
+	h.setStreamHeaders(stream.ResponseHeader())
 	return h.watchAll(ctx, stream.Receive, stream.Send)
 }
 
@@ -34,7 +34,7 @@ func (h *watchHandler) WatchMany(ctx context.Context, req *flotillav1.WatchManyR
 	if n := len(req.GetWatches()); n == 0 || n > watchesManyMax {
 		return &mvcc.InvalidError{Field: "watches", Message: fmt.Sprintf("must contain 1 to %d watches", watchesManyMax)}
 	}
-	h.tellStream(stream.ResponseHeader())
+	h.setStreamHeaders(stream.ResponseHeader())
 	left := req.GetWatches()
 	return h.watchAll(ctx, func() (*flotillav1.WatchRequest, error) {
 		if len(left) == 0 {
@@ -95,7 +95,7 @@ func receiveWatches(ctx context.Context, receive func() (*flotillav1.WatchReques
 
 // WatchOne implements WatchService.
 func (h *watchHandler) WatchOne(ctx context.Context, req *flotillav1.WatchOneRequest, stream *connect.ServerStream[flotillav1.WatchOneResponse]) error {
-	h.tellStream(stream.ResponseHeader())
+	h.setStreamHeaders(stream.ResponseHeader())
 	watches := h.newWatches(ctx)
 	defer watches.Close()
 	defer h.Watches.Add(watches.Watches)()
@@ -125,8 +125,8 @@ func (h *watchHandler) WatchOne(ctx context.Context, req *flotillav1.WatchOneReq
 // silenceHeader reports roughly how many seconds a healthy stream can stay silent.
 const silenceHeader = "Flotilla-Silence-Max"
 
-// tellStream announces the heartbeat interval, and stops nginx from buffering events.
-func (h *watchHandler) tellStream(header http.Header) {
+// setStreamHeaders announces the heartbeat interval, and stops nginx from buffering events.
+func (h *watchHandler) setStreamHeaders(header http.Header) {
 	header.Set("X-Accel-Buffering", "no")
 	header.Set(silenceHeader, strconv.FormatFloat(h.WatchSilenceMax.Seconds(), 'f', -1, 64))
 }
@@ -141,19 +141,19 @@ func (h *watchHandler) newWatches(ctx context.Context) *route.Watches {
 func (h *watchHandler) send(ctx context.Context, watches *route.Watches, send func(*flotillav1.WatchResponse) error) error {
 	stall := intercept.NewStall(ctx, h.StallMax)
 	defer stall.Close()
-	var answers []watch.Answer
+	var responses []watch.Answer
 	for {
 		var err error
-		if answers, err = watches.Next(ctx, answers[:0]); err != nil {
+		if responses, err = watches.Next(ctx, responses[:0]); err != nil {
 			return err
 		}
-		for i := range answers {
-			response := h.responseOf(ctx, &answers[i])
+		for i := range responses {
+			response := h.responseOf(ctx, &responses[i])
 			if err := stall.Send(func() error { return send(response) }); err != nil {
 				return err
 			}
 		}
-		clear(answers) // frees sent events while the stream is idle
+		clear(responses) // frees sent events while the stream is idle
 	}
 }
 

@@ -129,9 +129,9 @@ func placeOf(address string) (netip.Prefix, bool) {
 	return place, err == nil
 }
 
-// guarded looks up who a credential stands for, unless it has failed too often from
+// limitLogins looks up who a credential stands for, unless it has failed too often from
 // this address. The id is the public part of the credential, or its hash; "" if it has neither.
-func guarded[T any](g *Guard, address, id string, look func() (T, error)) (T, error) {
+func limitLogins[T any](g *Guard, address, id string, look func() (T, error)) (T, error) {
 	if err := g.admit(address, id); err != nil {
 		var none T
 		return none, err

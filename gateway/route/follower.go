@@ -10,23 +10,23 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// asideMax is how long a replica may take that follows, until another one is asked.
-const asideMax = 2 * time.Second
+// followerTimeout is how long a replica may take that follows, until another one is asked.
+const followerTimeout = 2 * time.Second
 
-// aside has queries answered by a replica that does not lead its shard, if there is one that is current: the one that
+// followerReader has queries answered by a replica that does not lead its shard, if there is one that is current: the one that
 // leads has enough to do. What reads a whole namespace asks that way.
-type aside struct{ *Router }
+type followerReader struct{ *Router }
 
 // asked is who answers a request of the platform.
 func (r *Router) asked(request proto.Message) shards.Querier {
 	if export, ok := request.(*internalv1.ExportNamespace); ok && export.GetWhole() && r.cfg.Remote != nil {
-		return aside{r}
+		return followerReader{r}
 	}
 	return r
 }
 
 // QueryBatch implements shards.Querier.
-func (a aside) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
+func (a followerReader) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
 	leader := a.target(shard)
 	for _, node := range a.cfg.Directory.Hosts(shard) {
 		if node != leader {
@@ -39,8 +39,8 @@ func (a aside) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shar
 	return a.Router.QueryBatch(ctx, shard, batch)
 }
 
-func (a aside) once(ctx context.Context, node string, shard shards.ShardID, batch *shards.QueryBatch) error {
-	ctx, cancel := context.WithTimeout(ctx, asideMax)
+func (a followerReader) once(ctx context.Context, node string, shard shards.ShardID, batch *shards.QueryBatch) error {
+	ctx, cancel := context.WithTimeout(ctx, followerTimeout)
 	defer cancel()
 	if node == a.cfg.NodeID {
 		return a.queryLocal(ctx, shard, batch)

@@ -22,16 +22,16 @@ import (
 // metricsPath is also the procedure label of its requests.
 const metricsPath = "/metrics"
 
-// figure is a metric with the same name as in etcd.
-type figure struct {
+// gauge is a metric with the same name as in etcd.
+type gauge struct {
 	name, help string
 	value      float64
 	label      string // its name and value, if it has one
 	labelled   string
 }
 
-// serveFigures serves metrics for the caller's namespace only. Node metrics are reserved for operators.
-func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request) {
+// serveMetrics serves metrics for the caller's namespace only. Node metrics are reserved for operators.
+func (s *Server) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	if credential := r.Header.Get("Authorization"); credential != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameSwagger, credential)
@@ -41,7 +41,7 @@ func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request) {
 	ofProcess := false
 	_, err := s.unary(ctx, nil, &grpc.UnaryServerInfo{FullMethod: metricsPath}, func(ctx context.Context, _ any) (any, error) {
 		ofProcess = s.cfg.Anonymous != nil && callerFrom(ctx).principal.Tenant == s.cfg.Anonymous.Tenant
-		list, err := s.figures(ctx)
+		list, err := s.gauges(ctx)
 		for _, f := range list {
 			registry.MustRegister(f.collector())
 		}
@@ -64,7 +64,7 @@ func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request) {
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
-func (f *figure) collector() prometheus.Collector {
+func (f *gauge) collector() prometheus.Collector {
 	opts := prometheus.GaugeOpts{Name: f.name, Help: f.help}
 	if f.label != "" {
 		opts.ConstLabels = prometheus.Labels{f.label: f.labelled}
@@ -72,7 +72,7 @@ func (f *figure) collector() prometheus.Collector {
 	return prometheus.NewGaugeFunc(opts, func() float64 { return f.value })
 }
 
-func (s *Server) figures(ctx context.Context) ([]figure, error) {
+func (s *Server) gauges(ctx context.Context) ([]gauge, error) {
 	c := callerFrom(ctx)
 	state, leader, err := s.exec.StateAndLeader(ctx, c.namespace, shards.Serializable)
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *Server) figures(ctx context.Context) ([]figure, error) {
 		return 0
 	}
 	member := strconv.FormatUint(s.identity.member, 16)
-	return []figure{
+	return []gauge{
 		{name: "etcd_server_has_leader", help: "Whether the namespace has a leader.", value: bit(st.GetLeader() != 0)},
 		{name: "etcd_server_is_leader", help: "Whether this member is the namespace's leader.", value: bit(st.GetLeader() == s.identity.member)},
 		{name: "etcd_server_id", help: "The ID of this member.", value: 1, label: "server_id", labelled: member},

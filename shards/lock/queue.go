@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A line is a lock as a transaction changes it: claims join and leave, and settle concludes.
-type line struct {
+// A claimQueue is a lock as a transaction changes it: claims join and leave, and settle concludes.
+type claimQueue struct {
 	tx   procedure.Tx
 	name string
 	// LockLine is empty if nobody holds the lock.
@@ -19,8 +19,8 @@ type line struct {
 	turned bool
 }
 
-func openLine(tx procedure.Tx, name string) *line {
-	return &line{tx: tx, name: name, LockLine: procedure.OrNew(readLine(tx, name))}
+func openQueue(tx procedure.Tx, name string) *claimQueue {
+	return &claimQueue{tx: tx, name: name, LockLine: procedure.OrNew(readQueue(tx, name))}
 }
 
 // presentClaim returns a claim that has to be there.
@@ -32,12 +32,12 @@ func presentClaim(tx procedure.Tx, name string, token uint64) *internalv1.LockCl
 	return c
 }
 
-func (l *line) set(token uint64, c *internalv1.LockClaim) {
+func (l *claimQueue) set(token uint64, c *internalv1.LockClaim) {
 	procedure.WriteRow(l.tx, claimKey(l.name, token), c)
 }
 
 // change changes a claim that has to be there, unless the token is 0.
-func (l *line) change(token uint64, do func(*internalv1.LockClaim)) {
+func (l *claimQueue) change(token uint64, do func(*internalv1.LockClaim)) {
 	if token != 0 {
 		c := presentClaim(l.tx, l.name, token)
 		do(c)
@@ -46,7 +46,7 @@ func (l *line) change(token uint64, do func(*internalv1.LockClaim)) {
 }
 
 // admits reports whether one more could hold the lock now.
-func (l *line) admits(shared bool) bool {
+func (l *claimQueue) admits(shared bool) bool {
 	switch {
 	case l.GetHolders() == 0:
 		return true
@@ -80,7 +80,7 @@ type place struct {
 
 // claim takes the lock, or a place in the line for it. It refuses if it gets neither.
 func (w *wish) claim(tx procedure.Tx, name string, held error) (place, error) {
-	l := openLine(tx, name)
+	l := openQueue(tx, name)
 	if l.GetHolders() == 0 {
 		l.Permits, l.Election = w.permits, w.election
 	} else if l.GetPermits() != w.permits || l.GetElection() != w.election {
@@ -108,7 +108,7 @@ func (w *wish) claim(tx procedure.Tx, name string, held error) (place, error) {
 const lapseSpare = 10 * time.Second
 
 // join puts a new claim at the end of the line.
-func (l *line) join(w *wish, waiting bool) (token uint64, err error) {
+func (l *claimQueue) join(w *wish, waiting bool) (token uint64, err error) {
 	token = l.tx.NextToken()
 	if err := l.tx.Hang(w.lease, hungName(l.name, token)); err != nil {
 		return 0, err
@@ -131,14 +131,14 @@ func (l *line) join(w *wish, waiting bool) (token uint64, err error) {
 }
 
 // lapseAfter makes a claim lapse once its caller has waited for this long from now on.
-func (l *line) lapseAfter(wait time.Duration, token uint64, c *internalv1.LockClaim) {
+func (l *claimQueue) lapseAfter(wait time.Duration, token uint64, c *internalv1.LockClaim) {
 	l.stay(token, c)
 	c.LapsesMs = l.tx.ClockMS() + uint64((wait + lapseSpare).Milliseconds())
 	l.tx.WakeAt(c.LapsesMs, hungName(l.name, token))
 }
 
 // stay has a claim lapse no more.
-func (l *line) stay(token uint64, c *internalv1.LockClaim) {
+func (l *claimQueue) stay(token uint64, c *internalv1.LockClaim) {
 	if c.GetLapsesMs() != 0 {
 		l.tx.LetSleep(c.GetLapsesMs(), hungName(l.name, token))
 		c.LapsesMs = 0
@@ -146,7 +146,7 @@ func (l *line) stay(token uint64, c *internalv1.LockClaim) {
 }
 
 // leave takes a claim out of the line.
-func (l *line) leave(token uint64, c *internalv1.LockClaim) {
+func (l *claimQueue) leave(token uint64, c *internalv1.LockClaim) {
 	l.stay(token, c)
 	l.change(c.GetBefore(), func(before *internalv1.LockClaim) { before.Behind = c.GetBehind() })
 	l.change(c.GetBehind(), func(behind *internalv1.LockClaim) { behind.Before = c.GetBefore() })
@@ -170,7 +170,7 @@ func (l *line) leave(token uint64, c *internalv1.LockClaim) {
 }
 
 // settle serves those who wait as far as the lock can be had (L2), and stores the line.
-func (l *line) settle() {
+func (l *claimQueue) settle() {
 	for l.GetNext() != 0 {
 		token := l.GetNext()
 		c := presentClaim(l.tx, l.name, token)
@@ -188,12 +188,12 @@ func (l *line) settle() {
 	}
 	if l.turned && l.GetElection() {
 		l.Version = l.tx.NextToken()
-		l.tx.Signal(lineKey(l.name)) // all who observe it
+		l.tx.Signal(queueKey(l.name)) // all who observe it
 	}
 	if l.GetFirst() == 0 {
-		l.tx.DeleteRow(lineKey(l.name))
+		l.tx.DeleteRow(queueKey(l.name))
 	} else {
-		procedure.WriteRow(l.tx, lineKey(l.name), l.LockLine)
+		procedure.WriteRow(l.tx, queueKey(l.name), l.LockLine)
 	}
 }
 
@@ -209,7 +209,7 @@ func waitOn(tx procedure.Tx, name string, token uint64, wait time.Duration, late
 	case c.GetHolds():
 		return nil
 	}
-	l := &line{tx: tx, name: name}
+	l := &claimQueue{tx: tx, name: name}
 	l.lapseAfter(wait, token, c)
 	l.set(token, c)
 	return nil
@@ -222,7 +222,7 @@ func release(tx procedure.Tx, name string, token uint64, election bool) error {
 	if c == nil {
 		return ErrNoClaim
 	}
-	l := openLine(tx, name)
+	l := openQueue(tx, name)
 	switch {
 	case l.GetElection() && !election:
 		return ErrOfLeader
@@ -238,7 +238,7 @@ func release(tx procedure.Tx, name string, token uint64, election bool) error {
 func leaseEnded(tx procedure.Tx, hung []byte) {
 	name, token, _ := procedure.SplitNumbered(hung)
 	c := presentClaim(tx, name, token)
-	openLine(tx, name).remove(token, c)
+	openQueue(tx, name).remove(token, c)
 }
 
 // lapse takes a claim away whose caller has waited for long enough, in place of the request that
@@ -251,11 +251,11 @@ func lapse(tx procedure.Tx, hung []byte) {
 	}
 	tx.SetApplied(leaveID(token))
 	tx.Unhang(c.GetLease(), hung)
-	openLine(tx, name).remove(token, c)
+	openQueue(tx, name).remove(token, c)
 }
 
 // remove takes a claim out of the line, and serves the others.
-func (l *line) remove(token uint64, c *internalv1.LockClaim) {
+func (l *claimQueue) remove(token uint64, c *internalv1.LockClaim) {
 	l.leave(token, c)
 	l.settle()
 }

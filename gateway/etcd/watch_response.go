@@ -31,7 +31,7 @@ func (w *watchStream) send(ctx context.Context) (err error) {
 			return err
 		}
 		for i := range answers {
-			if err := w.sendAnswer(ctx, &answers[i]); err != nil {
+			if err := w.sendResponse(ctx, &answers[i]); err != nil {
 				return err
 			}
 		}
@@ -40,9 +40,9 @@ func (w *watchStream) send(ctx context.Context) (err error) {
 	}
 }
 
-// sendAnswer sends one response. An error closes the stream, which is also how a watch moves to another node:
+// sendResponse sends one response. An error closes the stream, which is also how a watch moves to another node:
 // etcd clients treat a canceled watch as final, but resume their watches after a stream error.
-func (w *watchStream) sendAnswer(ctx context.Context, a *watch.Answer) error {
+func (w *watchStream) sendResponse(ctx context.Context, a *watch.Answer) error {
 	switch {
 	case len(a.Events) > 0:
 		return w.sends.send(w.grpc, w.encode(a))

@@ -16,7 +16,7 @@ type PairKeys interface {
 // only if the key exists, and returns its error, which counts as a failed login if it wraps tenancy.ErrUnauthenticated.
 func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, address string, verify func(secret string) error) (*tenancy.Principal, error) {
 	id, ok := auth.ParseAccessKeyID(accessKeyID)
-	return guarded(a.guard, address, id, func() (*tenancy.Principal, error) {
+	return limitLogins(a.limiter, address, id, func() (*tenancy.Principal, error) {
 		if !ok {
 			return nil, tenancy.ErrUnauthenticated
 		}

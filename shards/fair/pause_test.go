@@ -38,12 +38,12 @@ func TestAsideProperties(t *testing.T) {
 		tenants := []string{"a", "b", "c", "d"}
 		q := New[string, item](Config{Quantum: rapid.IntRange(1, 200).Draw(t, "quantum")}, platform)
 		waiting, barred := map[string][]int{}, map[string]bool{}
-		aside := []string{}
+		paused := []string{}
 		seq := 0
 		resumed := func(tenant string) {
-			for i, other := range aside {
+			for i, other := range paused {
 				if other == tenant {
-					aside = append(aside[:i:i], aside[i+1:]...)
+					paused = append(paused[:i:i], paused[i+1:]...)
 					return
 				}
 			}
@@ -62,8 +62,8 @@ func TestAsideProperties(t *testing.T) {
 			"take": func(t *rapid.T) {
 				for _, it := range q.TakeIf(nil, rapid.IntRange(1, 40).Draw(t, "items"), 1<<20, func(it item) bool {
 					if barred[it.tenant] {
-						require.NotContains(t, aside, it.tenant)
-						aside = append(aside, it.tenant)
+						require.NotContains(t, paused, it.tenant)
+						paused = append(paused, it.tenant)
 					}
 					return !barred[it.tenant]
 				}) {
@@ -77,17 +77,17 @@ func TestAsideProperties(t *testing.T) {
 				resumed(tenant)
 			},
 			"resume the first": func(t *rapid.T) {
-				require.Equal(t, len(aside) > 0, q.ResumeFirst())
-				if len(aside) > 0 {
-					resumed(aside[0])
+				require.Equal(t, len(paused) > 0, q.ResumeFirst())
+				if len(paused) > 0 {
+					resumed(paused[0])
 				}
 			},
 			"": func(t *rapid.T) {
 				ready := 0
 				for tenant, items := range waiting {
-					line := q.lines[tenant]
-					require.Equal(t, len(items) > 0, line != nil, "F1")
-					if line != nil && !line.aside {
+					tenantQueue := q.queues[tenant]
+					require.Equal(t, len(items) > 0, tenantQueue != nil, "F1")
+					if tenantQueue != nil && !tenantQueue.paused {
 						ready++
 					}
 				}

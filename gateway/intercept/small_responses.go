@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// smallAnswersMax bounds what small answers take that nobody takes, of all tenants, in bytes. A tenant has a quarter of it at most.
-	smallAnswersMax = 256 << 20
-	// untakenBytes is about what one of them takes: the goroutine that sends it, and what HTTP/2 keeps of its stream.
-	untakenBytes = 32 << 10
+	// smallResponsesMax bounds what small answers take that nobody takes, of all tenants, in bytes. A tenant has a quarter of it at most.
+	smallResponsesMax = 256 << 20
+	// unreadBytes is about what one of them takes: the goroutine that sends it, and what HTTP/2 keeps of its stream.
+	unreadBytes = 32 << 10
 	// sampledOf is how many there are for each one that is counted. That one counts for all of them.
 	sampledOf = 16
 	// closeFor is for how long all are counted once a tenant has no room left.
@@ -24,11 +24,11 @@ const (
 	takenAtOnce = 100 * time.Millisecond
 )
 
-// smallAnswers bounds the small answers that callers do not take. On a connection of HTTP/2 there can be as many as it has streams, and
+// smallResponses bounds the small answers that callers do not take. On a connection of HTTP/2 there can be as many as it has streams, and
 // that no caller takes one shows only after its handler has returned. To look at each would take as long as some calls do, so some are looked
 // at, by chance. All get through whose callers take them, also if their tenant has no room left.
-type smallAnswers struct {
-	room *unread.Answers
+type smallResponses struct {
+	budget *unread.Answers
 	// closely is until when all are counted, in nanoseconds since 1970; 0 if they are not.
 	closely atomic.Int64
 }
@@ -67,8 +67,8 @@ func (w *response) beginSmall() {
 		}
 		weight = sampledOf
 	}
-	w.counted = w.small.room.Hold(w.tenant)
-	if w.counted.Resize(weight*untakenBytes) != nil {
+	w.counted = w.small.budget.Hold(w.tenant)
+	if w.counted.Resize(weight*unreadBytes) != nil {
 		now := time.Now()
 		w.small.closely.Store(now.Add(closeFor).UnixNano())
 		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(now.Add(takenAtOnce)) // what cannot have one has none

@@ -16,24 +16,24 @@ const waitingAnswersMax = 16
 func (s *Stream) Room(ctx context.Context) error {
 	for {
 		s.mu.Lock()
-		room := len(s.answers) < waitingAnswersMax || s.ended != nil
+		capacity := len(s.answers) < waitingAnswersMax || s.ended != nil
 		s.mu.Unlock()
-		if room {
+		if capacity {
 			return nil
 		}
 		select {
-		case <-s.room:
+		case <-s.capacity:
 		case <-ctx.Done():
 			return fmt.Errorf("wait for responses to be read: %w", context.Cause(ctx))
 		}
 	}
 }
 
-// makeRoom tells Room that answers were taken, or that no more are given. It
+// signalCapacity tells Room that answers were taken, or that no more are given. It
 // needs mu.
-func (s *Stream) makeRoom() {
+func (s *Stream) signalCapacity() {
 	select {
-	case s.room <- struct{}{}:
+	case s.capacity <- struct{}{}:
 	default: // it has a token already
 	}
 }

@@ -44,9 +44,9 @@ type forgottenAnswers struct{ entry, upTo uint64 }
 // noAnswer is the number of no answer.
 const noAnswer = 0
 
-// keeper is a namespace that keeps answers, oldest first. One without any is gone
+// responseList is a namespace that keeps answers, oldest first. One without any is gone
 // for good: if its namespace keeps answers again, there is another.
-type keeper struct {
+type responseList struct {
 	// ns is shardRows for the answers that were kept below levelFairAnswers.
 	ns             tenancy.NamespaceID
 	count          int
@@ -57,19 +57,19 @@ type keeper struct {
 	place     int // in the queue
 }
 
-// keepers is the kept answers of each namespace, and who keeps the most.
-type keepers struct {
-	byNamespace map[tenancy.NamespaceID]*keeper
-	queue       keeperQueue
+// responseLists is the kept answers of each namespace, and who keeps the most.
+type responseLists struct {
+	byNamespace map[tenancy.NamespaceID]*responseList
+	queue       responseListHeap
 	at          map[requestDigest]uint32 // the answer's number; noAnswer in the present entry
 	answers     keptAnswers
 	free        uint32 // a chain of answers that are forgotten
 	count       int
 }
 
-func newKeepers() keepers {
-	return keepers{
-		byNamespace: make(map[tenancy.NamespaceID]*keeper),
+func newKeepers() responseLists {
+	return responseLists{
+		byNamespace: make(map[tenancy.NamespaceID]*responseList),
 		at:          make(map[requestDigest]uint32),
 		answers:     keptAnswers{count: 1}, // noAnswer is a number, too
 	}
@@ -77,10 +77,10 @@ func newKeepers() keepers {
 
 // of returns the keeper of a namespace, a new one if need be. It must add answers
 // and then be moved.
-func (k *keepers) of(ns tenancy.NamespaceID) *keeper {
+func (k *responseLists) of(ns tenancy.NamespaceID) *responseList {
 	one := k.byNamespace[ns]
 	if one == nil {
-		one = &keeper{ns: ns}
+		one = &responseList{ns: ns}
 		k.byNamespace[ns] = one
 		heap.Push(&k.queue, one)
 	}
@@ -88,7 +88,7 @@ func (k *keepers) of(ns tenancy.NamespaceID) *keeper {
 }
 
 // moved restores the queue's order after a keeper's count changed.
-func (k *keepers) moved(one *keeper) {
+func (k *responseLists) moved(one *responseList) {
 	if one.count > 0 {
 		heap.Fix(&k.queue, one.place)
 		return
@@ -98,9 +98,9 @@ func (k *keepers) moved(one *keeper) {
 }
 
 // most is the keeper of the most answers.
-func (k *keepers) most() *keeper { return k.queue[0] }
+func (k *responseLists) most() *responseList { return k.queue[0] }
 
-func (k *keepers) add(one *keeper, answer keptAnswer) {
+func (k *responseLists) add(one *responseList, answer keptAnswer) {
 	number := k.free
 	if number == noAnswer {
 		number = k.answers.grow()
@@ -121,13 +121,13 @@ func (k *keepers) add(one *keeper, answer keptAnswer) {
 
 // has says whether a keeper of answers in an entry still has those. What it has
 // forgotten is older than what it keeps.
-func (k *keepers) has(one *keeper, entry uint64) bool {
+func (k *responseLists) has(one *responseList, entry uint64) bool {
 	return one.count > 0 && k.answers.at(one.oldest).entry <= entry
 }
 
 // forget forgets the oldest answers of a keeper, as many at most and of one entry, and
 // returns what is forgotten then, and the bytes of the answers.
-func (k *keepers) forget(one *keeper, most int) (f forgottenAnswers, bytes int) {
+func (k *responseLists) forget(one *responseList, most int) (f forgottenAnswers, bytes int) {
 	f = forgottenAnswers{entry: k.answers.at(one.oldest).entry, upTo: one.forgotten}
 	for ; most > 0 && one.count > 0 && k.answers.at(one.oldest).entry == f.entry; most-- {
 		number := one.oldest
@@ -151,7 +151,7 @@ func (k *keepers) forget(one *keeper, most int) (f forgottenAnswers, bytes int) 
 
 // firstOf is the place of the first answer that a namespace keeps among its own in an
 // entry, if it keeps any of those.
-func (k *keepers) firstOf(ns tenancy.NamespaceID, entry uint64) (first uint64, ok bool) {
+func (k *responseLists) firstOf(ns tenancy.NamespaceID, entry uint64) (first uint64, ok bool) {
 	one := k.byNamespace[ns]
 	if one == nil || !k.has(one, entry) {
 		return 0, false
@@ -163,7 +163,7 @@ func (k *keepers) firstOf(ns tenancy.NamespaceID, entry uint64) (first uint64, o
 }
 
 // ahead is how many answers who keeps the most has more than the next, at least 1.
-func (k *keepers) ahead() int {
+func (k *responseLists) ahead() int {
 	next := 0
 	for _, one := range k.queue[1:min(3, len(k.queue))] {
 		next = max(next, one.count)
@@ -171,34 +171,34 @@ func (k *keepers) ahead() int {
 	return max(k.queue[0].count-next, 1)
 }
 
-// keeperQueue implements heap.Interface. Who keeps the most comes first; of those
+// responseListHeap implements heap.Interface. Who keeps the most comes first; of those
 // that keep as many, the one with the smallest id, so that all replicas agree.
-type keeperQueue []*keeper
+type responseListHeap []*responseList
 
-func (q keeperQueue) Len() int { return len(q) }
+func (q responseListHeap) Len() int { return len(q) }
 
-func (q keeperQueue) Less(i, j int) bool {
+func (q responseListHeap) Less(i, j int) bool {
 	if q[i].count != q[j].count {
 		return q[i].count > q[j].count
 	}
 	return q[i].ns < q[j].ns
 }
 
-func (q keeperQueue) Swap(i, j int) {
+func (q responseListHeap) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
 	q[i].place, q[j].place = i, j
 }
 
 // Push implements heap.Interface.
-func (q *keeperQueue) Push(one any) {
-	if one, ok := one.(*keeper); ok {
+func (q *responseListHeap) Push(one any) {
+	if one, ok := one.(*responseList); ok {
 		one.place = len(*q)
 		*q = append(*q, one)
 	}
 }
 
 // Pop implements heap.Interface.
-func (q *keeperQueue) Pop() any {
+func (q *responseListHeap) Pop() any {
 	last := len(*q) - 1
 	one := (*q)[last]
 	(*q)[last] = nil

@@ -6,11 +6,11 @@ package fair
 //	F3: a tenant that holds something gets more only if it then holds no more than
 //	    tenantMax, and no more than its Share of what is left free then. One that
 //	    holds nothing gets what is no more than half of what is free.
-func Fits(held, more, used, tenantMax, room int) bool {
+func Fits(held, more, used, tenantMax, capacity int) bool {
 	if held == 0 {
-		return 2*more <= room-used+1
+		return 2*more <= capacity-used+1
 	}
-	return held+more <= min(tenantMax, Share(room-used-more, room))
+	return held+more <= min(tenantMax, Share(capacity-used-more, capacity))
 }
 
 // A Room is something bounded of which tenants K hold parts, each for a while. Its

@@ -20,7 +20,7 @@ func TestGuard(t *testing.T) {
 	g := NewGuard(func() time.Time { return now }, prometheus.NewRegistry())
 	looks := 0
 	try := func(address, id string, err error) error {
-		_, err = guarded(g, address, id, func() (int, error) { looks++; return 0, err })
+		_, err = limitLogins(g, address, id, func() (int, error) { looks++; return 0, err })
 		return err
 	}
 	wrong := fmt.Errorf("%w: revoked", tenancy.ErrUnauthenticated)
@@ -69,8 +69,8 @@ func TestGuard(t *testing.T) {
 func TestGuardKnowsTokensApart(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
-	guard := NewGuard(func() time.Time { return now }, prometheus.NewRegistry())
-	a := NewAuthenticator(AuthConfig{Guard: guard, Now: func() time.Time { return now }, ClusterID: "cluster"})
+	limiter := NewGuard(func() time.Time { return now }, prometheus.NewRegistry())
+	a := NewAuthenticator(AuthConfig{Guard: limiter, Now: func() time.Time { return now }, ClusterID: "cluster"})
 	login := func(token string) error {
 		_, err := a.Credential(t.Context(), token, "192.0.2.1:4000")
 		return err
