@@ -199,14 +199,11 @@ func (s *leaseServer) keepAlive(ctx context.Context, request *flotillav1.KeepAli
 		if !ok || refused.RetryAfter == 0 || time.Now().Add(refused.RetryAfter).After(until) {
 			return response, err
 		}
-		timer := time.NewTimer(refused.RetryAfter)
 		select {
-		case <-timer.C:
+		case <-time.After(refused.RetryAfter):
 		case <-s.stopping:
-			timer.Stop()
 			return nil, shards.ErrStopping
 		case <-ctx.Done():
-			timer.Stop()
 			return nil, ctx.Err()
 		}
 	}

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -74,10 +75,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 	if err != nil {
 		return admitted{}, err
 	}
-	namespace := req.GetNamespace()
-	if namespace == "" {
-		namespace = tenancy.DefaultNamespace
-	}
+	namespace := cmp.Or(req.GetNamespace(), tenancy.DefaultNamespace)
 	if err := tenancy.ValidateName("namespace", namespace); err != nil {
 		return admitted{}, err
 	}
@@ -133,10 +131,9 @@ func (e *Executor) logAsked(ctx context.Context, namespace string) {
 // compare makes the shard detect a different request with the same ID. The caller's fields must not change
 // afterward.
 func (a *admitted) compare() {
-	if a.command == nil {
-		return
+	if a.command != nil {
+		a.command.Compared = a.requestID() != ""
 	}
-	a.command.Compared = a.requestID() != ""
 }
 
 // requestID returns the request ID, or "" if there is none.

@@ -220,7 +220,7 @@ func (e *Executor) waitInQueue(ctx context.Context, a *admitted, response proto.
 		}
 		err = late
 	}
-	if named, ok := a.request.(interface{ GetRequestId() string }); ok && named.GetRequestId() != "" && ctx.Err() != nil && !a.lostAccess(ctx) {
+	if a.requestID() != "" && ctx.Err() != nil && !a.lostAccess(ctx) {
 		return nil, err
 	}
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"iter"
 
@@ -45,10 +46,7 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 		return err
 	}
 	w.CountFor(operation)
-	namespace := req.GetNamespace()
-	if namespace == "" {
-		namespace = tenancy.DefaultNamespace
-	}
+	namespace := cmp.Or(req.GetNamespace(), tenancy.DefaultNamespace)
 	if err := tenancy.ValidateName("namespace", namespace); err != nil {
 		return err
 	}

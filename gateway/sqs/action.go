@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -106,10 +107,7 @@ func namespaceOf(p *tenancy.Principal) string {
 		}
 		only = permission.Namespace
 	}
-	if only == "" {
-		return tenancy.DefaultNamespace
-	}
-	return only
+	return cmp.Or(only, tenancy.DefaultNamespace)
 }
 
 // unrestricted returns a context with full access to the tenant. Use it only to read or update queue metadata
