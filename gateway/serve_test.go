@@ -69,7 +69,7 @@ func serve(t *testing.T, cfg gateway.Config) *served {
 		Local: s.host, Slow: shards.NewSlowLog(slowFrom, s.slow.Logger(), s.metrics), Metrics: route.NewMetrics(s.metrics),
 	}), s.catalog, s.meter),
 		s.catalog, intercept.NewAuthenticator(intercept.AuthConfig{
-			Records: s.catalog, Guard: intercept.NewGuard(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
+			Records: s.catalog, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
 		}), intercept.NewMetrics(s.metrics), log)
 	var serving sync.WaitGroup
 	serving.Go(func() {

@@ -52,7 +52,7 @@ type Config struct {
 	// Policy is the placement policy that PlanPlacement uses.
 	Policy plan.Policy
 	// Guard rate-limits failed logins.
-	Guard   *intercept.Guard
+	Guard   *intercept.LoginLimiter
 	Metrics *intercept.Metrics
 	Now     func() time.Time
 	Log     *slog.Logger

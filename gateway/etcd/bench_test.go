@@ -111,7 +111,7 @@ func BenchmarkPut(b *testing.B) {
 		port := etcd.New(etcd.Config{TempDir: b.TempDir(), Tracing: tracing},
 			route.NewExecutor(route.NewRouter(route.RouterConfig{Local: engine, Tracing: tracing}), engine, nil), engine,
 			intercept.NewAuthenticator(intercept.AuthConfig{
-				Records: engine, Guard: intercept.NewGuard(time.Now, prometheus.NewRegistry()), Now: time.Now,
+				Records: engine, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now,
 			}),
 			prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		b.Cleanup(func() { port.Stop(context.WithoutCancel(b.Context())) })

@@ -69,7 +69,7 @@ func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	listener, err := fakeclock.Listen(s.t.Context())
 	require.NoError(s.t, err)
 	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter), node{s.host}, intercept.NewAuthenticator(intercept.AuthConfig{
-		Records: s.catalog, Guard: intercept.NewGuard(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
+		Records: s.catalog, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
 	}), s.metrics, log)
 	var serving sync.WaitGroup
 	serving.Go(func() {

@@ -37,7 +37,7 @@ type AuthConfig struct {
 	// Uses records when API keys are used. It may be nil.
 	Uses *KeyUses
 	// Guard rate-limits failed logins.
-	Guard *Guard
+	Guard *LoginLimiter
 	// Now is the clock.
 	Now func() time.Time
 }
@@ -46,7 +46,7 @@ type AuthConfig struct {
 type Authenticator struct {
 	records   Records
 	uses      *KeyUses
-	limiter   *Guard
+	limiter   *LoginLimiter
 	now       func() time.Time
 	tokens    *tokens
 	passwords *passwords

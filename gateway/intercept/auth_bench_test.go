@@ -48,7 +48,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	})
 	require.NoError(b, err)
 	authenticator := NewAuthenticator(AuthConfig{
-		Records: c, ClusterID: catalogtest.ClusterID, Guard: NewGuard(time.Now, prometheus.NewRegistry()), Now: time.Now,
+		Records: c, ClusterID: catalogtest.ClusterID, Guard: NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now,
 		Uses: NewKeyUses(c, time.Now, nil),
 	})
 	for name, credential := range map[string]string{"key": text, "token": token} {

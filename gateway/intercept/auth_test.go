@@ -95,7 +95,7 @@ func newFixture(t *testing.T) *fixture {
 	}
 	now := func() time.Time { return f.now }
 	f.Authenticator = NewAuthenticator(AuthConfig{
-		Records: f.records, ClusterID: fixtureCluster, Guard: NewGuard(now, prometheus.NewRegistry()), Now: now,
+		Records: f.records, ClusterID: fixtureCluster, Guard: NewLoginLimiter(now, prometheus.NewRegistry()), Now: now,
 	})
 	return f
 }

@@ -32,11 +32,11 @@ var (
 // failuresKept bounds the places and credentials that are remembered, the last ones.
 const failuresKept = 65_536
 
-// A Guard slows those down who try credentials, and counts what failed. A place is
+// A LoginLimiter rate-limits and counts failed logins by credential and place. A place is
 // an IPv4 address, or the 64 bits of an IPv6 address that a provider gives to one
 // customer. What has failed too often is refused before the credential is looked at,
 // so a right one tells nothing either. Safe for concurrent use.
-type Guard struct {
+type LoginLimiter struct {
 	now    func() time.Time
 	failed *prometheus.CounterVec
 
@@ -51,10 +51,10 @@ type suspect struct {
 	id    string
 }
 
-// NewGuard makes a guard and registers its metrics.
-func NewGuard(now func() time.Time, reg prometheus.Registerer) *Guard {
+// NewLoginLimiter returns a LoginLimiter and registers its metrics.
+func NewLoginLimiter(now func() time.Time, reg prometheus.Registerer) *LoginLimiter {
 	until, _ := simplelru.NewLRU[suspect, time.Time](failuresKept, nil) // it fails for a size of 0 alone
-	g := &Guard{now: now, until: until, failed: prometheus.NewCounterVec(prometheus.CounterOpts{
+	g := &LoginLimiter{now: now, until: until, failed: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "flotilla_gateway_failed_logins_total",
 		Help: "Failed logins, by outcome: wrong (malformed, unknown, expired or revoked credential) or refused (too many earlier failures).",
 	}, []string{"outcome"})}
@@ -63,7 +63,7 @@ func NewGuard(now func() time.Time, reg prometheus.Registerer) *Guard {
 }
 
 // admit refuses, with a *tenancy.QuotaError, what has failed too often.
-func (g *Guard) admit(address, id string) error {
+func (g *LoginLimiter) admit(address, id string) error {
 	place, ok := placeOf(address)
 	if !ok {
 		return nil
@@ -88,7 +88,7 @@ func (g *Guard) admit(address, id string) error {
 }
 
 // note notes that a credential was wrong.
-func (g *Guard) note(address, id string) {
+func (g *LoginLimiter) note(address, id string) {
 	g.failed.WithLabelValues("wrong").Inc()
 	place, ok := placeOf(address)
 	if !ok {
@@ -104,7 +104,7 @@ func (g *Guard) note(address, id string) {
 }
 
 // move needs mu.
-func (g *Guard) move(who suspect, now time.Time, p pace) {
+func (g *LoginLimiter) move(who suspect, now time.Time, p pace) {
 	until, _ := g.until.Get(who)
 	if until.Before(now) {
 		until = now
@@ -131,7 +131,7 @@ func placeOf(address string) (netip.Prefix, bool) {
 
 // limitLogins looks up who a credential stands for, unless it has failed too often from
 // this address. The id is the public part of the credential, or its hash; "" if it has neither.
-func limitLogins[T any](g *Guard, address, id string, look func() (T, error)) (T, error) {
+func limitLogins[T any](g *LoginLimiter, address, id string, look func() (T, error)) (T, error) {
 	if err := g.admit(address, id); err != nil {
 		var none T
 		return none, err

@@ -17,7 +17,7 @@ import (
 func TestGuard(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
-	g := NewGuard(func() time.Time { return now }, prometheus.NewRegistry())
+	g := NewLoginLimiter(func() time.Time { return now }, prometheus.NewRegistry())
 	looks := 0
 	try := func(address, id string, err error) error {
 		_, err = limitLogins(g, address, id, func() (int, error) { looks++; return 0, err })
@@ -69,7 +69,7 @@ func TestGuard(t *testing.T) {
 func TestGuardKnowsTokensApart(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
-	limiter := NewGuard(func() time.Time { return now }, prometheus.NewRegistry())
+	limiter := NewLoginLimiter(func() time.Time { return now }, prometheus.NewRegistry())
 	a := NewAuthenticator(AuthConfig{Guard: limiter, Now: func() time.Time { return now }, ClusterID: "cluster"})
 	login := func(token string) error {
 		_, err := a.Credential(t.Context(), token, "192.0.2.1:4000")

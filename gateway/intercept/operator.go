@@ -33,7 +33,7 @@ type OperatorConfig struct {
 	// Role returns the minimum role for a procedure, or 0 if the procedure is unknown.
 	Role func(procedure string) catalog.Role
 	// Guard rate-limits failed logins.
-	Guard   *Guard
+	Guard   *LoginLimiter
 	Metrics *Metrics
 	Log     *slog.Logger
 	Now     func() time.Time

@@ -21,7 +21,7 @@ import (
 func TestOnlyRightPasswordsAreFast(t *testing.T) {
 	t.Parallel()
 	const address = "192.0.2.1:4000"
-	limiter := NewGuard(func() time.Time { return time.Unix(1000, 0) }, prometheus.NewRegistry())
+	limiter := NewLoginLimiter(func() time.Time { return time.Unix(1000, 0) }, prometheus.NewRegistry())
 	a := NewAuthenticator(AuthConfig{Guard: limiter})
 	secret, err := auth.DeriveSecret("right", []byte("salt"))
 	require.NoError(t, err)

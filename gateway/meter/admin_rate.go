@@ -32,9 +32,8 @@ func newAdminLimiter() *adminLimiter {
 	return &adminLimiter{tenant: kept}
 }
 
-// Act lets in what an administrator of the tenant does and the audit log tells of, or refuses it with a
-// *tenancy.QuotaError.
-func (m *Meter) Act(tenant tenancy.TenantRef) error {
+// AdmitAdmin admits an administrative action of the tenant, or rejects it with a *tenancy.QuotaError.
+func (m *Meter) AdmitAdmin(tenant tenancy.TenantRef) error {
 	if m == nil {
 		return nil
 	}

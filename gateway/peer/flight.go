@@ -18,13 +18,13 @@ import (
 //
 // It is guarded by the link's mu.
 type flight struct {
-	operations, bytes *fair.Room[tenancy.TenantID]
+	operations, bytes *fair.Budget[tenancy.TenantID]
 }
 
 func newFlight(cfg *PoolConfig) *flight {
 	return &flight{
-		operations: fair.NewRoom(cfg.InFlightMax, tenancy.SystemTenant),
-		bytes:      fair.NewRoom(cfg.InFlightBytesMax, tenancy.SystemTenant),
+		operations: fair.NewBudget(cfg.InFlightMax, tenancy.SystemTenant),
+		bytes:      fair.NewBudget(cfg.InFlightBytesMax, tenancy.SystemTenant),
 	}
 }
 

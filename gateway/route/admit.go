@@ -149,13 +149,13 @@ func (a *admitted) attachLimits(level uint32) {
 	if a.command == nil {
 		return
 	}
-	if a.op.Tells&procedure.MaxStored != 0 && level >= machine.LevelQuotas {
+	if a.op.Limits&procedure.MaxStored != 0 && level >= machine.LevelQuotas {
 		a.command.KeysMax, a.command.StoredBytesMax = uint64(a.limits.KeysMax), uint64(a.limits.StoredBytesMax)
 	}
-	if a.op.Tells&procedure.MaxMessages != 0 && level >= machine.LevelQueues {
+	if a.op.Limits&procedure.MaxMessages != 0 && level >= machine.LevelQueues {
 		a.command.MessagesMax = uint64(a.limits.MessagesMax)
 	}
-	if a.op.Tells&procedure.History != 0 && level >= machine.LevelHistorySeconds && a.limits.HistorySeconds > tenancy.HistorySecondsMin {
+	if a.op.Limits&procedure.History != 0 && level >= machine.LevelHistorySeconds && a.limits.HistorySeconds > tenancy.HistorySecondsMin {
 		a.command.HistorySeconds = uint64(a.limits.HistorySeconds)
 	}
 }

@@ -91,7 +91,7 @@ func (a *admitted) remember(request proto.Message) error {
 func (e *Executor) preflight(ctx context.Context, a *admitted) error {
 	checked, err := false, error(nil)
 	for op, part := range machine.Parts(a.op, a.request) {
-		if op.Judge == nil {
+		if op.Preflight == nil {
 			continue
 		}
 		if checked, err = true, e.preflightOne(ctx, a, op, part); err != nil {
@@ -122,7 +122,7 @@ func (j preflightError) Unwrap() error { return j.error }
 // needsPreflight reports whether a request has a preflight step, which may be slow.
 func needsPreflight(op *procedure.Op, req proto.Message) bool {
 	for op := range machine.Parts(op, req) {
-		if op != nil && op.Judge != nil {
+		if op != nil && op.Preflight != nil {
 			return true
 		}
 	}
@@ -140,7 +140,7 @@ func (e *Executor) preflightOne(ctx context.Context, a *admitted, op *procedure.
 			return err
 		}
 	}
-	if err := procedure.AllowEach(a.principal, a.namespace, op.Shows(req, response)); err != nil {
+	if err := procedure.AllowEach(a.principal, a.namespace, op.Reveals(req, response)); err != nil {
 		return err
 	}
 	if err := e.preflightSlots.Take(ctx, a.tenant, a.route.Shard); err != nil {
@@ -150,7 +150,7 @@ func (e *Executor) preflightOne(ctx context.Context, a *admitted, op *procedure.
 	if err := ctx.Err(); err != nil { // the client disconnected
 		return fmt.Errorf("judge a request: %w", err)
 	}
-	if err := op.Judge(req, response); err != nil {
+	if err := op.Preflight(req, response); err != nil {
 		if quotes, ok := errors.AsType[*procedure.QuoteError](err); ok {
 			if err = quotes.Plain; procedure.AllowEach(a.principal, a.namespace, quotes.Access) == nil {
 				err = quotes.Quoting

@@ -104,7 +104,7 @@ func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admi
 	a, err := e.admit(ctx, machine.OpOf(req), req, requests, (*meter.Meter).Admit)
 	a.timing.came = came
 	if err == nil && a.op.Audit != nil {
-		err = e.meter.Act(a.principal.Ref())
+		err = e.meter.AdmitAdmin(a.principal.Ref())
 	}
 	if err != nil {
 		e.logIfSlow(ctx, req, &a, nil, err, shards.Now())

@@ -70,13 +70,13 @@ type middleware struct {
 	proxies       intercept.Proxies
 	authenticator *intercept.Authenticator
 	keyUses       *intercept.KeyUses
-	loginLimiter  *intercept.Guard
+	loginLimiter  *intercept.LoginLimiter
 	requests      *intercept.Metrics
 	unread        *unread.Answers
 }
 
 func (m *middleware) start(context.Context) (func() error, error) {
-	m.loginLimiter, m.requests = intercept.NewGuard(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
+	m.loginLimiter, m.requests = intercept.NewLoginLimiter(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
 	m.unread = unread.New(unread.BytesMax)
 	m.keyUses = intercept.NewKeyUses(m.routing.catalog, m.cfg.System.Now, m.log)
 	m.authenticator = intercept.NewAuthenticator(intercept.AuthConfig{

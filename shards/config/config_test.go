@@ -33,14 +33,14 @@ func do(t proceduretest.T, n *proceduretest.Namespace, req proto.Message) (proto
 	if err := op.Check(req); err != nil {
 		return nil, err
 	}
-	if op.Judge != nil {
+	if op.Preflight != nil {
 		var answer proto.Message
 		if question := op.Ask(req); question != nil {
 			var err error
 			answer, err = n.Do(t, question)
 			require.NoError(t, err)
 		}
-		err := op.Judge(req, answer)
+		err := op.Preflight(req, answer)
 		if quotes, ok := errors.AsType[*procedure.QuoteError](err); ok {
 			err = quotes.Quoting
 		}

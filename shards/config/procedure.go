@@ -29,9 +29,9 @@ const (
 // Procedure is configuration documents as the state machine runs them.
 func Procedure() *procedure.Procedure {
 	publishing := declare(1, publishes, checkPublish)
-	publishing.Fill, publishing.Ask, publishing.Judge = fill, askSchema, preflightPublish
+	publishing.Fill, publishing.Ask, publishing.Preflight = fill, askSchema, preflightPublish
 	rollingBack := declare(2, publishes, checkRollback)
-	rollingBack.Fill, rollingBack.Ask, rollingBack.Judge, rollingBack.Shows = fillRollback, askVersion, preflightRollback, revealedVersion
+	rollingBack.Fill, rollingBack.Ask, rollingBack.Preflight, rollingBack.Reveals = fillRollback, askVersion, preflightRollback, revealedVersion
 	publishing.LevelOf, rollingBack.LevelOf = levelOf, levelOf
 	return &procedure.Procedure{
 		ID:     ID,

@@ -1,6 +1,6 @@
 package fair
 
-// Fits reports whether a tenant that holds a part of a room may have more of it. used is how much
+// Fits reports whether a tenant that holds a part of a budget may have more of it. used is how much
 // all tenants hold together:
 //
 //	F3: a tenant that holds something gets more only if it then holds no more than
@@ -13,10 +13,10 @@ func Fits(held, more, used, tenantMax, capacity int) bool {
 	return held+more <= min(tenantMax, Share(capacity-used-more, capacity))
 }
 
-// A Room is something bounded of which tenants K hold parts, each for a while. Its
+// A Budget is something bounded of which tenants K hold parts, each for a while. Its
 // tenants keep to F3, and the platform to F4. What somebody takes while all of it is
 // free is given whatever its size. The caller locks.
-type Room[K comparable] struct {
+type Budget[K comparable] struct {
 	max, tenantMax int
 	platform       K
 	used           int
@@ -24,14 +24,14 @@ type Room[K comparable] struct {
 	held map[K]int
 }
 
-// NewRoom makes an empty room of size most. A tenant may hold a quarter of it, which
+// NewBudget makes an empty budget of size most. A tenant may hold a quarter of it, which
 // is about what Share leaves to a lone one. The platform may hold as much, in addition.
-func NewRoom[K comparable](most int, platform K) *Room[K] {
-	return &Room[K]{max: most, tenantMax: max(1, most/4), platform: platform, held: make(map[K]int)}
+func NewBudget[K comparable](most int, platform K) *Budget[K] {
+	return &Budget[K]{max: most, tenantMax: max(1, most/4), platform: platform, held: make(map[K]int)}
 }
 
 // Fits reports whether a tenant may take more.
-func (r *Room[K]) Fits(key K, more int) bool {
+func (r *Budget[K]) Fits(key K, more int) bool {
 	held := r.held[key]
 	switch {
 	case r.used == 0 || held == 0 && key == r.platform:
@@ -44,13 +44,13 @@ func (r *Room[K]) Fits(key K, more int) bool {
 }
 
 // Take counts what a tenant takes, which must be positive.
-func (r *Room[K]) Take(key K, n int) {
+func (r *Budget[K]) Take(key K, n int) {
 	r.used += n
 	r.held[key] += n
 }
 
 // GiveBack counts what a tenant took and gives back.
-func (r *Room[K]) GiveBack(key K, n int) {
+func (r *Budget[K]) GiveBack(key K, n int) {
 	r.used -= n
 	if left := r.held[key] - n; left > 0 {
 		r.held[key] = left
@@ -59,5 +59,5 @@ func (r *Room[K]) GiveBack(key K, n int) {
 	}
 }
 
-// Used is how much is held of the room.
-func (r *Room[K]) Used() int { return r.used }
+// Used is how much is held of the budget.
+func (r *Budget[K]) Used() int { return r.used }

@@ -35,7 +35,7 @@ func TestRoomProperties(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		const most, largest, loud = 1 << 20, 1000, 100
-		r := NewRoom(most, -1)
+		r := NewBudget(most, -1)
 		held := map[int][]int{}
 		take := func(tenant, n int) bool {
 			if !r.Fits(tenant, n) {

@@ -1,9 +1,9 @@
 package fair
 
-// Share is how much of a room one tenant may hold, by how much is free: the room
+// Share is how much of a budget one tenant may hold, by how much is free: the budget
 // times the fourth power of the part that is free. It is a dynamic threshold (Choudhury
 // and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998):
-// the more others hold the less is let in, so the room never fills, and those who hold
+// the more others hold the less is let in, so the budget never fills, and those who hold
 // too much lose it as they are served.
 //
 // Whatever n tenants do that keep to it, in whatever order, they leave the part
@@ -14,7 +14,7 @@ package fair
 // The threshold of the paper is in proportion to what is free. That settles at 1/(n+1)
 // in time, but before anybody is served a tenant that comes later takes half of what is
 // left, and twenty leave nothing. The fourth power is the steepest that lets a lone
-// tenant have a quarter of the room.
+// tenant have a quarter of the budget.
 func Share(free, capacity int) int {
 	part := float64(max(free, 0)) / float64(capacity)
 	return int(part * part * part * part * float64(capacity))

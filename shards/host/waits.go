@@ -35,12 +35,12 @@ const (
 // A waitBudget is the room for the waits of a node.
 type waitBudget struct {
 	mu     sync.Mutex
-	shares *fair.Room[tenancy.TenantID]
+	shares *fair.Budget[tenancy.TenantID]
 }
 
 // newWaitBudget makes one that is free.
 func newWaitBudget() *waitBudget {
-	return &waitBudget{shares: fair.NewRoom(waitsMax, tenancy.SystemTenant)}
+	return &waitBudget{shares: fair.NewBudget(waitsMax, tenancy.SystemTenant)}
 }
 
 // take takes room for a wait, and refuses if the tenant has too many.

@@ -24,7 +24,7 @@ var (
 		return procedure.Use{Returned: bytesOf(answer.GetKv())}
 	})
 	putOp = procedure.Request(procedure.Declaration[*flotillav1.PutRequest]{
-		Key: (*flotillav1.PutRequest).GetKey, Action: tenancy.ActionWrite, CheckWithin: mvcc.CheckPut, Tells: procedure.MaxStored | procedure.History,
+		Key: (*flotillav1.PutRequest).GetKey, Action: tenancy.ActionWrite, CheckWithin: mvcc.CheckPut, Limits: procedure.MaxStored | procedure.History,
 		Bytes: func(req *flotillav1.PutRequest) int { return len(req.GetKey()) + len(req.GetValue()) },
 	}, func(req *flotillav1.PutRequest, answer *flotillav1.PutResponse) procedure.Use {
 		return replaced(req, answer.GetPrevKv())
@@ -41,7 +41,7 @@ var (
 		}),
 		procedure.Request(procedure.Declaration[*flotillav1.DeleteRequest]{
 			Key: (*flotillav1.DeleteRequest).GetKey, Span: targetOf[*flotillav1.DeleteRequest], Action: tenancy.ActionWrite,
-			CheckWithin: hard(mvcc.CheckDelete), Bytes: targetBytes[*flotillav1.DeleteRequest], StoresNothing: true, Tells: procedure.History,
+			CheckWithin: hard(mvcc.CheckDelete), Bytes: targetBytes[*flotillav1.DeleteRequest], StoresNothing: true, Limits: procedure.History,
 		}, func(req *flotillav1.DeleteRequest, answer *flotillav1.DeleteResponse) procedure.Use {
 			use := replaced(req, answer.GetPrevKvs()...)
 			use.Deleted = answer.GetDeleted()
@@ -55,7 +55,7 @@ var (
 				}
 				return compared
 			},
-			CheckWithin: mvcc.CheckTxn, Reads: true, StoresNothing: true, Tells: procedure.MaxStored | procedure.MaxMessages | procedure.History,
+			CheckWithin: mvcc.CheckTxn, Reads: true, StoresNothing: true, Limits: procedure.MaxStored | procedure.MaxMessages | procedure.History,
 			Bytes: func(req *flotillav1.TxnRequest) (bytes int) {
 				for _, c := range req.GetCompare() {
 					bytes += targetBytes(c) + len(c.GetValue())
@@ -79,7 +79,7 @@ var (
 			Bytes: func(req *flotillav1.KeepAliveRequest) int { return leaseIDBytes * len(req.GetIds()) },
 		}, nil),
 		procedure.Request[*flotillav1.RevokeLeaseRequest, *flotillav1.RevokeLeaseResponse](procedure.Declaration[*flotillav1.RevokeLeaseRequest]{
-			Action: tenancy.ActionLease, Check: CheckRevokeLease, FreesSpace: true, Tells: procedure.History, FenceLevel: LevelFences, EndsLease: true,
+			Action: tenancy.ActionLease, Check: CheckRevokeLease, FreesSpace: true, Limits: procedure.History, FenceLevel: LevelFences, EndsLease: true,
 		}, nil),
 		procedure.Request(procedure.Declaration[*flotillav1.GetLeaseRequest]{
 			Action: tenancy.ActionLease, Check: func(req *flotillav1.GetLeaseRequest) error { return CheckLeaseID(req.GetId()) }, Reads: true,

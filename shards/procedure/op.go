@@ -38,14 +38,13 @@ type Declaration[R proto.Message] struct {
 	// Fill puts into a request what replicas might not agree on, such as the rules of a time zone,
 	// before it is checked; nil if there is no such thing.
 	Fill func(R, Filling) error
-	// Judge does to a request what may take long, or goes by rules that replicas might not agree on,
-	// once its caller was found to be allowed what it asks for. It refuses the request, or notes in it
-	// what it was judged by: that may have changed by the time the request is applied. Ask returns a
-	// read whose answer Judge gets; nil if this request needs none.
-	Judge func(req R, answer proto.Message) error
-	Ask   func(R) proto.Message
-	// Shows is what a caller learns by the judgement of what is stored, and has to be allowed for it; nil if that is nothing.
-	Shows func(req R, answer proto.Message) []Access
+	// Preflight runs at the gateway after authorization, for checks that are slow or on which replicas could disagree.
+	// It rejects the request, or records in it which data it used, because that may change before it is applied.
+	// Ask returns the read whose response Preflight needs, or nil.
+	Preflight func(req R, answer proto.Message) error
+	Ask       func(R) proto.Message
+	// Reveals returns the stored data that Preflight's result exposes, which the caller must have access to. It may be nil.
+	Reveals func(req R, answer proto.Message) []Access
 	// Check refuses a request for its form. CheckWithin takes its place where what is written is held to the tenant's limits.
 	Check       func(R) error
 	CheckWithin func(R, mvcc.Limits) error
@@ -79,15 +78,22 @@ type Declaration[R proto.Message] struct {
 	Reads bool
 	// StoresNothing says that it adds no value, so it is accepted while a node has room for deletions only.
 	StoresNothing bool
-	// Tells is what its command says besides the request.
-	Tells Limits
+	// Limits selects the tenant limits that the command carries.
+	Limits Limits
 	// FenceLevel is the feature level from which on replicas look at its fence; 0 if they always have.
 	FenceLevel uint32
 	// EndsLease says that it ends a lease, with all that is attached to it.
 	EndsLease bool
+
+	// Deprecated: Use Preflight.
+	Judge func(req R, answer proto.Message) error
+	// Deprecated: Use Reveals.
+	Shows func(req R, answer proto.Message) []Access
+	// Deprecated: Use Limits.
+	Tells Limits
 }
 
-// Limits are those of a tenant that a command tells the shard, which does not know them.
+// Limits is a set of tenant limits. Shards do not know them, so commands carry them.
 type Limits uint8
 
 const (
@@ -109,7 +115,7 @@ type Use struct {
 	Messages int
 }
 
-// A QuoteError is what a judgement says that quotes what is stored.
+// A QuoteError is a Preflight error that quotes stored data.
 type QuoteError struct {
 	// Quoting is for those who have the Access, and Plain for others.
 	Quoting, Plain error
@@ -151,11 +157,11 @@ type Op struct {
 	// Check refuses a request for its form, and CheckWithin also holds what it writes to the tenant's limits.
 	Check       func(proto.Message) error
 	CheckWithin func(proto.Message, mvcc.Limits) error
-	// Judge is nil for operations that need no judgement, and Ask returns nil if it needs no answer.
-	Judge func(req, answer proto.Message) error
-	Ask   func(proto.Message) proto.Message
-	// Shows is Declaration.Shows.
-	Shows func(req, answer proto.Message) []Access
+	// Preflight may be nil. Ask returns nil if Preflight needs no read.
+	Preflight func(req, answer proto.Message) error
+	Ask       func(proto.Message) proto.Message
+	// Reveals is Declaration.Reveals.
+	Reveals func(req, answer proto.Message) []Access
 	// Audit is nil for operations that no audit log tells of.
 	Audit func(req, answer proto.Message) (subject, detail string)
 	// Redact is Declaration.Redact, and may be nil.
@@ -166,10 +172,17 @@ type Op struct {
 	// IsCall says that the operation travels and is logged as an internal.v1.Call, as those of procedures do. Others
 	// have commands of their own.
 	IsCall bool
-	// StoresNothing, Tells and FenceLevel are those of the Declaration. A call tells everything.
+	// StoresNothing, Limits and FenceLevel come from the Declaration. A call carries all limits.
 	StoresNothing bool
-	Tells         Limits
+	Limits        Limits
 	FenceLevel    uint32
+
+	// Deprecated: Use Preflight.
+	Judge func(req, answer proto.Message) error
+	// Deprecated: Use Reveals.
+	Shows func(req, answer proto.Message) []Access
+	// Deprecated: Use Limits.
+	Tells Limits
 
 	reads, endsLease bool
 
@@ -300,7 +313,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	var answer A
 	op := &Op{
 		Level: d.Level, FreesSpace: d.FreesSpace, Inspects: d.Inspects, Sends: d.Sends, Redact: d.Redact, number: uint32(d.Number),
-		IsCall: true, Tells: MaxStored | MaxMessages | History,
+		IsCall: true, Limits: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },
 		Check:   func(req proto.Message) error { return d.Check(typed[R](req)) },
 		Bytes:   proto.Size,
@@ -346,21 +359,28 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 	if d.Fill != nil {
 		op.Fill = func(req proto.Message, with Filling) error { return d.Fill(typed[R](req), with) }
 	}
-	if d.Judge != nil {
+	if d.Preflight == nil {
+		d.Preflight = d.Judge
+	}
+	if d.Reveals == nil {
+		d.Reveals = d.Shows
+	}
+	if d.Preflight != nil {
 		op.Ask = func(req proto.Message) proto.Message {
 			if question := d.Ask(typed[R](req)); !isNil(question) {
 				return question
 			}
 			return nil
 		}
-		op.Judge = func(req, answer proto.Message) error { return d.Judge(typed[R](req), answer) }
-		op.Shows = func(req, answer proto.Message) []Access {
-			if d.Shows == nil {
+		op.Preflight = func(req, answer proto.Message) error { return d.Preflight(typed[R](req), answer) }
+		op.Reveals = func(req, answer proto.Message) []Access {
+			if d.Reveals == nil {
 				return nil
 			}
-			return d.Shows(typed[R](req), answer)
+			return d.Reveals(typed[R](req), answer)
 		}
 	}
+	op.Judge, op.Shows, op.Tells = op.Preflight, op.Reveals, op.Limits
 	if d.Audit != nil {
 		op.Audit = func(req, answer proto.Message) (string, string) { return d.Audit(typed[R](req), answer) }
 	}

@@ -9,8 +9,8 @@ const numberBytes = 8
 // billed as use says, which is nil if it returns nothing that is stored.
 func Request[R, A proto.Message](d Declaration[R], use func(R, A) Use) *Op {
 	op := declared[R, A](d)
-	op.IsCall, op.StoresNothing, op.Tells, op.FenceLevel = false, d.StoresNothing, d.Tells, d.FenceLevel
-	op.reads, op.endsLease = d.Reads, d.EndsLease
+	op.IsCall, op.StoresNothing, op.Limits, op.FenceLevel = false, d.StoresNothing, d.Limits|d.Tells, d.FenceLevel
+	op.reads, op.endsLease, op.Tells = d.Reads, d.EndsLease, op.Limits
 	op.Use = func(req, answer proto.Message) Use {
 		if use == nil {
 			return Use{Returned: -1}

@@ -154,7 +154,7 @@ func searching[R numbered](d procedure.Declaration[R], deliveredMessage func(req
 		}
 		return question
 	}
-	d.Judge = func(req R, answer proto.Message) error {
+	d.Preflight = func(req R, answer proto.Message) error {
 		seen, _ := answer.(*flotillav1.GetMessageResponse)
 		deliveredMessage(req, seen.GetFoundAt())
 		return nil

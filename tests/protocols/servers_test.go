@@ -68,7 +68,7 @@ func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy
 	f.exec = route.NewExecutor(route.NewRouter(route.RouterConfig{Local: h}), cat, nil)
 	exec := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: f.shards}), cat,
 		meter.New(meter.Config{NodeID: catalogtest.NodeID, Ledger: cat, BootID: catalogtest.BootID}, reg))
-	authenticator := intercept.NewAuthenticator(intercept.AuthConfig{Records: cat, Guard: intercept.NewGuard(time.Now, reg), Now: time.Now})
+	authenticator := intercept.NewAuthenticator(intercept.AuthConfig{Records: cat, Guard: intercept.NewLoginLimiter(time.Now, reg), Now: time.Now})
 	metrics := intercept.NewMetrics(reg)
 	apiServer := gateway.New(gateway.Config{Unread: f.unread, Access: logged}, exec, cat, authenticator, metrics, log)
 	etcdServer := etcd.New(etcd.Config{Unread: f.unread, Access: logged, TempDir: t.TempDir()}, exec, h, authenticator, reg, log)
