@@ -23,6 +23,13 @@ import (
 // idempotent.
 func (c *restoreCatalog) Replace(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
+) (revision uint64, err error) {
+	return c.Rewind(ctx, id, tenant, name, limits, backup, nil)
+}
+
+// Rewind is Replace, and also records the rewind, if it is not nil, so that a repeated command can be recognized.
+func (c *restoreCatalog) Rewind(
+	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, backup *internalv1.BackupState,
 	rewind *internalv1.NamespaceRewind,
 ) (revision uint64, err error) {
 	present, err := c.requireServed(ctx, tenant, name)

@@ -137,15 +137,18 @@ func (c *tenantCatalog) alter(ctx context.Context, id tenancy.TenantID, how func
 type TenantLimits struct {
 	Plan *string
 	// Own replaces the overrides of the plan's limits.
-	Own *flotillav1.Limits
-	// Only names the fields of Own to set; empty is all of them.
-	Only   []string
+	Own    *flotillav1.Limits
 	Weight *uint32
 }
 
 // SetTenantLimits updates a tenant's limits and returns the updated tenant. It returns tenancy.ErrTenantNotFound
 // or a *tenancy.PlanNotFoundError.
 func (c *tenantCatalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set TenantLimits) (*Tenant, error) {
+	return c.PatchTenantLimits(ctx, id, set)
+}
+
+// PatchTenantLimits is SetTenantLimits, but sets only the named fields of Own, if any are named.
+func (c *tenantCatalog) PatchTenantLimits(ctx context.Context, id tenancy.TenantID, set TenantLimits, only ...string) (*Tenant, error) {
 	if set.Plan != nil {
 		if _, err := tenancy.PlanLimits(*set.Plan); err != nil {
 			return nil, err
@@ -155,10 +158,10 @@ func (c *tenantCatalog) SetTenantLimits(ctx context.Context, id tenancy.TenantID
 		if set.Plan != nil {
 			r.Plan = *set.Plan
 		}
-		if len(set.Only) == 0 && set.Own != nil {
+		if len(only) == 0 && set.Own != nil {
 			r.Limits = set.Own
 		}
-		for _, name := range set.Only {
+		for _, name := range only {
 			r.Limits = cmp.Or(r.GetLimits(), &flotillav1.Limits{})
 			field := r.GetLimits().ProtoReflect().Descriptor().Fields().ByTextName(name)
 			if field == nil {

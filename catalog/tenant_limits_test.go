@@ -14,7 +14,7 @@ func TestNamedLimitsLeaveOthersUnchanged(t *testing.T) {
 	c, _ := newTimed(t)
 	newTimedTenant(t, c, "acme")
 	set := func(own *flotillav1.Limits, only string) (*catalog.Tenant, error) {
-		return c.SetTenantLimits(t.Context(), "acme", catalog.TenantLimits{Own: own, Only: []string{only}})
+		return c.PatchTenantLimits(t.Context(), "acme", catalog.TenantLimits{Own: own}, only)
 	}
 	_, err := set(&flotillav1.Limits{KeysMax: 7}, "keys_max")
 	require.NoError(t, err)

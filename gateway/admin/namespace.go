@@ -67,7 +67,7 @@ func (h *operatorHandler) ReplaceNamespace(ctx context.Context, req *adminv1.Rep
 			Request: r.GetRequest(), KeysRevision: r.GetKeysRevision(), KeysTimeMs: uint64(max(r.GetKeysTime().AsTime().UnixMilli(), 0)),
 		}
 	}
-	revision, err := h.catalog.Replace(ctx, id, tenant, req.GetNamespace(), limits, state, rewind)
+	revision, err := h.catalog.Rewind(ctx, id, tenant, req.GetNamespace(), limits, state, rewind)
 	return &adminv1.ReplaceNamespaceResponse{Revision: revision}, err
 }
 

@@ -206,7 +206,7 @@ func (h *operatorHandler) SetTenantLimits(ctx context.Context, req *adminv1.SetT
 		return nil, err
 	}
 	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) {
-		return h.catalog.SetTenantLimits(ctx, id, catalog.TenantLimits{Plan: req.Plan, Own: req.GetLimits(), Only: req.GetLimitNames(), Weight: req.Weight})
+		return h.catalog.PatchTenantLimits(ctx, id, catalog.TenantLimits{Plan: req.Plan, Own: req.GetLimits(), Weight: req.Weight}, req.GetLimitNames()...)
 	})
 	return &adminv1.SetTenantLimitsResponse{Tenant: tenant}, err
 }

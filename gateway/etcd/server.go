@@ -157,8 +157,11 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 			anonymous: cfg.Anonymous, answers: cfg.Unread,
 			catalog: cfg.Catalog, operators: cfg.Operators, namespaces: cfg.Namespaces,
 		},
-		middleware: middleware, tracing: newTracing(cfg.Tracing), stopping: life.Done(), split: split.New(life, cfg.TLS, cfg.HandshakeFailed),
+		middleware: middleware, tracing: newTracing(cfg.Tracing), stopping: life.Done(), split: split.New(life, cfg.TLS),
 		snapshots: newSnapshots(),
+	}
+	if cfg.HandshakeFailed != nil {
+		s.split.OnHandshakeError(cfg.HandshakeFailed)
 	}
 	if err := removeSnapshots(cfg.TempDir); err != nil {
 		log.Warn("failed to remove leftover snapshot files", "err", err)

@@ -12,9 +12,9 @@ import (
 type Metrics struct {
 	duration *prometheus.HistogramVec
 	streams  *prometheus.GaugeVec
-	label    func(connect.Code) string
+	labels   [connect.CodeUnauthenticated + 1]string // by code
 	// observers caches the children of duration by outcome, which is faster than a lookup by labels.
-	observers sync.Map
+	observers *sync.Map
 }
 
 type outcome struct {
@@ -34,8 +34,11 @@ func NewNamedMetrics(reg prometheus.Registerer, duration, streams string, label 
 			Name: duration, Help: "Time from a request to its response, or to the end of its stream.",
 			Buckets: prometheus.ExponentialBuckets(0.000_25, 2, 18), // 0.25 ms to 33 s
 		}, []string{"procedure", "code"}),
-		streams: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: streams, Help: "Number of open streams."}, []string{"procedure"}),
-		label:   label,
+		streams:   prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: streams, Help: "Number of open streams."}, []string{"procedure"}),
+		observers: new(sync.Map),
+	}
+	for code := range m.labels {
+		m.labels[code] = label(connect.Code(code))
 	}
 	reg.MustRegister(m.duration, m.streams)
 	return m
@@ -50,7 +53,7 @@ func (m *Metrics) observe(procedure string, code connect.Code, duration time.Dur
 	cached, _ := m.observers.Load(outcome{procedure, code})
 	observer, ok := cached.(prometheus.Observer)
 	if !ok {
-		observer = m.duration.WithLabelValues(procedure, m.label(code))
+		observer = m.duration.WithLabelValues(procedure, m.labels[min(code, connect.CodeUnauthenticated)])
 		m.observers.Store(outcome{procedure, code}, observer)
 	}
 	observer.Observe(duration.Seconds())

@@ -24,7 +24,7 @@ type Tenant struct {
 
 	requests, bytes lane
 	// connections are those that are open.
-	connections connectionSet
+	connections *connectionSet
 	used        counters
 
 	// mu guards the changes of direct and leased, and what follows.
@@ -44,7 +44,7 @@ type direct struct {
 }
 
 func newTenant(m *Meter, ref tenancy.TenantRef) *Tenant {
-	t := &Tenant{meter: m, ref: ref, lease: m.leases.Add(1)}
+	t := &Tenant{meter: m, ref: ref, lease: m.leases.Add(1), connections: new(connectionSet)}
 	t.rates.Store(&rates{})
 	t.requests.idle.Store(true)
 	t.bytes.idle.Store(true)

@@ -110,7 +110,7 @@ func compare(rows procedure.Rows, req *flotillav1.DiffConfigRequest) (*flotillav
 			return nil, ErrNotFound
 		}
 		bodies[i] = found.GetBody()
-		rows.Spend(bytes.Count(bodies[i], []byte("\n")) + len(bodies[i])/diffStepBytes)
+		procedure.Spend(rows, bytes.Count(bodies[i], []byte("\n"))+len(bodies[i])/diffStepBytes)
 	}
 	answer.Diff = document.Diff(fmt.Sprintf("%s version %d", req.GetName(), answer.GetFrom()), bodies[0], fmt.Sprintf("%s version %d", req.GetName(), answer.GetTo()), bodies[1])
 	if !utf8.ValidString(answer.GetDiff()) {

@@ -340,7 +340,7 @@ func (w *waits) respond(due []*parked, fresh bool) {
 			}
 			same[asked] = i
 			if _, _, errs[i] = v.Namespace(one.Namespace); errs[i] == nil {
-				answers[i], errs[i] = machine.LookCall(v.rows, one.Namespace, turns.ShortOnly(), one.Call)
+				answers[i], errs[i] = machine.PollCall(v.rows, one.Namespace, turns.ShortOnly(), one.Call)
 			}
 			if v.isAtFault(errs[i]) {
 				return errs[i]

@@ -72,8 +72,13 @@ func ReadCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call 
 	return answer, nil
 }
 
-// LookCall answers a call of a Wait if its answer is ready; else the answer is nil. It uses interrupted as ReadCall does.
-func LookCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
+// LookCall is PollCall without a way to interrupt it.
+func LookCall(rows Rows, ns tenancy.NamespaceID, call *internalv1.Call) (*internalv1.CallAnswer, error) {
+	return PollCall(rows, ns, func() error { return nil }, call)
+}
+
+// PollCall returns the response to a Wait, or nil if it is not ready. It uses interrupted as ReadCall does.
+func PollCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	work := &readWork{interrupted: interrupted}
 	answer, err := procedures.Look(call, work.over(rows, ns, call))
 	if answer != nil {
@@ -151,7 +156,9 @@ func (r callRows) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// Spend implements procedure.Rows.
+var _ procedure.Spender = callRows{}
+
+// Spend implements procedure.Spender.
 func (r callRows) Spend(steps int) { r.work.count(min(steps, spentStepsMax), nil, false) }
 
 // The work of a read is measured in steps. A step is comparable to one key of a range.

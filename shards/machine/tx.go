@@ -321,7 +321,9 @@ func (t procedureTx) Sent(bytes int) {
 // Full implements procedure.Tx.
 func (t procedureTx) Full() bool { return t.s.ns.limits.Reached(&t.s.ns.state) }
 
-// Fits implements procedure.Tx.
+var _ procedure.Limited = procedureTx{}
+
+// Fits implements procedure.Limited.
 func (t procedureTx) Fits(bytes uint64) bool {
 	most := t.s.ns.limits.StoredBytesMax
 	return most == 0 || t.s.ns.state.LiveBytes+bytes <= most

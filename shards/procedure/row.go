@@ -142,7 +142,7 @@ func ReadPage[T any, M record[T]](rows Rows, kind byte, req paged, most int) (pa
 			return page, true
 		}
 		size += len(row)
-		rows.Spend(len(row) / DecodeStepBytes)
+		Spend(rows, len(row)/DecodeStepBytes)
 		page = append(page, Named[M]{string(key[1:]), DecodeRow[T, M](row)})
 	}
 	return page, false

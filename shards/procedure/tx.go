@@ -22,12 +22,20 @@ type Rows interface {
 	Caller
 	// Visit gives the rows whose keys are in [start, end), in byte order. An empty end is no upper bound.
 	Visit(start, end []byte) iter.Seq2[[]byte, []byte]
-	// Spend announces computation that the number of rows does not show, so that a long read gets a slot first. A step is
-	// comparable to one key of a range. It is not billed.
-	Spend(steps int)
 }
 
-// DecodeStepBytes is how many bytes of a row can be decoded in one step of Rows.Spend, if the row has many small fields.
+// Spender is an optional interface of Rows. See Spend.
+type Spender interface{ Spend(steps int) }
+
+// Spend announces computation that the number of rows does not show, so that a long read gets a slot first. A step is
+// comparable to one key of a range. It is not billed.
+func Spend(rows Rows, steps int) {
+	if spender, ok := rows.(Spender); ok {
+		spender.Spend(steps)
+	}
+}
+
+// DecodeStepBytes is how many bytes of a row can be decoded in one step of Spend, if the row has many small fields.
 const DecodeStepBytes = 128
 
 // Tx is a command's transaction. Nothing that it does is stored before the operation has
@@ -91,8 +99,6 @@ type Tx interface {
 	// Full reports whether the namespace holds as much as it may, so that nothing should be added that
 	// nobody asks for. An operation that somebody asks for is refused by itself.
 	Full() bool
-	// Fits reports whether the namespace, as it was before the transaction, can store this many more bytes.
-	Fits(bytes uint64) bool
 	// PutOff tells a procedure that is woken, and would begin something that nobody asks for, whether to look again
 	// later, and when, in milliseconds since 1970: the tenant is suspended, or has used up its rate. It is asked once for
 	// each thing that is begun.
@@ -110,8 +116,15 @@ type Tx interface {
 // levelRemarks is the feature level from which FitsRemark enforces stored_bytes_max.
 const levelRemarks = 10
 
+// Limited is an optional interface of a Tx whose namespace has a storage limit.
+type Limited interface {
+	// Fits reports whether the namespace, as it was before the transaction, can store this many more bytes.
+	Fits(bytes uint64) bool
+}
+
 // FitsRemark reports whether an operation that is exempt from the storage limits (FreesSpace) may store this many more bytes of
 // optional text from its caller, such as the reason for a nack. If not, the operation succeeds without the text.
 func FitsRemark(tx Tx, bytes int) bool {
-	return bytes <= 0 || tx.Level() < levelRemarks || tx.Fits(uint64(bytes))
+	limited, ok := tx.(Limited)
+	return !ok || bytes <= 0 || tx.Level() < levelRemarks || limited.Fits(uint64(bytes))
 }

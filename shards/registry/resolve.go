@@ -25,7 +25,7 @@ func resolve(rows procedure.Rows, req *flotillav1.ResolveServiceRequest) (answer
 		if matches(req, i) {
 			answer.Instances = append(answer.Instances, i)
 		} else { // the byte rate limits only what is returned
-			rows.Spend(len(row) / procedure.DecodeStepBytes)
+			procedure.Spend(rows, len(row)/procedure.DecodeStepBytes)
 		}
 	}
 	return answer, true, nil

@@ -35,20 +35,23 @@ const (
 type Splitter struct {
 	tls    *tls.Config
 	others *others
-	failed func(client, reason string)
+	failed *func(client, reason string) // a pointer keeps Splitter comparable
 	// life ends when the server begins to stop: who has said nothing by then is not waited for.
 	life context.Context //nolint:containedctx // that of the server
 }
 
 // New makes a Splitter that decrypts connections, if there is a configuration for it. life ends
-// when the server begins to stop. failed, if not nil, is called for each failed TLS handshake.
-func New(life context.Context, config *tls.Config, failed func(client, reason string)) *Splitter {
-	s := &Splitter{life: life, failed: failed, others: &others{conns: make(chan net.Conn), closed: make(chan struct{})}}
+// when the server begins to stop.
+func New(life context.Context, config *tls.Config) *Splitter {
+	s := &Splitter{life: life, others: &others{conns: make(chan net.Conn), closed: make(chan struct{})}}
 	if config != nil {
 		s.tls = watchOffers(config)
 	}
 	return s
 }
+
+// OnHandshakeError sets a function to call for each failed TLS handshake. Call it before serving.
+func (s *Splitter) OnHandshakeError(failed func(client, reason string)) { s.failed = &failed }
 
 // watchOffers returns a configuration for both protocols that notes on the connection
 // whether its client would speak HTTP/1.1.
@@ -110,7 +113,7 @@ func (s *Splitter) decrypt(a *accepted, c *begun) (net.Conn, credentials.AuthInf
 	if err := secured.HandshakeContext(s.life); err != nil {
 		rejectPlaintext(err)
 		if s.failed != nil && s.life.Err() == nil {
-			s.failed(c.RemoteAddr().String(), err.Error())
+			(*s.failed)(c.RemoteAddr().String(), err.Error())
 		}
 		return nil, nil, err //nolint:wrapcheck // grpc says what it was about
 	}

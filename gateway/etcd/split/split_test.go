@@ -20,7 +20,7 @@ import (
 // serve serves gRPC health checks and a page until the end of the test.
 func serve(t *testing.T, headerTimeout time.Duration) (address string) {
 	t.Helper()
-	s := split.New(t.Context(), nil, nil)
+	s := split.New(t.Context(), nil)
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	rpc := grpc.NewServer(grpc.Creds(s))

@@ -126,9 +126,6 @@ func (n *Namespace) MaySend(queue string) bool {
 	return n.first.Barred == "" || queue != n.first.Barred
 }
 
-// Spend implements procedure.Rows.
-func (n *Namespace) Spend(int) {}
-
 // PutOff implements procedure.Tx.
 func (*Namespace) PutOff() (untilMS uint64, off bool) { return 0, false }
 
@@ -248,7 +245,7 @@ func (n *Namespace) unset(t Timer) {
 // Full implements procedure.Tx.
 func (n *Namespace) Full() bool { return n.first.NoRoom }
 
-// Fits implements procedure.Tx.
+// Fits implements procedure.Limited.
 func (n *Namespace) Fits(uint64) bool { return !n.first.NoRoom }
 
 // Applied implements procedure.Tx.

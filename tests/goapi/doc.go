@@ -1,0 +1,2 @@
+// Package goapi checks with apidiff that Go programs written against the last release still compile.
+package goapi

@@ -1,0 +1,159 @@
+package goapi_test
+
+import (
+	"go/ast"
+	"go/build"
+	"go/importer"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/exp/apidiff"
+
+	"github.com/flotillakv/flotilla/internal/integration"
+)
+
+const (
+	module = "github.com/flotillakv/flotilla/"
+	root   = "../.."
+)
+
+// allowed matches the changes that apidiff calls incompatible, but that every release makes.
+var allowed = regexp.MustCompile(strings.Join([]string{
+	`^proto/gen/\S+: \w+(Client|Handler|Server)\.\w+: added$`, // a new RPC
+	`^(shards/machine: Level|ops/version: Number): value changed`,
+}, "|"))
+
+func TestIntegrationReleasedAPI(t *testing.T) {
+	integration.Test(t)
+	makefile, err := os.ReadFile(root + "/Makefile")
+	require.NoError(t, err)
+	release := string(regexp.MustCompile(`(?m)^RELEASED :=.* (\S+)$`).FindSubmatch(makefile)[1])
+	if run(t, "git", "rev-parse", "--is-shallow-repository") == "true" {
+		t.Skip("a shallow clone does not contain the release: run `git fetch --unshallow`")
+	}
+	dir := t.TempDir()
+	run(t, "git", "archive", "--output", dir+"/release.tar", release)
+	run(t, "tar", "-xf", dir+"/release.tar", "-C", dir)
+
+	libraries := compiledLibraries(t)
+	before, after := load(t, dir, libraries), load(t, root, libraries)
+	require.Contains(t, before, "sdk/go")
+	changes := slices.DeleteFunc(incompatible(before, after), allowed.MatchString)
+	require.Empty(t, strings.Join(changes, "\n"), "keep the released name as a deprecated alias or wrapper")
+	require.Contains(t, incompatible(after, before), "gateway/route: Executor: removed", "the check finds a removed name")
+}
+
+func run(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Dir, cmd.Stderr = root, t.Output()
+	out, err := cmd.Output()
+	require.NoError(t, err, "%s %v", name, args)
+	return strings.TrimSpace(string(out))
+}
+
+// incompatible lists the changes that can break a program. apidiff follows an alias only within the package that
+// declares it, so this drops the changes that consist of a renamed type from another package.
+func incompatible(before, after map[string]*types.Package) (changes []string) {
+	changed, qualified := regexp.MustCompile(`: changed from (.*) to (.*)$`), regexp.MustCompile(regexp.QuoteMeta(module)+`[\w/]+\.\w+`)
+	resolve := func(name string) string {
+		dir, local, _ := strings.Cut(strings.TrimPrefix(name, module), ".")
+		if pkg := after[dir]; pkg != nil && pkg.Scope().Lookup(local) != nil {
+			return types.Unalias(pkg.Scope().Lookup(local).Type()).String()
+		}
+		return name
+	}
+	for dir, old := range before {
+		if after[dir] == nil {
+			changes = append(changes, dir+": removed")
+			continue
+		}
+		for _, c := range apidiff.Changes(old, after[dir]).Changes {
+			m := changed.FindStringSubmatch(c.Message)
+			renamed := m != nil && qualified.ReplaceAllStringFunc(m[1], resolve) == qualified.ReplaceAllStringFunc(m[2], resolve)
+			if !c.Compatible && !renamed {
+				changes = append(changes, dir+": "+c.Message)
+			}
+		}
+	}
+	slices.Sort(changes)
+	return changes
+}
+
+// compiledLibraries imports the module's dependencies from the build cache.
+func compiledLibraries(t *testing.T) types.Importer {
+	t.Helper()
+	paths := strings.Fields(run(t, "go", "list", "-deps", "-f", "{{if not (and .Module .Module.Main)}}{{.ImportPath}}{{end}}", "./..."))
+	files := make(map[string]string)
+	for line := range strings.SplitSeq(run(t, "go", append([]string{"list", "-export", "-f", "{{.ImportPath}} {{.Export}}"}, paths...)...), "\n") {
+		path, file, _ := strings.Cut(line, " ")
+		files[path] = file
+	}
+	return importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+		if files[path] == "" { // only the release imports it
+			files[path] = run(t, "go", "list", "-export", "-f", "{{.Export}}", path)
+		}
+		return os.Open(files[path])
+	})
+}
+
+// load returns the importable packages of a source tree, by directory.
+func load(t *testing.T, dir string, libraries types.Importer) map[string]*types.Package {
+	t.Helper()
+	source := &sourceImporter{dir, libraries, token.NewFileSet(), make(map[string]*types.Package)}
+	packages := make(map[string]*types.Package)
+	require.NoError(t, fs.WalkDir(os.DirFS(dir), ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.IsDir() || path == "." {
+			return err
+		}
+		if _, err := os.Stat(filepath.Join(dir, path, "go.mod")); err == nil || slices.Contains([]string{".git", "internal", "node_modules", "testdata"}, entry.Name()) {
+			return fs.SkipDir
+		}
+		if pkg, _ := build.ImportDir(filepath.Join(dir, path), 0); len(pkg.GoFiles) > 0 && !pkg.IsCommand() {
+			packages[path], err = source.Import(module + path)
+		}
+		return err
+	}))
+	return packages
+}
+
+// sourceImporter type-checks only the declarations of a tree. Compiling the release would take minutes.
+type sourceImporter struct {
+	dir       string
+	libraries types.Importer
+	fset      *token.FileSet
+	packages  map[string]*types.Package
+}
+
+func (s *sourceImporter) Import(path string) (*types.Package, error) {
+	dir, own := strings.CutPrefix(path, module)
+	if !own {
+		return s.libraries.Import(path)
+	}
+	if pkg := s.packages[path]; pkg != nil {
+		return pkg, nil
+	}
+	found, err := build.ImportDir(filepath.Join(s.dir, dir), 0)
+	if err != nil {
+		return nil, err
+	}
+	files := make([]*ast.File, len(found.GoFiles))
+	for i, name := range found.GoFiles {
+		if files[i], err = parser.ParseFile(s.fset, filepath.Join(found.Dir, name), nil, parser.SkipObjectResolution); err != nil {
+			return nil, err
+		}
+	}
+	s.packages[path], err = (&types.Config{Importer: s, IgnoreFuncBodies: true}).Check(path, s.fset, files, nil)
+	return s.packages[path], err
+}
