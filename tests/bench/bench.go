@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 )
 
 const (
@@ -23,6 +24,8 @@ type bench struct {
 	progress *progress
 	report   report
 	dir      string // of everything that the run writes
+	// firstScrub is when the measured side starts to scrub. It is zero without -scrub.
+	firstScrub time.Time
 }
 
 func newBench(o options, out, progressOut io.Writer) (*bench, error) {
@@ -175,10 +178,14 @@ func (b *bench) withSides(ctx context.Context, do func(both[*side]) error) error
 		return err
 	}
 	defer theirs.discard()
-	err = errors.Join(
-		b.startSide(ctx, ours, b.opts.flotillaClients),
-		b.startSide(ctx, theirs, b.opts.etcdClients),
-	)
+	err = b.startSide(ctx, ours, b.opts.flotillaClients)
+	if err == nil && b.opts.scrub > 0 {
+		b.progress.say("wait for the first scrub")
+		first := min(b.opts.scrub, 5*time.Minute)
+		b.firstScrub = time.Now().Add(first)
+		err = wait(ctx, first/2) // so that the other side's first scrub starts after the measurement
+	}
+	err = errors.Join(err, b.startSide(ctx, theirs, b.opts.etcdClients))
 	if err != nil {
 		return err
 	}
@@ -201,6 +208,9 @@ func (b *bench) compareSides(ctx context.Context, sides both[*side]) error {
 		return err
 	}
 	if err := b.noteMemory("after preload", sides); err != nil {
+		return err
+	}
+	if err := wait(ctx, time.Until(b.firstScrub)); err != nil {
 		return err
 	}
 	for _, w := range b.opts.workloads {
