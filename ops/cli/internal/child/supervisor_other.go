@@ -25,12 +25,12 @@ func descendants() []int {
 	if err != nil {
 		return nil
 	}
-	var all []relative
+	var all []processEntry
 	for line := range strings.Lines(string(listing)) {
-		var r relative
+		var r processEntry
 		if n, _ := fmt.Sscan(line, &r.pid, &r.parent); n == 2 && r.pid != list.Process.Pid {
 			all = append(all, r)
 		}
 	}
-	return below(os.Getpid(), all)
+	return descendantsOf(os.Getpid(), all)
 }
