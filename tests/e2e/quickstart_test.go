@@ -20,6 +20,7 @@ func TestQuickStart(t *testing.T) {
 	node := process.Dev(t)
 	require.Equal(t, "dev", node.Info.Tenant)
 	require.Equal(t, "default", node.Info.Namespace)
+	require.Contains(t, node.Output(), "flotilla is ready\n\n  API        "+node.Info.APIURL+"\n")
 	require.NotContains(t, node.Output(), node.Info.APIKey, "others may read logs")
 	_, line, _ := strings.Cut(node.Output(), "export FLOTILLA_API_KEY=")
 	line, _, _ = strings.Cut(line, "\n")

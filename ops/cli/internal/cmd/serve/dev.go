@@ -174,7 +174,7 @@ func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node
 	return printDev(env, info, banner(true, nodes...), dataDir, header)
 }
 
-func printDev(env *term.Env, info target.TenantFile, ports, dataDir, header string) error {
+func printDev(env *term.Env, info target.TenantFile, ports []byte, dataDir, header string) error {
 	key := info.APIKey
 	if !env.Terminal { // keep the key out of logs
 		key = "$(cut -d ' ' -f 3 " + term.ShellQuote(header) + ")"

@@ -146,8 +146,9 @@ func runServe(ctx context.Context, env *term.Env, opts *serveOptions) error {
 	})
 }
 
-// banner lists the nodes' ports. With dev, it adds hints and omits internal ports.
-func banner(dev bool, nodes ...*node.Node) string {
+// banner lists the nodes' ports. With dev, it adds hints and omits internal ports. It returns bytes, because
+// Printf escapes the newlines in a string argument.
+func banner(dev bool, nodes ...*node.Node) []byte {
 	var text strings.Builder
 	var consoles []string
 	for _, e := range nodes[0].Endpoints() {
@@ -169,7 +170,7 @@ func banner(dev bool, nodes ...*node.Node) string {
 			consoles = append(consoles, e.Address+"/console/ for "+e.Console)
 		}
 	}
-	return fmt.Sprintf("flotilla is ready\n%s\n  consoles   %s\n", &text, strings.Join(consoles, ", "))
+	return term.Escape(fmt.Appendf(nil, "flotilla is ready\n%s\n  consoles   %s\n", &text, strings.Join(consoles, ", ")))
 }
 
 // backupRate leaves most of a node's disk and network bandwidth for clients.
