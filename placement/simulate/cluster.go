@@ -20,7 +20,6 @@ const (
 	adding     = internalv1.ReplicaState_REPLICA_STATE_ADDING
 	catchingUp = internalv1.ReplicaState_REPLICA_STATE_CATCHING_UP
 	caughtUp   = internalv1.ReplicaState_REPLICA_STATE_CAUGHT_UP
-	promoting  = internalv1.ReplicaState_REPLICA_STATE_PROMOTING
 	voter      = internalv1.ReplicaState_REPLICA_STATE_VOTER
 	removing   = internalv1.ReplicaState_REPLICA_STATE_REMOVING
 
