@@ -55,6 +55,11 @@ func (s *Steering) View(ctx context.Context) (plan.View, *internalv1.PlacementPa
 
 func (s *Steering) viewOf(ctx context.Context, records *catalog.Records) plan.View {
 	view := ViewOf(records, s.now())
+	// A standalone node holds no liveness lease, but it is the node that runs this code. It has no peer port, so
+	// its shards are not waiting for more replicas either.
+	if len(view.Nodes) == 1 && view.Nodes[0].Record.GetPeerAddress() == "" {
+		view.Nodes[0].Alive, view.Replication = true, 1
+	}
 	addLoad(&view, s.loads.Known(ctx))
 	return view
 }

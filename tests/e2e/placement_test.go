@@ -24,6 +24,16 @@ func operatorOf(t *testing.T, c *process.Cluster, node int) func(args string) pr
 	}
 }
 
+// A standalone node has no liveness lease and cannot get more replicas. Neither is a problem to report.
+func TestPlacementOfDevNodeIsHealthy(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		node := process.Dev(t)
+		status := node.Home.Run(t, "placement", "status")
+		require.Contains(t, status.Stdout, "◆ leader", status.Stderr)
+		require.NotRegexp(t, "no quorum|for a replica", status.Stdout)
+	})
+}
+
 // TestPlacementIsSteered drains a node under load, while the node that acts is killed; and refuses what
 // could not be done.
 func TestPlacementIsSteered(t *testing.T) {
