@@ -24,7 +24,6 @@ type Cluster interface {
 	AlignRestore(ctx context.Context, req *adminv1.AlignRestoreRequest) (*adminv1.AlignRestoreResponse, error)
 	EndRestore(ctx context.Context, req *adminv1.EndRestoreRequest) (*adminv1.EndRestoreResponse, error)
 	ReplaceNamespace(ctx context.Context, req *adminv1.ReplaceNamespaceRequest) (*adminv1.ReplaceNamespaceResponse, error)
-	SendNamespace(ctx context.Context, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error)
 
 	GetTenant(ctx context.Context, req *adminv1.GetTenantRequest) (*adminv1.GetTenantResponse, error)
 	ListTenants(ctx context.Context, req *adminv1.ListTenantsRequest) (*adminv1.ListTenantsResponse, error)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -46,7 +47,7 @@ type Rewound struct {
 	// Earlier says that no history has the requested moment, so Point is the last backup before it.
 	Earlier bool
 	// Skipped explains why backups that are newer than Point are not used.
-	Skipped []string
+	Skipped string
 	// Repeated is when an earlier run rewound the namespace to this moment. If it is set, nothing was changed.
 	Repeated time.Time
 }
@@ -83,13 +84,10 @@ func (w *Rewind) confirm(plan *Rewound) error {
 // Rewind makes a copy of a namespace as it was, in which every key has a new revision, and has that take its place. Until that last
 // step the namespace is served and stays as it is.
 func (c *Carrier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error) {
-	found, err := goOn(ctx, c, c.Cluster.SendNamespace, &adminv1.SendNamespaceRequest{
-		Tenant: w.Tenant, Namespace: w.Namespace, Step: adminv1.SendStep_SEND_STEP_LOOK,
-	})
+	last, err := c.lastRewind(ctx, w.Tenant, w.Namespace)
 	if err != nil {
 		return done, err
 	}
-	last := found.GetRewind()
 	if w.repeats(last) {
 		return Rewound{Was: last.GetKeysRevision(), Repeated: last.GetTime().AsTime()}, nil
 	}
@@ -113,6 +111,18 @@ func (c *Carrier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error
 	return done, err
 }
 
+// lastRewind returns the last rewind of a namespace, or nil if there was none or the client cannot look it up.
+func (c *Carrier) lastRewind(ctx context.Context, tenant, namespace string) (*adminv1.Rewind, error) {
+	sender, ok := c.Cluster.(interface {
+		SendNamespace(ctx context.Context, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error)
+	})
+	if !ok {
+		return nil, nil
+	}
+	found, err := goOn(ctx, c, sender.SendNamespace, &adminv1.SendNamespaceRequest{Tenant: tenant, Namespace: namespace, Step: adminv1.SendStep_SEND_STEP_LOOK})
+	return found.GetRewind(), err
+}
+
 // stageRewind makes the copy from the first source that has the moment: the namespace's own history, or its backups.
 func (c *Carrier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewind, done *Rewound) (r *restore, err error) {
 	if w.Revision != 0 || !w.At.IsZero() {
@@ -131,7 +141,7 @@ func (c *Carrier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewin
 		return nil, errors.Join(err, cmp.Or(damaged, foreign, among))
 	}
 	stage := func(p Point, earlier bool) (*restore, error) {
-		*done = Rewound{Was: p.Revision, Point: &p, Earlier: earlier, Skipped: skipped}
+		*done = Rewound{Was: p.Revision, Point: &p, Earlier: earlier, Skipped: strings.Join(skipped, "; ")}
 		if err := w.confirm(done); err != nil {
 			return nil, err
 		}

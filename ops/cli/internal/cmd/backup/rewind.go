@@ -125,8 +125,8 @@ func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
 	if plan.Earlier {
 		lines = append(lines, "  earlier: no history has "+output.Time(w.At)+", so --or-earlier selects the last backup before it")
 	}
-	for _, note := range plan.Skipped {
-		lines = append(lines, "  skipped: "+note)
+	if plan.Skipped != "" {
+		lines = append(lines, "  skipped: "+plan.Skipped)
 	}
 	return append(lines, "  lost:    "+lost+", and the history")
 }
