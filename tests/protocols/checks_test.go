@@ -69,7 +69,7 @@ var checks = []struct {
 	}, denied.except("native", "TENANT_SUSPENDED")},
 	// An SQS client polls again after an empty response, but may exit after an error.
 	{"shutdown during a wait", func(f *fixture, connect func() client) string {
-		return f.interrupt(connect(), func() { go f.stop() })
+		return f.interrupt(connect(), f.stop)
 	}, outcomes{"native": "SHUTTING_DOWN", "etcd": rpctypes.ErrStopped.Error(), "SQS": empty}},
 
 	{"a revoked key", func(f *fixture, connect func() client) string {
@@ -84,12 +84,12 @@ var checks = []struct {
 	}, denied},
 
 	{"requests_per_second", exceed(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 2}, 3), throttled},
-	{"bytes_per_second", exceed(&flotillav1.Limits{BytesPerSecond: 1, BytesBurst: 3000}, 3), throttled},
-	{"request_bytes_max", exceed(&flotillav1.Limits{RequestBytesMax: 1500}, 1), tooLarge},
-	{"stored_bytes_max", exceed(&flotillav1.Limits{StoredBytesMax: 3000}, 3), full},
+	{"bytes_per_second", exceed(&flotillav1.Limits{BytesPerSecond: 1, BytesBurst: 30_000}, 3), throttled},
+	{"request_bytes_max", exceed(&flotillav1.Limits{RequestBytesMax: 17_000}, 1), tooLarge},
+	{"stored_bytes_max", exceed(&flotillav1.Limits{StoredBytesMax: 30_000}, 3), full},
 	{"keys_max and messages_max", exceed(&flotillav1.Limits{KeysMax: 2, MessagesMax: 2}, 3), full},
 	// Messages have no keys, and each queue has its own limit for bodies. etcd has no error for a long key.
-	{"value_bytes_max", exceed(&flotillav1.Limits{ValueBytesMax: 1500}, 1), tooLarge.except("SQS", ok)},
+	{"value_bytes_max", exceed(&flotillav1.Limits{ValueBytesMax: 17_000}, 1), tooLarge.except("SQS", ok)},
 	{"key_bytes_max", exceed(&flotillav1.Limits{KeyBytesMax: 2}, 1), tooLarge.except("SQS", ok).except("etcd", ".*key_bytes_max.*")},
 	{"connections_max", func(f *fixture, connect func() client) string {
 		f.limit(&flotillav1.Limits{ConnectionsMax: 1})
@@ -164,7 +164,7 @@ func TestProtocols(t *testing.T) {
 				for i, check := range checks {
 					t.Log(check.name) // subtests are not possible on the fake clock
 					f := newFixture(t, h, cat, tenancy.TenantID(fmt.Sprint("tenant-", i)))
-					end := sync.OnceFunc(func() { close(f.closed); f.stop() })
+					end := sync.OnceFunc(func() { close(f.closed); f.stop(); f.serving.Wait() })
 					t.Cleanup(end)
 					got, want := check.run(f, func() client { return p.connect(f) }), cmp.Or(check.want[p.name], check.want[p.family])
 					if !regexp.MustCompile("^" + want + "$").MatchString(got) {
@@ -199,7 +199,7 @@ func (f *fixture) interrupt(c client, event func()) string {
 func (f *fixture) writeUntilRejected(c client, writes int) string {
 	for i := range writes {
 		before := f.stored()
-		if outcome := c.write(fmt.Sprint("key-", i), strings.Repeat("v", 2000)); outcome != ok {
+		if outcome := c.write(fmt.Sprint("key-", i), strings.Repeat("v", 20_000)); outcome != ok {
 			require.Equal(f.t, before, f.stored(), "after %s", outcome)
 			return outcome
 		}

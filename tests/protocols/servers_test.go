@@ -44,7 +44,8 @@ type fixture struct {
 	unread  *unread.Answers
 	log     lockedBuffer
 	access  lockedBuffer
-	stop    func()
+	stop    func() // does not wait
+	serving sync.WaitGroup
 
 	api, etcd, sqs string // addresses
 
@@ -62,6 +63,7 @@ func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy
 	require.NoError(t, cat.CreateTenant(ctx, tenant))
 	_, err := cat.CreateNamespaces(ctx, tenant, []string{"default"}, tenancy.Limits{}.WithDefaults())
 	require.NoError(t, err)
+	f.newKey(tenancy.FullAccess()) // the last admin key cannot be revoked
 	f.newKey(tenancy.FullAccess())
 
 	reg, log, logged := prometheus.NewRegistry(), slog.New(slog.NewTextHandler(&f.log, nil)), access.New(&f.access)
@@ -74,21 +76,19 @@ func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy
 	etcdServer := etcd.New(etcd.Config{Unread: f.unread, Access: logged, TempDir: t.TempDir()}, exec, h, authenticator, reg, log)
 	sqsServer := sqs.New(sqs.Config{Unread: f.unread, Access: logged, Region: sqs.RegionDefault}, exec, cat, authenticator, metrics, log)
 
-	var serving sync.WaitGroup
 	listen := func(serve func(net.Listener) error) string {
 		listener, err := fakeclock.Listen(ctx)
 		require.NoError(t, err)
-		serving.Go(func() { _ = serve(listener) }) // the clients notice a server that fails
+		f.serving.Go(func() { _ = serve(listener) }) // the clients notice a server that fails
 		return listener.Addr().String()
 	}
 	f.api, f.etcd, f.sqs = listen(apiServer.Serve), listen(etcdServer.Serve), listen(sqsServer.Serve)
 	f.stop = sync.OnceFunc(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-		defer cancel()
-		serving.Go(func() { _ = apiServer.Stop(ctx) })
-		serving.Go(func() { etcdServer.Stop(ctx) })
-		serving.Go(func() { sqsServer.Stop(ctx) })
-		serving.Wait()
+		t.Cleanup(cancel)
+		f.serving.Go(func() { _ = apiServer.Stop(ctx) })
+		f.serving.Go(func() { etcdServer.Stop(ctx) })
+		f.serving.Go(func() { sqsServer.Stop(ctx) })
 	})
 	return f
 }
@@ -100,7 +100,7 @@ func (f *fixture) newKey(permissions tenancy.Permissions) {
 	hash := key.Hash()
 	_, err = f.catalog.CreateAPIKey(f.t.Context(), catalog.APIKey{ID: key.ID(), Tenant: f.tenant, SecretHash: hash[:], Permissions: permissions})
 	require.NoError(f.t, err)
-	pairKey, err := f.catalog.PairKey(f.t.Context())
+	pairKey, err := f.catalog.MakePairKey(f.t.Context())
 	require.NoError(f.t, err)
 	f.keyID, f.key, f.awsSecret = key.ID(), text, pairKey.Secret(key.ID(), hash[:])
 }
